@@ -19,7 +19,7 @@ repos:
         types: [python]
         pass_filenames: false
       - id: import-linter
-        name: the floor plan
+        name: import layers
         entry: .venv/bin/lint-imports
         language: system
         types: [python]

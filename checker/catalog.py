@@ -1,11 +1,10 @@
-"""The built-in promises, and the types of their violations (docs/checking.md, "What must hold").
+"""Lists the built-in guarantees and their violation types (docs/checking.md, "Guarantees").
 
-Each module in `MODULES` declares one promise (`checker.interface`).  They are imported when a function here
-is first called.  That keeps commands quick to start.  So call none of
-these functions while a module is being imported.
+Each module in `MODULES` declares one guarantee (`checker.interface`). The modules are imported on the first call of a
+function here, so that commands start quickly. For that reason, do not call these functions at import time.
 
-Names and codes also come from files, which another version or a custom promise may have written.  So every function
-that takes one has an answer for one that it does not know.
+Names and codes also come from files that another version or a custom guarantee may have written. So every function
+that takes a name or a code handles unknown values without raising.
 
 >>> guarantees()["epochs"].category, guarantee_of("two-leaders"), severity_of("two-leaders"), severity_of("new-in-0.9")
 ('safety', 'unique-leader', 'critical', None)
@@ -46,22 +45,22 @@ MODULES = (
     "leases.lease_expiry",
     "leases.failover",
 )
-"""The modules in `checker` that declare a promise.  Results of the same category come in this order."""
+"""The modules in `checker` that declare a guarantee. Results of the same category are listed in this order."""
 
 RENAMED = {
     "best-history": ("leader-history", "durability"),
     "partial-connectivity": (),
     **{old: (new,) for old, new in _old_names.GUARANTEES.items()},
 }
-"""Names in the histories and run folders of earlier versions, and the promises that each stands for."""
+"""Maps each guarantee name from earlier versions to the guarantees that replaced it."""
 
 
-# ---- promises --------------------------------------------------------------------------------------------------------
+# ---- guarantees ------------------------------------------------------------------------------------------------------
 
 
 @cache
 def guarantees() -> Mapping[str, Guarantee]:
-    """Returns all built-in promises by name, in the order of `MODULES`.
+    """Returns all built-in guarantees by name, in the order of `MODULES`.
 
     Raises:
         ValueError: A declaration is incomplete, or a name or a code is declared twice.
@@ -75,6 +74,7 @@ def guarantees() -> Mapping[str, Guarantee]:
 
 
 def _declared_in(module: ModuleType) -> Guarantee:
+    """Returns a module's `GUARANTEE`. Raises ValueError if it is missing or omits one of the violation types."""
     guarantee = getattr(module, "GUARANTEE", None)
     if not isinstance(guarantee, Guarantee):
         raise ValueError(f"{module.__name__} must end with GUARANTEE = Guarantee(...)")
@@ -86,35 +86,35 @@ def _declared_in(module: ModuleType) -> Guarantee:
 
 @cache
 def guarantees_of(election: ElectionKind) -> Mapping[str, Guarantee]:
-    """Returns the promises of a kind of election by name, in the order of the results: safety first."""
+    """Returns the guarantees for one kind of election by name, in the order of the results: safety first."""
     names = sorted((name for name, guarantee in guarantees().items() if guarantee.election == election), key=rank)
     return {name: guarantees()[name] for name in names}
 
 
 def election_of(names: Iterable[str]) -> ElectionKind:
-    """Returns the kind of election of a run that has results for these promises."""
+    """Returns a run's kind of election, given the names of the guarantees that it has results for."""
     return AMONG_SERVERS if guarantees_of(THROUGH_LEASE).keys().isdisjoint(names) else THROUGH_LEASE
 
 
 def is_liveness(name: str) -> bool:
-    """Whether this promise breaks when something does not happen within a bound."""
+    """Returns True if this built-in guarantee requires something to happen within a deadline."""
     return name in guarantees() and guarantees()[name].category == "liveness"
 
 
 def declared_as(name: str) -> str:
-    """Returns the promise that a system claims, or disclaims, for this one: usually itself."""
+    """Returns the name under which a system enables or disables this guarantee, which is usually its own name."""
     if (guarantee := guarantees().get(name)) is None:
         return name
     return guarantee.declared_with or name
 
 
 def is_opt_in(name: str) -> bool:
-    """Whether this promise is judged only for a system that claims it."""
+    """Returns True if this guarantee is only enforced for a system that declares it."""
     return name in guarantees() and guarantees()[name].opt_in
 
 
 def rank(name: str) -> int:
-    """Returns a sort key for a promise name: 0 for safety, 1 for liveness, 2 for any other."""
+    """Returns a sort key for a guarantee name: 0 for safety, 1 for liveness, and 2 if it is not built in."""
     return get_args(Category).index(guarantees()[name].category) if name in guarantees() else 2
 
 
@@ -123,25 +123,25 @@ def rank(name: str) -> int:
 
 @cache
 def violation_types() -> Mapping[str, ViolationType]:
-    """Returns the types of violation of all built-in promises by code, worst first."""
+    """Returns the violation types of all built-in guarantees by code, worst first."""
     kinds = [kind for guarantee in guarantees().values() for kind in guarantee.violation_types]
     kinds.sort(key=lambda kind: (get_args(Severity).index(kind.severity), kind.rank))
     return {kind.code: kind for kind in kinds}
 
 
 def guarantee_of(code: str) -> str | None:
-    """Returns the name of the built-in promise whose violations have this code; None if there is none."""
+    """Returns the name of the built-in guarantee that reports violations with this code, or None."""
     kind = violation_types().get(code)
     return next((name for name, guarantee in guarantees().items() if kind in guarantee.violation_types), None)
 
 
 def severity_of(code: str) -> Severity | None:
-    """Returns the severity of violations with this code; None if no built-in promise has it."""
+    """Returns the severity of violations with this code, or None if the code is not built in."""
     return violation_types()[code].severity if code in violation_types() else None
 
 
 def title_of(code: str) -> str:
-    """Returns the `ViolationType.title` of this code; empty if no built-in promise has it."""
+    """Returns the short description of violations with this code, or "" if the code is not built in."""
     return violation_types()[code].title if code in violation_types() else ""
 
 
@@ -155,9 +155,9 @@ def impact_rank(guarantee: str, code: str) -> tuple[int, int]:
 
 
 def current_names(names: Iterable[str], custom: Iterable[str] = ()) -> tuple[str, ...]:
-    """Translates promise names from a user or from an older file.  Duplicates are dropped, and unknown names are kept.
+    """Translates old guarantee names and synonyms to current names, dropping duplicates and keeping unknown names.
 
-    `custom` are the names of the run's custom promises, if it may have any.
+    `custom` has the names of the run's custom guarantees, which are not treated as synonyms of built-in names.
 
     >>> current_names(["best-history", "evidence", "terms"])
     ('leader-history', 'durability', 'evidence', 'epochs')
@@ -167,5 +167,5 @@ def current_names(names: Iterable[str], custom: Iterable[str] = ()) -> tuple[str
 
 
 def legacy_name(name: str) -> str:
-    """Returns the promise's name in version 0.1, for keys that must match those in older campaign folders."""
+    """Returns a guarantee's former name if it was renamed, for keys that must match older campaign folders."""
     return next((old for old, new in RENAMED.items() if name in new), name)

@@ -1,4 +1,4 @@
-"""Custom promises: functions from the ops of a history to violations (docs/custom-checks.md).
+"""Runs custom guarantees: user functions that turn the ops of a history into violations (docs/custom-checks.md).
 
     def no_put_fails(ops):
         '''Every put succeeds.'''
@@ -8,13 +8,15 @@
 
 The rules:
 
-1.  The op `run` names the run's custom promises.  One that is not checked makes the verdict unknown.
-2.  A failed `assert` is a violation.  Any other exception is unknown, but earlier violations still count.
-3.  A promise raises `NotTested` if the history has nothing for it to judge.
-4.  A violation is in doubt if lines are missing from the history.
-5.  In a fast run, violations are unconfirmed (`checker.fast_runs`), unless the function has `rests_on_timing = False`.
+1.  The `run` op lists the run's custom guarantees. If one of them is not checked, the run is inconclusive.
+2.  A failed `assert` is a violation. Any other exception makes the guarantee inconclusive, but the violations that it
+    yielded earlier still count.
+3.  A guarantee raises `NotTested` if the history contains nothing for it to check.
+4.  A violation is uncertain if lines are missing from the history.
+5.  In a run with shortened timeouts, violations are unconfirmed (`checker.shortened_timeouts`), unless the function has
+    the attribute `rests_on_timing = False`.
 
-The checker imports nobody's code: the caller passes the functions in.
+The checker never imports user code. The caller passes the functions in.
 """
 
 from __future__ import annotations
@@ -36,12 +38,14 @@ from onethrone.checker.results import Reason, Result
 from onethrone.checker.schema import RunOp
 
 MESSAGE_MAX = 1000
+"""Maximum length of a violation's message, in characters."""
 OPS_MAX = 100
-"""Maximum length of a violation's message, and maximum number of its ops."""
+"""Maximum number of ops that are stored with a violation."""
 COUNTED_MAX = 100_000
-"""A promise is stopped after this many violations."""
+"""A custom guarantee is stopped after this many violations."""
 
 RESTS_ON: tuple[Proof, ...] = ("presence", "lines")
+"""What the proof of a custom violation depends on. It may rely on any op, so no line may be missing."""
 
 
 @dataclass(frozen=True)
@@ -77,14 +81,14 @@ class NotTested(Exception):
 
 
 GuaranteeFunction = Callable[[Iterable[Op]], Iterable[Violation] | None]
-"""A custom promise."""
+"""The signature of a custom guarantee."""
 
 CustomGuarantees = Mapping[str, GuaranteeFunction | Result]
-"""By name, the function to run, or the result that stands in for it."""
+"""Maps each custom guarantee's name to its function, or to a ready-made result to use instead."""
 
 
 class _Ops(Iterable[Op]):
-    """The ops of a history, which a promise may read more than once."""
+    """The ops of a history as a custom guarantee sees them. They can be iterated more than once."""
 
     def __init__(self, ops: Iterable[Op]) -> None:
         self._ops = ops
@@ -93,8 +97,11 @@ class _Ops(Iterable[Op]):
         return unprefixed(self._ops)
 
 
-def with_ops(violations: Sequence[results.Violation], ops: Iterable[Op]) -> list[Violation]:
-    """Returns a verdict's violations in the public form.  `ops` is read only if there are any."""
+def with_ops(violations: Sequence[results.ViolationRecord], ops: Iterable[Op]) -> list[Violation]:
+    """Converts stored violations to public `Violation` objects, replacing op indexes with the ops themselves.
+
+    `ops` is the history. It is only read if some violation refers to an op.
+    """
     indexes = {index for violation in violations for index in violation.ops}
     by_index = {op.index: op for op in ops if op.index in indexes} if indexes else {}
     return [
@@ -113,7 +120,7 @@ def with_ops(violations: Sequence[results.Violation], ops: Iterable[Op]) -> list
 
 
 def not_checked(name: str, why: str) -> Result:
-    """Returns the result of a promise whose function is not at hand."""
+    """Returns an inconclusive result for a custom guarantee whose function could not be loaded."""
     return Result(name, "unknown", inconclusive=[Reason("guarantee-not-loaded", why)])
 
 
@@ -125,12 +132,14 @@ def description_of(code: Any) -> str:
 
 
 def check_guarantees(guarantees: CustomGuarantees, ops: Iterable[Op], table: Table) -> dict[str, Result]:
-    """Returns the results of these promises, and of those that the run names.
+    """Runs the custom guarantees, and returns their results by name.
+
+    A guarantee that the `run` op lists, but that is missing from `guarantees`, gets an inconclusive result.
 
     Args:
-        guarantees: What is at hand.
-        ops: The history in the order of the file, with plain values.  It is read at least once for each function.
-        table: The run's table.
+        guarantees: The custom guarantees that were loaded.
+        ops: The history in file order, with unparsed values. It is read at least once for each function.
+        table: The run's table of facts.
     """
     by_name = {
         name: not_checked(name, "this custom guarantee was not loaded; run `onethrone check` to check it")
@@ -142,10 +151,15 @@ def check_guarantees(guarantees: CustomGuarantees, ops: Iterable[Op], table: Tab
 
 
 def _run(name: str, function: GuaranteeFunction, ops: Iterable[Op], table: Table) -> Result:
-    findings, reasons, untested = Findings(table, name, getattr(function, "rests_on_timing", True)), [], ""
+    """Calls one custom guarantee on the ops, and returns its result.
+
+    A failed `assert` becomes a violation, and `NotTested` marks the guarantee as not tested. Any other exception except
+    KeyboardInterrupt makes the result inconclusive.
+    """
+    findings = Findings(table, name, getattr(function, "rests_on_timing", True))
+    reasons, untested = [], None
     try:
-        outcome = function(ops)
-        for violation in () if outcome is None else _iterable(outcome):
+        for violation in _iterable(function(ops)):
             findings.append(_converted(violation, name, table.run, table.last_time), RESTS_ON)
             if findings.count == COUNTED_MAX:
                 break
@@ -163,14 +177,25 @@ def _run(name: str, function: GuaranteeFunction, ops: Iterable[Op], table: Table
 
 
 def _iterable(outcome: Any) -> Iterable[Any]:
+    """Returns a custom guarantee's return value as an iterable of violations.
+
+    Accepts None, a single `Violation` or an iterable, and raises TypeError for anything else.
+    """
+    if outcome is None:
+        return ()
     if inspect.iscoroutine(outcome):
-        outcome.close()
+        outcome.close()  # Avoids a "never awaited" warning on top of the TypeError below.
     if isinstance(outcome, str) or not isinstance(outcome, Iterable | Violation):
         raise TypeError(f"a guarantee must yield Violations, but this one returned {type(outcome).__name__}")
     return [outcome] if isinstance(outcome, Violation) else outcome
 
 
-def _converted(violation: Any, name: str, run: RunOp, end: int) -> results.Violation:
+def _converted(violation: Any, name: str, run: RunOp, end: int) -> results.ViolationRecord:
+    """Validates a violation that the custom guarantee `name` yielded, and converts it to the stored form.
+
+    `end` is the time of the history's last op, in ns. It caps the violation's time, and is the default if the violation
+    has neither a time nor ops. Raises TypeError if `violation` or its ops have the wrong type.
+    """
     if not isinstance(violation, Violation):
         raise TypeError(f"a guarantee must yield onethrone.Violation(message, ops), not {type(violation).__name__}")
     ops = [violation.ops] if isinstance(violation.ops, Op) else list(violation.ops)
@@ -179,7 +204,7 @@ def _converted(violation: Any, name: str, run: RunOp, end: int) -> results.Viola
     time = max((op.time for op in ops), default=end) if violation.time_s is None else round(violation.time_s * 1e9)
     indexes = sorted({op.index for op in ops})
     hosts = {*violation.servers} or {op.server or str(op.process) for op in ops}
-    return results.Violation(
+    return results.ViolationRecord(
         name,
         _one_line(str(violation.message)).rstrip(".") or "no message given",
         indexes if len(indexes) <= OPS_MAX else [*indexes[: OPS_MAX - 1], indexes[-1]],
@@ -192,7 +217,7 @@ def _converted(violation: Any, name: str, run: RunOp, end: int) -> results.Viola
 
 
 def describe_error(error: BaseException) -> str:
-    """Returns an exception of your code as one line, with the last place in that code which it passed."""
+    """Formats an exception from user code as one line, followed by the user's file name and line number."""
     frames = [
         (frame.f_code.co_filename, line)
         for frame, line in traceback.walk_tb(error.__traceback__)
@@ -203,6 +228,7 @@ def describe_error(error: BaseException) -> str:
 
 
 def _one_line(text: str) -> str:
+    """Collapses whitespace, escapes unprintable characters, and truncates the text to `MESSAGE_MAX` characters."""
     line = " ".join(text[: 10 * MESSAGE_MAX].split())
     line = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in line)
     return line if len(line) <= MESSAGE_MAX else f"{line[:MESSAGE_MAX]}..."

@@ -1,16 +1,16 @@
-"""What wrong names have cost, even where that breaks no promise (docs/checking.md, "Wrong names").
+"""Reports outages during DNS faults, even if they violate no guarantee (docs/checking.md, "DNS faults").
 
-A wrong name often leaves no healthy majority, and its allowance lengthens the bounds.  The run is then valid, but the
-outage is what you came to see.  So a promise lists a *name outage* in `Result.dns_outages`:
+A DNS fault often leaves no healthy majority, and it extends the deadlines. The run then passes, but the user still
+wants to see the outage. So guarantees list these *DNS outages* in `Result.dns_outages`:
 
-`no-leader`     a majority that is healthy but for its names has no leader
-`left-out`      it has one, and a member that asked or was looked up does not follow it
-`not-serving`   it acknowledges no write for longer than the bound, which only the allowance excuses
-`failover-timeout`   no candidate acts for longer than the bound
-`exit`          a server exits while its own name is wrong
+    no-leader          A majority that is healthy except for DNS has no leader.
+    left-out           There is a leader, but a member that made a lookup, or was looked up, does not follow it.
+    not-serving        No write is acknowledged within the deadline, and only the allowance for DNS explains that.
+    failover-timeout   No candidate works as leader for longer than the deadline.
+    exit               A server exits while its own name does not resolve correctly.
 
-The first two count from `NOTICED` times the failure detection, or from the bound if that is shorter.  They show what
-happened together, and prove no cause.
+The first two are reported once they last longer than `NOTICED` times the failure detection time, or than the deadline
+if that is shorter. A DNS outage shows that two things happened at the same time. It does not prove a cause.
 """
 
 from __future__ import annotations
@@ -18,106 +18,128 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from onethrone.checker import account
+from onethrone.checker import run_stats
 from onethrone.checker.facts import dns
 from onethrone.checker.facts.conditions import NOBODY, Conditions, Hosts, conditions, parties
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Result, Violation, format_duration, seconds
+from onethrone.checker.results import Result, ViolationRecord, format_duration, seconds
 
 DNS_FAULT: Final = "dns-fault"
-"""The `explained_by` of a name outage."""
+"""The `explained_by` value of a DNS outage."""
 
 NOTICED: Final = 4
-"""An election with one split vote takes up to this many times the failure detection."""
+"""How long an election with one split vote can take, as a multiple of the failure detection time."""
 
 _RANKS: Final = ("no-leader", "failover-timeout", "not-serving", "exit", "left-out")
-"""The codes, worst first."""
+"""The codes of DNS outages, worst first."""
 
 
 def dns_outage(
     guarantee: str, code: str, what: str, servers: Sequence[str], faults: list[dict[str, Any]], span: tuple[int, int]
-) -> list[Violation]:
-    """Returns an outage in this time, in ns; or none if `faults`, from `dns.causes`, is empty.
+) -> list[ViolationRecord]:
+    """Returns a list with one DNS outage, or an empty list if there are no `faults` to attribute it to.
 
-    `what` begins its message: "n2 exited".
+    Args:
+        guarantee: The name of the guarantee that lists the outage.
+        code: The type of outage, such as "no-leader".
+        what: The start of the message, such as "n2 exited".
+        servers: The hosts involved.
+        faults: The DNS faults at that time, from `dns.causes`.
+        span: When the outage began and ended, in ns.
     """
     since, until = span
     length = f" for {format_duration(seconds(until - since))}" if until > since else ""
     message = f"{what}{length} after {dns.describe(faults)}"
-    outage = Violation(guarantee, message, [], list(servers), faults, since, since, until, code, explained_by=DNS_FAULT)
+    outage = ViolationRecord(
+        guarantee, message, [], list(servers), faults, since, since, until, code, explained_by=DNS_FAULT
+    )
     outage.numbers = {"duration_s": seconds(until - since)}
     return [outage] if faults else []
 
 
-def of_leaders(table: Table) -> Iterator[Violation]:
-    """Yields the outages `no-leader` and `left-out` of a group."""
+def leadership_outages(table: Table) -> Iterator[ViolationRecord]:
+    """Yields the DNS outages in which a group had no leader, or a member did not follow the leader."""
     if not dns.fault_times(table.root) or "convergence" in table.run.unchecked:
         return
-    run, led = table.run, account.led(table)
+    run, led = table.run, run_stats.with_leader(table)
     least_ns, end = min(run.convergence_ns, NOTICED * run.detection_ns), min(table.shutdown_at, table.last_time)
-    for since, until, hosts in conditions(table, "may").map(_but_for_names).within(table.started_at, end):
+    for since, until, hosts in conditions(table, "may").map(_majority_ignoring_dns).within(table.started_at, end):
         members = sorted(hosts, key=run.sid)
         for span in (span for span in led.gaps(since, until) if span[1] - span[0] > least_ns):
             faults = dns.causes(table, hosts, *span)
             yield from dns_outage("convergence", "no-leader", f"there was no {run.words.leader}", members, faults, span)
         for host in members:
             for span in (span for span in _left_out(table, host).within(since, until) if span[1] - span[0] > least_ns):
-                faults = [one for one in dns.causes(table, hosts, *span) if _involves(one, host)]
+                faults = [fault for fault in dns.causes(table, hosts, *span) if _involves(fault, host)]
                 yield from dns_outage(
                     "convergence", "left-out", f"{host} did not follow any {run.words.leader}", [host], faults, span
                 )
 
 
-def _but_for_names(now: Conditions) -> Hosts:
+def _majority_ignoring_dns(now: Conditions) -> Hosts:
+    """Returns the hosts that would form an undisturbed healthy majority without DNS faults, if any."""
     majority = now.without(fact for fact in now.facts if fact.kind in ("name", "names")).majority
     return majority.hosts if majority and not majority.gray else NOBODY
 
 
 @derived
 def _left_out(table: Table, host: str) -> Intervals:
+    """Returns when the group had a leader, but `host` was not among the largest set of servers sharing a leader.
+
+    Times at which the host was joining, or its membership was undecided, do not count.
+    """
     largest = parties(table, "recorded").map(lambda now: max((hosts for _, hosts in now), key=len, default=NOBODY))
     return (
-        account.led(table)
+        run_stats.with_leader(table)
         - largest.where(lambda hosts: host in hosts)
         - table.when("undecided", "joining", of=host).may
     )
 
 
 def _involves(fault: dict[str, Any], host: str) -> bool:
+    """Returns True if `host` made a lookup that the DNS fault affected, or was the host being looked up."""
     return any(host == asker or host in named for asker, named in fault["asked"].items())
 
 
-def listed(results: Collection[Result]) -> list[Violation]:
-    """Returns the name outages, worst first, except those that a violation or a worse outage already shows."""
-    shown = [one for result in results if result.checked for one in (*result.violations, *result.known_limits)]
+def listed(results: Collection[Result]) -> list[ViolationRecord]:
+    """Returns the DNS outages in the results, worst first, except those that a violation or a worse outage covers."""
+    reported = [outage for result in results if result.checked for outage in (*result.violations, *result.known_limits)]
     outages = [outage for result in results for outage in result.dns_outages]
-    kept: list[Violation] = []
-    for outage in sorted(outages, key=lambda one: (_RANKS.index(one.code), -one.numbers["duration_s"])):
-        if outage.code == "exit" or not _overlaps(outage, [*shown, *(one for one in kept if one.code != outage.code)]):
+    kept: list[ViolationRecord] = []
+    for outage in sorted(outages, key=lambda outage: (_RANKS.index(outage.code), -outage.numbers["duration_s"])):
+        worse = [other for other in kept if other.code != outage.code]
+        if outage.code == "exit" or not _overlaps(outage, [*reported, *worse]):
             kept.append(outage)
     return kept
 
 
-def _overlaps(outage: Violation, others: Iterable[Violation]) -> bool:
-    """Whether half of it lies within one of the others."""
+def _overlaps(outage: ViolationRecord, others: Iterable[ViolationRecord]) -> bool:
+    """Returns True if a single other outage of the same group covers more than half of this outage."""
     since, until = outage.since or 0, outage.until or 0
-    shared = (min(until, one.until or 0) - max(since, one.since or 0) for one in others if one.group == outage.group)
-    return 2 * max(shared, default=0) > until - since
+    same_group = (other for other in others if other.group == outage.group)
+    shared_ns = (min(until, other.until or 0) - max(since, other.since or 0) for other in same_group)
+    return 2 * max(shared_ns, default=0) > until - since
 
 
-def name_cause(outage: Violation) -> str:
-    """Names the fault of an outage so that those of many runs can be counted: "dns (timeout)"."""
+def name_cause(outage: ViolationRecord) -> str:
+    """Returns a label for an outage's first fault, such as "dns (timeout)", for counting outages across runs."""
     fault = outage.faults[0]
     return f"{fault['f']} ({fault['lookups'].get('answer', 'unknown')})"
 
 
-def describe(outages: Sequence[Violation]) -> str:
-    """Returns a sentence on the worst of the `listed` outages, and one on the first exit; or nothing."""
+def describe(outages: Sequence[ViolationRecord]) -> str:
+    """Describes the worst DNS outage and the first server exit, or returns "" if there are no outages.
+
+    `outages` must be sorted worst first, as `listed` returns them.
+    """
     if not outages:
         return ""
-    shown = [outages[0], *[one for one in outages if one.code == "exit" != outages[0].code][:1]]
+    shown = [outages[0]]
+    exits = [outage for outage in outages if outage.code == "exit"]
+    if exits and outages[0].code != "exit":
+        shown.append(exits[0])
     more = f" (and {plural(len(outages) - len(shown), 'more outage')})" if len(outages) > len(shown) else ""
-    events = ". Also, ".join(f"at {seconds(one.time):.1f} s, {one.message}" for one in shown)
+    events = ". Also, ".join(f"at {seconds(outage.time):.1f} s, {outage.message}" for outage in shown)
     return f"Impact of DNS faults (not counted as a violation): {events}{more}."

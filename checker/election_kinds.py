@@ -1,15 +1,13 @@
-"""The two kinds of election, and the words for each.
+"""Defines the two kinds of election, and the wording that messages use for each (docs/checking.md, "Leases").
 
-The model (docs/checking.md, "Leases").  Either the servers elect a leader among themselves, or candidates compete for a
-lease.  With a lease, the servers that vote are only its store, and a candidate leads by acting.
+Either the servers elect a leader among themselves, or candidates compete for a lease. With a lease, the voting servers
+only provide the lock service, and a candidate shows that it is the leader by printing ACT lines.
 
-The rules:
-
-1.  A system's profile decides the kind, and the `run` op records it.  Whatever describes a run has it as `election`:
-    `Profile`, `RunOp`, `Timeline` and `Verdict`.
-2.  Code that both kinds share takes its words from here, and does not test which kind it has.
-3.  Rules that differ stay apart.  `harness.runs.elections` has those for running a test, `checker.guarantees` and
-    `checker.leases` those for judging it.
+1.  A system's profile determines the kind, and the `run` op records it. Every class that describes a run has it as the
+    attribute `election`: `Profile`, `RunOp`, `Timeline` and `Verdict`.
+2.  Code that is shared by both kinds takes its wording from here, instead of testing which kind it has.
+3.  Logic that differs is kept separate: `harness.runs.elections` for running a test, and `checker.guarantees` and
+    `checker.leases` for checking it.
 
 >>> [f"waiting for a first {kind.evidence}" for kind in (AMONG_SERVERS, THROUGH_LEASE)]
 ['waiting for a first leader', 'waiting for a first ACT line']
@@ -23,18 +21,19 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, kw_only=True)
 class ElectionKind:
-    """How a leader is chosen.
+    """A way of choosing a leader, with the words that messages use for it.
 
     Attributes:
         name: "servers" or "lease".
-        host: What to call any host of a run: with a lease, not all are servers.
-        contender: What to call a host that may lead.
-        evidence: What shows that somebody leads, as in "waiting for a first leader".
-        changes: What its changes of leader are called.
-        usual_targets: The symbolic targets for the host that leads, and for one that does not.
-        unsettled: The clause before "after 5 s", when the hosts have not come to rest.
-        phases: By the name of each phase of a run, what it is for.
-        held: By how a wait ended, what follows "f1 pause is over" for a fault that was held until then.
+        host: The noun for any host of a run. With a lease, not all hosts are servers.
+        contender: The noun for a host that may become the leader.
+        evidence: The noun for what shows that there is a leader, as in "waiting for a first leader".
+        changes: The plural noun for leader changes.
+        usual_targets: The symbolic fault targets for the leader, and for a host that is not the leader.
+        unsettled: A clause that says that the cluster has not recovered. It is followed by "after 5 s".
+        phases: Maps the name of each phase of a run to a description of it.
+        held: Maps the outcome of a wait to the text that follows "f1 pause is over", for a fault that stayed active
+            until the end of that wait.
     """
 
     name: str

@@ -1,22 +1,24 @@
-"""What the failovers of a primary cost: lost writes, and time with two primaries (docs/checking.md, "Primaries").
+"""Measures what a primary's failovers cost: lost writes and split brain (docs/checking.md, "Primaries").
 
-The model.  Asynchronous replication may lose writes, and a primary that is not fenced may go on taking them.  So both
-are measured in every run with `replication`.  `durability` and `unique-leader` convict only if they are claimed, and
+Asynchronous replication can lose writes, and an old primary that is not fenced can keep accepting them. Both are
+measured in every run with `replication`. They only fail the run if `durability` or `unique-leader` is enforced, and
 only beyond the limits in `schema.Deadlines`.
 
 The rules:
 
-1.  An acknowledged write is *lost* if a final read of the primary lacks it.  Without such a read, nothing is counted.
-    What a replica lacks is a matter of `catch-up`.
-2.  Lost writes are in one *window* while they follow each other within twice the clients' timeout.
-3.  A server is a second primary if it acknowledges a write that was invoked after the new primary had acknowledged one.
-    It must have led without a break since that one was invoked, so no new promotion explains it.  Epochs prove nothing.
-4.  An old primary's write counts whatever role it reports, if the new primary is not lost then, and the old one does
-    not replace it within a bound.  But if a member that has never led acknowledges writes, replicas may pass them on.
+1.  An acknowledged write is *lost* if it is missing from a final read of the primary. Without such a read, nothing is
+    counted. Writes that are only missing from a replica are checked by `catch-up`.
+2.  Lost writes belong to the same *window* while they are at most twice the client timeout apart.
+3.  A server is a second primary if it acknowledges a write that was sent after the new primary had acknowledged a
+    write. It must have been primary without a break since the new primary's write was sent, so that a new promotion
+    cannot be the explanation. Epochs are not used as proof.
+4.  An old primary's write counts whatever role that server reports, provided that the new primary is not lost at the
+    time, and that the old primary does not replace it within one failover deadline. This rule is skipped if a member
+    that was never primary acknowledges writes, because the replicas may then be forwarding writes.
 
     n1 acknowledges    1  2 | 3  4  5  6  7            3 to 7 are lost, in one window
     n2 acknowledges         |       8  9  10  11       6 and 7 prove two primaries, from 8 to 7
-                           cut   promotion
+                        partition   promotion
 """
 
 from __future__ import annotations
@@ -41,35 +43,35 @@ from onethrone.checker.units import Seconds
 OWN_LOSS: Final = " (a primary restarted without its data; check its persistence settings)"
 
 
-class Window(NamedTuple):
-    """The `acknowledgements` of lost writes, in order, from `since` when the first was invoked, in ns."""
+class LossWindow(NamedTuple):
+    """Lost writes in close succession: their `acknowledgements`, and `since` when the first was sent, in ns."""
 
     since: int
     acknowledgements: list[Op]
 
     @property
     def length_s(self) -> float:
-        """For how long clients were told of writes that did not last."""
+        """The time from sending the first lost write until the last lost write was acknowledged."""
         return seconds(self.acknowledgements[-1].time - self.since)
 
 
-class Split(NamedTuple):
-    """The first acknowledgement of a `new` primary, and the later ones of the `old` primary."""
+class SplitBrain(NamedTuple):
+    """Proof of two primaries: the `new` primary's first acknowledgement, and the `old` primary's later ones."""
 
     new: Op
     old: list[Op]
     paused_ns: int
-    """For how long the old one stood still in between.  A frozen agent does not count."""
+    """How long the old primary was paused during that time. Pausing only its agent does not count."""
 
     @property
     def length_s(self) -> float:
-        """For how long both took writes."""
+        """How long both primaries accepted writes."""
         return seconds(self.old[-1].time - self.new.time - self.paused_ns)
 
 
 @derived
 def primary_reads(table: Table) -> list[values.Listing]:
-    """Returns the final reads that the primary answered while it led."""
+    """Returns the successful final reads that were answered by the server that was primary at the time."""
     return [
         read
         for read in values.final_reads(table)
@@ -78,73 +80,85 @@ def primary_reads(table: Table) -> list[values.Listing]:
     ]
 
 
-def is_counted(table: Table) -> bool:
-    """Whether the primary was read after the last fault."""
+def has_final_primary_read(table: Table) -> bool:
+    """Returns True if the primary was read after the last fault, so that lost writes can be counted."""
     last = {read.answer.index for reads in values.last_reads(table).values() for read in reads}
     return any(read.answer.index in last for read in primary_reads(table))
 
 
 @derived
-def losses(table: Table) -> list[values.Loss]:
-    """Applies rule 1."""
+def losses(table: Table) -> list[values.LostValues]:
+    """Returns the committed values that are missing from each final read of the primary."""
     reads = {read.answer.index for read in primary_reads(table)}
     return [loss for loss in values.losses(table) if loss.read.index in reads]
 
 
-def windows(table: Table, lost: Collection[int]) -> list[Window]:
-    """Applies rule 2."""
-    known, found = values.of(table), list[Window]()
+def windows(table: Table, lost: Collection[int]) -> list[LossWindow]:
+    """Groups the `lost` values into windows of writes acknowledged at most two client timeouts apart."""
+    known, found = values.of(table), list[LossWindow]()
     for ok in sorted((known.acknowledged[value] for value in lost), key=lambda op: op.index):
         if not found or ok.time - found[-1].acknowledgements[-1].time > 2 * table.run.client_timeout_ns:
-            found.append(Window(known.tried[ok.value].time, []))
+            found.append(LossWindow(known.tried[ok.value].time, []))
         found[-1].acknowledgements.append(ok)
     return found
 
 
-def next_kept(table: Table, window: Window, lost: Collection[int]) -> Op | None:
-    """Returns the first write that lasted, of those that were sent after a window began.  Its server lacked them."""
+def next_surviving_write(table: Table, window: LossWindow, lost: Collection[int]) -> Op | None:
+    """Returns the acknowledgement of the first write that was sent after a window began and was not lost.
+
+    The server that acknowledged it did not have the lost writes. Returns None if there is no such write.
+    """
     known, first = values.of(table), window.acknowledgements[0]
     later = (ok for value, ok in known.acknowledged.items() if known.tried[value].index > first.index)
     return next((ok for ok in later if ok.server and ok.value not in lost), None)
 
 
-def is_own_loss(table: Table, window: Window, lost: Collection[int]) -> bool:
-    """Whether a primary itself came back without these writes.  No setting of replication would have kept them."""
+def was_lost_in_restart(table: Table, window: LossWindow, lost: Collection[int]) -> bool:
+    """Returns True if the primary lost a window's writes by restarting without its data, not by a failover.
+
+    No replication setting would have saved these writes.
+    """
     last = next((ok for ok in reversed(window.acknowledgements) if ok.server), None)
-    kept = next_kept(table, window, lost)
+    kept = next_surviving_write(table, window, lost)
     if last is None or kept is None or kept.server != last.server or kept.time < last.time:
         return False
     return table.when("absent", of=kept.server).may.touches(last.time, kept.time)
 
 
 def has_diverged(table: Table, lost: Collection[int]) -> bool:
-    """Whether the last read of some server has one of these writes."""
+    """Returns True if some server's last read still contains one of the `lost` values."""
     lists = (reads[-1].values for reads in values.last_reads(table).values())
     return any(listed & values.as_ranges(lost) for listed in lists)
 
 
 @derived
-def splits(table: Table) -> list[Split]:
-    """Applies rule 3."""
+def split_brains(table: Table) -> list[SplitBrain]:
+    """Returns each period in which an old primary acknowledged writes after the new primary had begun to do so."""
     return [
         split
         for since, until, primary in replicas.primaries(table)
         for host in table.run.voters
         if primary not in ("", host)
-        for span in (table.when("leads", of=host).sure | _denials(table, host, primary)).within(since, until)
-        for split in _split(table, primary, host, *span)
+        for span in (table.when("leads", of=host).sure | _unreported_primary_times(table, host, primary)).within(
+            since, until
+        )
+        for split in _find_split_brain(table, primary, host, *span)
     ]
 
 
 @derived
 def _unpromoted(table: Table, host: str) -> Intervals:
-    """When no promotion of this host, however late its report, explains a write."""
+    """Returns when `host` was neither the primary nor within one failover deadline of being reported as primary.
+
+    At these times, a late report of a promotion cannot explain a write that the host acknowledged.
+    """
     tenures = replicas.primaries(table).where(lambda primary: primary == host)
     return ALWAYS - Intervals((since - table.run.convergence_ns, until) for since, until in tenures)
 
 
 @derived
 def _replicas_take_writes(table: Table) -> bool:
+    """Returns True if a member acknowledged a write before it was ever primary, which suggests forwarding."""
     return any(
         ok.time < table.when("leads", of=ok.server).may.first_from(-FOREVER)
         and ok.time in _unpromoted(table, ok.server)
@@ -154,8 +168,12 @@ def _replicas_take_writes(table: Table) -> bool:
 
 
 @derived
-def _denials(table: Table, host: str, primary: str) -> Intervals:
-    """Applies rule 4: the time around such writes, from the primary's last acknowledged write before each."""
+def _unreported_primary_times(table: Table, host: str, primary: str) -> Intervals:
+    """Returns the times around the writes that `host` acknowledged without reporting that it was primary.
+
+    Each span starts at an earlier write that the real `primary` acknowledged, so that it contains the proof of a split
+    brain. The result is empty if replicas seem to forward writes.
+    """
     denying = _unpromoted(table, host) - table.when("leads", of=host).sure - replicas.lost(table, primary)
     times = [ok.time for ok in writes.acknowledgements(table) if ok.server == host and ok.time in denying]
     if not times or _replicas_take_writes(table):
@@ -168,22 +186,36 @@ def _denials(table: Table, host: str, primary: str) -> Intervals:
     return Intervals(spans) & _unpromoted(table, host)
 
 
-def _split(table: Table, primary: str, host: str, since: int, until: int) -> Iterator[Split]:
+def _find_split_brain(table: Table, primary: str, host: str, since: int, until: int) -> Iterator[SplitBrain]:
+    """Yields one split brain if `host` acknowledged a write that was sent after `primary` had acknowledged a write.
+
+    Only writes between `since` and `until`, in ns, are considered.
+    """
     leads_again_at = table.when("leads", of=host).may.first_from(_gap_after(table, host, until))
     answered = [(invoke, ok) for invoke, ok in writes.attempts(table, since, until) if ok and ok.type == "ok"]
-    if new := min((ok for _, ok in answered if ok.server == primary), key=lambda op: op.index, default=None):
-        old = [ok for invoke, ok in answered if ok.server == host and invoke.index > new.index]
-        if old := sorted((ok for ok in old if ok.time < leads_again_at), key=lambda op: op.index):
-            pauses = (one.effects.get(Fact("paused", host), Extent()) for one in table.faults if not one.value.process)
-            yield Split(new, old, union(pause.sure for pause in pauses).within(new.time, old[-1].time).length_ns)
+    new = min((ok for _, ok in answered if ok.server == primary), key=lambda op: op.index, default=None)
+    if new is None:
+        return
+    later = [ok for invoke, ok in answered if ok.server == host and invoke.index > new.index]
+    old = sorted((ok for ok in later if ok.time < leads_again_at), key=lambda op: op.index)
+    if old:
+        pauses = (
+            fault.effects.get(Fact("paused", host), Extent()) for fault in table.faults if not fault.value.process
+        )
+        yield SplitBrain(new, old, union(pause.sure for pause in pauses).within(new.time, old[-1].time).length_ns)
 
 
 def _gap_after(table: Table, host: str, time: int) -> int:
+    """Returns the first instant from `time` on at which `host` was certainly not primary, or `FOREVER`."""
     gaps = table.when("leads", of=host).may.gaps(time, FOREVER)
     return gaps[0][0] if gaps else FOREVER
 
 
 def _reconnect_wait_s(table: Table) -> float:
+    """Returns the application's longest write outage during which the servers were working, or 0.
+
+    An outage counts only if the servers accepted other clients' writes for longer than the failover deadline during it.
+    """
     served, deadline_ns = writes.served(table), table.run.convergence_ns
     waits = ((since, until) for since, until in writes.waits_of_application(table) if until - since > deadline_ns)
     return seconds(
@@ -192,49 +224,51 @@ def _reconnect_wait_s(table: Table) -> float:
 
 
 class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The figures of one run, or of many.  Counts add up, and times are the longest."""
+    """What failovers cost in one run, or in many. Adding two costs sums the counts and keeps the longest times."""
 
     settings: Replication
     acknowledged: Count = 0
     lost: Count = 0
-    """Of the `acknowledged` writes, in the runs in which the primary was read at the end."""
+    """How many of the `acknowledged` writes were lost, in the runs whose primary was read at the end."""
     uncounted: Count = 0
-    """The number of other runs with writes."""
+    """The number of runs that had writes but no final read of the primary."""
     windows: Count = 0
+    """The number of windows of lost writes. `window_s` is the length of the longest."""
     window_s: Seconds = 0.0
     diverged: bool = False
     """Whether another server still has some of the lost writes."""
     own_loss: bool = False
-    """Whether a primary lost some of them in a restart."""
+    """Whether a primary lost some of the writes by restarting without its data."""
     splits: Count = 0
+    """The number of split brains. `two_primaries_s` is the length of the longest."""
     two_primaries_s: Seconds = 0.0
     not_rejoined: tuple[str, ...] = ()
     """The members that may have diverged, and had not rejoined after full recovery."""
     read_only: bool = False
-    """Whether that left the primary with fewer replicas than it needs to acknowledge a write."""
+    """Whether the members in `not_rejoined` left the primary with too few replicas to accept writes."""
     reconnect_wait_s: Seconds = 0.0
-    """The longest wait of the application's client in which servers took writes for more than `convergence` allows."""
+    """The application's longest write outage in which servers accepted writes for over a failover deadline."""
 
     @classmethod
     def of(cls, table: Table) -> FailoverCost | None:
-        """Measures a run; None unless it has `replication`."""
+        """Measures the cost of a run's failovers, or returns None if the run has no primary and replicas."""
         if (settings := table.run.replication) is None:
             return None
-        acknowledged, lost = values.of(table).acknowledged, {one for loss in losses(table) for one in loss.values}
-        spans, is_known = windows(table, lost), bool(lost) or is_counted(table)
+        acknowledged, lost = values.of(table).acknowledged, {value for loss in losses(table) for value in loss.values}
+        spans, is_known = windows(table, lost), bool(lost) or has_final_primary_read(table)
         healed = Intervals([(table.shutdown_at, table.stopping_at)]) - table.when(*EFFECTS).may
         gone = tuple(host for _, end in healed.spans[-1:] for host in table.hosts("diverged", end - 1, end))
         return cls(
             Replication(**msgspec.structs.asdict(settings)),  # results do not use the history's keys
             acknowledged=len(acknowledged) if is_known else 0,
             lost=len(lost),
-            uncounted=int(bool(acknowledged) and not is_counted(table)),
+            uncounted=1 if acknowledged and not has_final_primary_read(table) else 0,
             windows=len(spans),
             window_s=max((window.length_s for window in spans), default=0.0),
-            own_loss=any(is_own_loss(table, window, lost) for window in spans),
+            own_loss=any(was_lost_in_restart(table, window, lost) for window in spans),
             diverged=has_diverged(table, lost),
-            splits=len(splits(table)),
-            two_primaries_s=max((split.length_s for split in splits(table)), default=0.0),
+            splits=len(split_brains(table)),
+            two_primaries_s=max((split.length_s for split in split_brains(table)), default=0.0),
             not_rejoined=gone,
             read_only=bool(gone) and len(table.run.voters) - len(gone) <= settings.replicas_required,
             reconnect_wait_s=_reconnect_wait_s(table),
@@ -242,7 +276,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def is_harmed(self) -> bool:
-        """Whether there is more to say than that no write was lost."""
+        """Whether there are lost or uncounted writes, a split brain, or a failure to rejoin or reconnect."""
         return bool(self.lost or self.uncounted or self.splits or self.not_rejoined or self.reconnect_wait_s)
 
     def __add__(self, other: FailoverCost | None) -> FailoverCost:
@@ -256,7 +290,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
         return FailoverCost(self.settings, not_rejoined=hosts, **fields)
 
     def describe(self, reported_codes: Collection[str] = ()) -> str:
-        """Returns sentences for a headline, less those that the violations with these codes say already.
+        """Describes the cost for a headline, leaving out what violations with the `reported_codes` already say.
 
         >>> FailoverCost(Replication(loss_setting="WAIT"), 900, 102, windows=1, window_s=8.2).describe()
         'Lost 102 of 900 acknowledged writes in a window of 8.20 s (configure WAIT to reduce this).'
@@ -264,14 +298,15 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
         return " ".join(self.sentences(reported_codes))
 
     def sentences(self, reported_codes: Collection[str] = ()) -> list[str]:
-        """Returns the sentences of `describe`. Any harm comes first."""
+        """Returns the sentences of `describe` as a list, with the bad news first."""
         return [f"{impact}{details}." for impact, details in self._sentences(reported_codes)]
 
     def describe_briefly(self) -> str:
-        """Returns `describe`, without the windows and the advice."""
+        """Describes the cost without the windows of lost writes and without advice."""
         return " ".join(f"{impact}." for impact, _ in self._sentences(()))
 
     def _sentences(self, reported_codes: Collection[str]) -> Iterator[tuple[str, str]]:
+        """Yields each sentence as (impact, details), without a period, skipping what `reported_codes` already cover."""
         settings = self.settings
         if self.lost and "lost-write" not in reported_codes:
             loss, length = describe_loss(self.lost, self.acknowledged, self.diverged, self.windows, self.window_s)
@@ -280,7 +315,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             runs = f" in {plural(self.uncounted, 'run')}" if self.acknowledged else ""
             yield f"Lost writes could not be counted{runs}", ", because no primary answered the final read"
         if self.splits and "two-primaries" not in reported_codes:
-            length = f"{f'{self.splits:,} times, for up to' if self.splits > 1 else 'for'}"
+            length = f"{self.splits:,} times, for up to" if self.splits > 1 else "for"
             split = f"Two primaries accepted writes {length} {format_duration(self.two_primaries_s)}"
             yield split, advice(settings.fencing_setting)
         if self.not_rejoined:
@@ -296,7 +331,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def describe_loss(lost: int, acknowledged: int, diverged: bool, windows: int, window_s: float) -> tuple[str, str]:
-    """Returns a sentence on lost writes, without its period, in two parts: how many, and for how long."""
+    """Describes lost writes in two parts, without a period: how many were lost, and over how much time."""
     loss = f"Lost {lost:,} of {plural(acknowledged, 'acknowledged write')}"
     if diverged:
         loss += " on the primary (the servers diverged)"
@@ -306,5 +341,5 @@ def describe_loss(lost: int, acknowledged: int, diverged: bool, windows: int, wi
 
 
 def advice(setting: str) -> str:
-    """Returns the words, after a space, that name a setting which would limit the damage; or nothing."""
+    """Returns " (configure SETTING to reduce this)", or "" if `setting` is empty."""
     return f" (configure {setting} to reduce this)" if setting else ""

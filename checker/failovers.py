@@ -1,17 +1,18 @@
-"""Counts the failovers that a run has judged (docs/checking.md, "Failovers").
+"""Counts the failovers that a run checked against a deadline (docs/checking.md, "Failovers").
 
-The model.  In a *failover*, a verified fault takes the leader away, and another host takes its place.
+In a *failover*, a verified fault takes the leader away, and another host takes its place.
 
 The rules:
 
-1.  Among servers, a fault takes the leader away if it leaves the leader in no healthy majority.  The failover is
-    complete when such a majority has another leader.  `checker.leases.figures` has the rule for a lease.
-2.  A leader that comes back, crashes by itself, is asked to step down or is removed makes no failover.
-3.  A failover counts only if `convergence` or `failover` is judged, since no bound applies otherwise.  Nor does the
-    promotion of a replica that was not due.
-4.  Without a failover, a run with `default_faults` is unknown.  Any other run says so in its headline.
+1.  Among servers, a fault takes the leader away if the leader is no longer part of a healthy majority. The failover is
+    complete when a healthy majority has another leader. `checker.leases.lease_stats` has the rule for a lease.
+2.  It is not a failover if the same leader returns, or if it crashes by itself, is asked to step down or is removed.
+3.  A failover counts only if `convergence` or `failover` is enforced, because otherwise no deadline applies. For the
+    same reason, the promotion of a replica does not count if it was not required.
+4.  A run with `default_faults` and no failover is inconclusive. Any other run says so in its headline.
 
-Example: n1 leads, and is killed.  If n2 leads next, that is a failover.  If n1 restarts and leads again, it is none.
+Example: n1 is the leader, and is killed. If n2 is the next leader, that is a failover. If n1 restarts and becomes the
+leader again, it is not.
 """
 
 from __future__ import annotations
@@ -27,16 +28,16 @@ from onethrone.checker.schema import RunOp
 
 NO_FAILOVER, NO_DEADLINE = "no-failover", "no-failover-deadline"
 CODES: Final = frozenset({NO_FAILOVER, NO_DEADLINE, "lead-never-moved", "no-long-fault"})
-"""The codes of the reasons that a run can have merely because it judged no failover."""
+"""The reason codes that an inconclusive run can have merely because it checked no failover."""
 
 
-def among_servers(table: Table) -> int:
-    """Returns the number of failovers in a group."""
+def count_among_servers(table: Table) -> int:
+    """Returns how often a verified fault took a group's leader away and a different server replaced it."""
     healthy_leaders = leaders(table).combine(
         certain_majority(table), lambda hosts, majority: hosts & majority.hosts if majority else NOBODY
     )
     settled = healthy_leaders.where() & converged(table, "recorded", "recorded")
-    deposed: dict[int, frozenset[str]] = {}  # by the time at which a healthy majority next has a leader
+    deposed: dict[int, frozenset[str]] = {}  # time of the next recovery -> the leaders that faults took away
     for fault in table.faults:
         before = leaders(table).at(fault.since - 1) or leaders(table).at(fault.since)
         if fault.is_request:
@@ -47,38 +48,41 @@ def among_servers(table: Table) -> int:
             if before & now.voters and not (now.expected and before & now.expected.hosts):
                 time = settled.first_from(fault.started.time)
                 deposed[time] = deposed.get(time) or before
-    return sum(
-        bool(old and healthy_leaders.at(time) - old) and _was_due(table, time)
-        for time, old in deposed.items()
-        if time < table.shutdown_at
-    )
+    failover_count = 0
+    for time, old_leaders in deposed.items():
+        if time < table.shutdown_at and old_leaders:
+            new_leaders = healthy_leaders.at(time) - old_leaders
+            if new_leaders and _was_due(table, time):
+                failover_count += 1
+    return failover_count
 
 
 def _was_due(table: Table, time: int) -> bool:
-    """Whether a bound ran until the last promotion before this time.  None does for a stale replica."""
+    """Returns False if the last promotion up to `time` was optional, as for a stale replica, and so had no deadline."""
     promotions = [since for _, extent in table.rows("primary") for since, _ in extent.sure if since <= time]
     return not promotions or conditions(table, "sure").at(max(promotions) - 1).expected is not None
 
 
 def _guarantee(run: RunOp) -> str:
+    """Returns the name of the guarantee that sets the failover deadline for this kind of run."""
     return "convergence" if run.lease is None else "failover"
 
 
 def count(run: RunOp, results: Mapping[str, Result]) -> int:
-    """Returns the number of failovers that were judged against a bound, given the results by promise."""
+    """Returns the number of failovers that were checked against a deadline, given the results by guarantee name."""
     return 0 if why_no_deadline(run) else int(results[_guarantee(run)].stats.get("failovers", 0))
 
 
 def why_no_deadline(run: RunOp) -> Reason | None:
-    """Returns why the run can judge no failover, whatever its faults do; None if it can."""
+    """Returns a reason if the run has no failover deadline and so cannot check a failover, or else None."""
     if _guarantee(run) not in run.unchecked:
         return None
     advice = f'add {_guarantee(run)} = "30s" (or your own deadline) under [guarantees] in a system file'
     return Reason(NO_DEADLINE, f"failovers of {run.cluster_under_test} cannot be checked without a deadline; {advice}")
 
 
-def why_none(run: RunOp) -> Reason:
-    """Returns the reason of a run that judged no failover, with the one thing to add."""
+def why_no_failover(run: RunOp) -> Reason:
+    """Returns the inconclusive reason for a run that checked no failover, with advice on what to add."""
     advice = f'add a schedule that kills the {run.words.leader} with until = "converged"'
     return why_no_deadline(run) or Reason(
         NO_FAILOVER, f"no fault caused a failover of {run.cluster_under_test}; {advice}"

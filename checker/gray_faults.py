@@ -1,20 +1,23 @@
-"""The faults that make a group gray, and the known limits that cover them (docs/checking.md, "Known limits").
+"""Describes the gray failures behind an outage, and matches known limits (docs/checking.md, "Known limits").
 
-The model.  In a violation's `faults`, each fault that leaves a member or link gray has these fields too:
+In a *gray failure*, a server or a link is degraded but not down. In a violation's `faults`, each fault that causes a
+gray failure has these additional fields:
 
-    class     "skewed clock", "bad disk", "throttled CPU", "one-way cut", "partial partition", "bad port", "bad link"
-              "wrong name", "stopped program" or "removed server"
-    members   the gray servers;   links   the gray links, each as [sender, receiver]
-    role      "leader" if a server that it was aimed at led when it began; otherwise "follower"
-    shape, port   as in its op;   until   when it ended, in nanoseconds of the run
+    class         "skewed clock", "bad disk", "throttled CPU", "one-way cut", "partial partition", "bad port",
+                  "bad link", "wrong name", "stopped program" or "removed server"
+    members       the degraded servers
+    links         the degraded links, each as [sender, receiver]
+    role          "leader" if one of its targets was the leader when it began, otherwise "follower"
+    shape, port   as in the fault's op
+    until         when it ended, in ns since the start of the run
 
-A *known limit* (`schema.KnownLimit`) is like pytest's `xfail`.  The rules:
+A *known limit* (`schema.KnownLimit`) is like pytest's `xfail`. The rules:
 
-1.  It covers a violation whose `faults` come from `beside`, if it matches a gray fault that had begun when the bound
-    ran out.  The run stays valid, and its summary begins with the outage.
-2.  It does not cover an outage that goes on for more than the bound after the last such fault has ended.  If only
-    the harsh reading does, or that fault was never verified, the run is unknown.
-3.  A history from before these rules could list no limit.  So such a violation only makes it unknown.
+1.  A limit covers a violation if it matches a gray failure that had begun when the deadline passed
+    (`faults_near_majority`). The run still passes, and its summary begins with the outage.
+2.  It does not cover an outage that continues for more than one deadline after the last such fault has ended. If that
+    happens only in the worst case, or if the fault was never verified, the run is inconclusive.
+3.  A history from before known limits existed could not list any. So such a violation only makes it inconclusive.
 
 >>> fault = {"fault": "f1", "f": "flap", "class": "bad link", "links": [["n1", "n2"], ["n2", "n1"]], "role": "leader"}
 >>> describe([fault]), to_toml(limit_of(fault | {"shape": "link"}))
@@ -29,21 +32,19 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.facts import members, sizes
-from onethrone.checker.facts.conditions import Majority, conditions
+from onethrone.checker.facts.conditions import HealthyMajority, conditions
 from onethrone.checker.facts.fact import ON_LINKS, SLOWING, Fact, Uncertainty
-from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Violation
+from onethrone.checker.results import Reason, ViolationRecord
 from onethrone.checker.schema import KnownLimit, RunOp
-from onethrone.checker.waits import Wait
+from onethrone.checker.waits import DutyWait
 
 REMOVED_SERVER = "removed server"
 KNOWN_LIMIT = "known-limit"
-"""The `explained_by` of a violation that a known limit covers.  The fault that matches is then the first of its
-`faults`.
-"""
+"""The `explained_by` of a violation that a known limit covers. The matching fault comes first in `faults`."""
 
 TOO_OLD = Reason("old-history", "this history was recorded before Onethrone checked gray failures")
 MAY_BE_LIMIT = Reason(
@@ -51,6 +52,7 @@ MAY_BE_LIMIT = Reason(
 )
 
 LINKS_NAMED_MAX = 3
+"""Maximum number of links that a message lists for one fault."""
 _CLASS_WORDS = {
     "bad disk": "faulty disk",
     "bad link": "faulty link",
@@ -66,16 +68,20 @@ _ON_HOSTS = {
     "data": "bad disk",
     "cpu": "throttled CPU",
 }
+"""Maps a fault's effect on a host to the `class` of the gray failure."""
 
 
-def uncertainties(table: Table, majority: Majority, since: int, until: int) -> Iterator[Uncertainty]:
-    """Applies rule 3 to a span of time, in ns."""
+def uncertainties(table: Table, majority: HealthyMajority, since: int, until: int) -> Iterator[Uncertainty]:
+    """Yields an uncertainty for a gray failure in this span, in ns, if the history predates known limits."""
     if majority.gray and table.run.known_limits is None:
         yield Uncertainty(TOO_OLD, ("wait",), since, until)
 
 
-def beside(table: Table, wait: Wait) -> list[dict[str, Any]]:
-    """Returns what was gray beside the majority before the bound of a wait ran out, as a violation's `faults`."""
+def faults_near_majority(table: Table, wait: DutyWait) -> list[dict[str, Any]]:
+    """Returns the gray failures that could disturb the healthy majority before a wait's deadline passed.
+
+    The entries have the format of `ViolationRecord.faults`. A removed server that is still running counts too.
+    """
     span, now = (wait.since, wait.overdue_at + 1), conditions(table, "sure").at(wait.overdue_at)
     if now.majority is None or not now.majority.is_gray:
         return []
@@ -88,14 +94,15 @@ def beside(table: Table, wait: Wait) -> list[dict[str, Any]]:
             if extent.may.overlapping(*span)
         ]
         if effects:
-            gray.append(_fields(table, fault, effects))
+            gray.append(_as_gray_failure(table, fault, effects))
     return [*gray, *(_removal(table, host, wait.overdue_at) for host in sorted(now.majority.lingering))]
 
 
-def _fields(table: Table, fault: Fault, effects: list[Fact]) -> dict[str, Any]:
+def _as_gray_failure(table: Table, fault: RecordedFault, effects: list[Fact]) -> dict[str, Any]:
+    """Describes a fault with these `effects` as a gray failure, in the format of `ViolationRecord.faults`."""
     value, kind = fault.value, min(effects).kind
     links = sorted({(fact.peer, fact.host) for fact in effects if fact.peer})
-    if any(fact.kind in ("name", "names") for fact in effects):  # from the host that asked
+    if any(fact.kind in ("name", "names") for fact in effects):  # These links start at the host that made the lookup.
         name, links = "wrong name", sorted((to, sender) for sender, to in links)
     elif kind == "drops":
         name = "partial partition" if all((to, sender) in links for sender, to in links) else "one-way cut"
@@ -114,6 +121,7 @@ def _fields(table: Table, fault: Fault, effects: list[Fact]) -> dict[str, Any]:
 
 
 def _removal(table: Table, host: str, time: int) -> dict[str, Any]:
+    """Describes a removed server that is still running at `time` as a gray failure, for `ViolationRecord.faults`."""
     changes = members.changes(table)
     removals = [op for op in changes.invokes.values() if (op.value.action, op.value.host) == ("remove", host)]
     op = max(removals, key=lambda op: (op.time <= time, op.value.change not in changes.failed, op.time))
@@ -124,26 +132,29 @@ def _removal(table: Table, host: str, time: int) -> dict[str, Any]:
 
 
 def _role(table: Table, hosts: Iterable[str], time: int) -> str:
+    """Returns "leader" if one of the hosts was the leader at `time`, in ns, and "follower" otherwise."""
     leading = table.when("leads", "established", of=frozenset(hosts)).recorded
     return "leader" if leading.touches(time, time) else "follower"
 
 
 def describe(faults: Iterable[Mapping[str, Any]], briefly: bool = False) -> str:
-    """Names the gray ones among a violation's `faults`.  `briefly` names only the first, for a headline."""
+    """Names the gray failures among a violation's `faults`. With `briefly`, names only the first, for a headline."""
     gray = [fault for fault in faults if "class" in fault]
     if briefly and gray:
         return _name(gray[0], 1)
-    names = [f"{_name(one, LINKS_NAMED_MAX)} ({one['f']} {one['fault']})" for one in gray]
+    names = [f"{_name(fault, LINKS_NAMED_MAX)} ({fault['f']} {fault['fault']})" for fault in gray]
     return join_with_and(names) or "a gray failure"
 
 
 def _name(fault: Mapping[str, Any], links_max: int) -> str:
+    """Returns a phrase for one gray failure, such as "a faulty disk on n2", listing at most `links_max` links."""
     if fault["class"] == REMOVED_SERVER:
         return f"the removed server {join_with_and(fault['members'])} still running"
     return f"a {_CLASS_WORDS.get(fault['class'], fault['class'])} {_place(fault, links_max)}"
 
 
 def _place(fault: Mapping[str, Any], links_max: int) -> str:
+    """Says where a gray failure is, such as "on n2" or "n1 -> n2". More than `links_max` links are summarized."""
     port = f"{fault['port']} " if "port" in fault else ""
     if "members" in fault:
         return f"on {join_with_and(fault['members'])}"
@@ -156,12 +167,12 @@ def _place(fault: Mapping[str, Any], links_max: int) -> str:
 
 
 def limit_of(fault: Mapping[str, Any]) -> KnownLimit:
-    """Returns the limit that would match a gray fault of a violation."""
+    """Returns the known limit that would match this gray failure from a violation's `faults`."""
     return KnownLimit(fault["f"], fault["role"], fault.get("shape", ""), fault.get("port"))
 
 
-def name_limit(outage: Violation) -> str:
-    """Names the known limit that covers an outage: "partition (deaf) on the leader"."""
+def name_limit(outage: ViolationRecord) -> str:
+    """Names the known limit that covers an outage, such as "partition (deaf) on the leader"."""
     limit = limit_of(outage.faults[0])
     details = ", ".join(filter(None, [limit.shape, f"port {limit.port}" if limit.port else ""]))
     fault_type = f"{limit.type} ({details})" if details else limit.type
@@ -169,14 +180,18 @@ def name_limit(outage: Violation) -> str:
 
 
 def to_toml(limit: KnownLimit) -> str:
-    """Returns a limit as an item of `known_limits`, in a plan or a system file."""
+    """Formats a known limit as an inline TOML table, for `known_limits` in a plan or a system file."""
     # Not `to_builtins`, which would write the history's key `kind`.
     fields = {key: value for key, value in msgspec.structs.asdict(limit).items() if value not in ("", None)}
     return "{ " + ", ".join(f"{key} = {msgspec.json.encode(value).decode()}" for key, value in fields.items()) + " }"
 
 
-def apply_limits(outage: Violation, run: RunOp) -> bool:
-    """Returns whether a known limit covers an outage, and marks it so.  Otherwise its message gets the line to add."""
+def apply_limits(outage: ViolationRecord, run: RunOp) -> bool:
+    """Returns True if one of the run's known limits covers the outage, and updates the outage in place.
+
+    A covered outage is marked with `KNOWN_LIMIT`. If no limit matches its gray failures, the outage's message gets the
+    `known_limits` line that would accept it.
+    """
     gray = [fault for fault in outage.faults if "class" in fault]
     listed = _listed(outage, run)
     if any(_covers(fault, outage) for fault in listed):
@@ -192,17 +207,23 @@ def apply_limits(outage: Violation, run: RunOp) -> bool:
     return outage.explained_by == KNOWN_LIMIT
 
 
-def uncertainty_of_limits(outage: Violation, run: RunOp, harsh_until: int) -> Reason | None:
-    """Applies rule 2 to an outage that may have lasted until this time, in ns."""
+def uncertainty_of_limits(outage: ViolationRecord, run: RunOp, worst_case_until: int) -> Reason | None:
+    """Returns a reason if a known limit seems to cover an outage but might not, or else None.
+
+    That happens if the matching fault was never verified, or if the outage may have outlasted the fault by more than
+    one deadline. `worst_case_until` is the latest time at which the outage may have ended, in ns.
+    """
     covering = [fault for fault in _listed(outage, run) if _covers(fault, outage)]
-    is_sure = any(fault["surely"] and _covers(fault, outage, harsh_until) for fault in covering)
+    is_sure = any(fault["surely"] and _covers(fault, outage, worst_case_until) for fault in covering)
     return MAY_BE_LIMIT if covering and not is_sure else None
 
 
-def _listed(outage: Violation, run: RunOp) -> list[dict[str, Any]]:
+def _listed(outage: ViolationRecord, run: RunOp) -> list[dict[str, Any]]:
+    """Returns the outage's gray failures that match one of the run's known limits."""
     return [fault for fault in outage.faults if "class" in fault and limit_of(fault) in (run.known_limits or ())]
 
 
-def _covers(fault: Mapping[str, Any], outage: Violation, until: int = 0) -> bool:
+def _covers(fault: Mapping[str, Any], outage: ViolationRecord, until: int = 0) -> bool:
+    """Returns True if the outage ended at most one deadline after the fault did. A later `until` extends the outage."""
     ended: int = fault.get("until", FOREVER)
     return max(until, outage.until or 0) - ended <= outage.numbers["deadline_s"] * 1e9

@@ -1,7 +1,7 @@
 """Merges the results of several groups, each of which elects its own leader, into the results of the run.
 
-A promise is broken if it is broken in any group, and holds if it holds in all that could be judged (docs/checking.md,
-"Groups").  Statistics are added up, except for bounds and longest times, of which the maximum is taken.
+A guarantee fails if it fails in any group, and passes if it passes in every group that could be checked
+(docs/checking.md, "Groups"). Statistics are summed, except for deadlines and longest times, which keep their maximum.
 
     >>> one = Result("epochs", True, stats={"reports": 3})
     >>> two = Result("epochs", "unknown", [], 0, [Reason("x", "none")])
@@ -17,14 +17,14 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, Violation, not_reported
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, ViolationRecord, not_reported
 
 NAMED_MAX = 5
 """Maximum number of groups that a reason names."""
 
 
 def combine(verdicts: Iterable[Valid]) -> Valid:
-    """Merges verdicts: invalid beats unknown, and unknown beats valid, as in Jepsen's `merge-valid`."""
+    """Returns the worst verdict: failed, then inconclusive, then passed, as in Jepsen's `merge-valid`."""
     outcomes = list(verdicts)
     if False in outcomes:
         return False
@@ -32,27 +32,27 @@ def combine(verdicts: Iterable[Valid]) -> Valid:
 
 
 class GroupVerdict(msgspec.Struct, omit_defaults=True):
-    """The verdict on one group, in brief."""
+    """A short summary of the verdict on one group."""
 
     valid: Valid
     violated: list[str]
-    """The judged promises that it broke."""
+    """The enforced guarantees that the group violated."""
     epochs: int
     longest_without_leader_s: float
-    """The longest wait that was judged."""
+    """The longest wait for a leader that counted against the deadline."""
     longest_leaderless_s: float
-    """The longest real time without a leader, after the first one."""
+    """The longest time without a leader after startup, whatever the cause."""
     label: str = ""
-    """What people call it, such as "stream orders", if its own name says little."""
+    """A readable name, such as "stream orders", for a group whose own name is cryptic."""
 
 
 def group_verdicts(
     by_group: Mapping[str | None, Mapping[str, Result]], labels: Mapping[str, str]
 ) -> dict[str, GroupVerdict]:
-    """Returns the verdict of each named group.  `by_group` maps group -> promise -> result."""
+    """Returns the verdict on each named group. `by_group` maps group -> guarantee -> result."""
     return {
         group: GroupVerdict(
-            combine(result.valid for result in results.values() if result.decides),
+            combine(result.valid for result in results.values() if result.affects_verdict),
             [result.name for result in results.values() if result.checked and result.valid is False],
             results["unique-leader"].stats["epochs"],
             results["convergence"].stats.get("longest_without_leader_s", 0.0),
@@ -67,12 +67,12 @@ def group_verdicts(
 def merge_all(
     guarantees: Iterable[str], by_group: Mapping[str | None, Mapping[str, Result]], labels: Mapping[str, str]
 ) -> dict[str, Result]:
-    """Returns the run's result for each promise.
+    """Returns the whole run's result for each guarantee, by merging the results of its groups.
 
     Args:
-        guarantees: The names of the run's promises, in order.
-        by_group: Group -> promise -> result.  The key None has the promises that belong to no group.
-        labels: What people call some of the groups.
+        guarantees: The names of the run's guarantees, in order.
+        by_group: Maps group -> guarantee -> result. The key None holds the results that belong to no group.
+        labels: Readable names for some of the groups.
     """
     merged = {}
     for name in guarantees:
@@ -87,9 +87,9 @@ def merge_all(
 
 
 def merge(guarantee: str, results: Mapping[str, Result], labels: Mapping[str, str]) -> Result:
-    """Merges one promise's `results`, by group.  Messages get the group's name."""
+    """Merges one guarantee's results, given by group, into one result whose messages name the groups."""
     checked = {group: result for group, result in results.items() if result.checked}
-    checked = {group: result for group, result in checked.items() if result.decides} or checked
+    checked = {group: result for group, result in checked.items() if result.affects_verdict} or checked
     violations = _merge_violations({group: result.violations for group, result in results.items()}, labels)
     known_limits = _merge_violations({group: result.known_limits for group, result in results.items()}, labels)
     dns_outages = _merge_violations({group: result.dns_outages for group, result in results.items()}, labels)
@@ -108,18 +108,22 @@ def merge(guarantee: str, results: Mapping[str, Result], labels: Mapping[str, st
     )
 
 
-def _merge_violations(by_group: Mapping[str, list[Violation]], labels: Mapping[str, str]) -> list[Violation]:
-    """All by time, each with its group."""
+def _merge_violations(
+    by_group: Mapping[str, list[ViolationRecord]], labels: Mapping[str, str]
+) -> list[ViolationRecord]:
+    """Returns copies of all groups' violations, sorted by time, each labeled with its group."""
     violations = [
-        msgspec.structs.replace(one, message=f"{one.message} ({_list_groups([group], labels)})", group=group)
+        msgspec.structs.replace(
+            violation, message=f"{violation.message} ({_list_groups([group], labels)})", group=group
+        )
         for group, of_group in by_group.items()
-        for one in of_group
+        for violation in of_group
     ]
     return sorted(violations, key=lambda violation: violation.time)
 
 
 def _merge_reasons(results: Mapping[str, Result], labels: Mapping[str, str]) -> list[Reason]:
-    """Each reason once, with the groups that have it."""
+    """Returns each distinct inconclusive reason once, labeled with the groups that have it."""
     groups_by_reason: dict[Reason, list[str]] = {}
     for group, result in results.items():
         for reason in result.inconclusive:
@@ -133,23 +137,30 @@ def _merge_reasons(results: Mapping[str, Result], labels: Mapping[str, str]) -> 
 
 
 def _list_groups(groups: list[str], labels: Mapping[str, str]) -> str:
+    """Names up to `NAMED_MAX` groups for a message, such as "groups a, b", and counts the rest."""
     more = len(groups) - NAMED_MAX
     names = ", ".join(labels.get(group, group) for group in groups[:NAMED_MAX])
-    noun = "" if groups[0] in labels else "groups " if len(groups) > 1 else "group "
-    return noun + names + (f" and {more} more" if more > 0 else "")
+    if groups[0] not in labels:  # A label, such as "stream orders", already includes a noun.
+        names = f"groups {names}" if len(groups) > 1 else f"group {names}"
+    return f"{names} and {more} more" if more > 0 else names
 
 
 def _merge_stats(stats: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
+    """Merges the groups' statistics: deadlines and longest times keep their maximum, and other numbers are summed."""
     merged: dict[str, Any] = {}
-    for one in stats:
-        if "leaderless_from_s" in one and one["longest_leaderless_s"] > merged.get("longest_leaderless_s", -1):
-            merged["leaderless_from_s"] = one["leaderless_from_s"]
-        for name, number in one.items():
+    for of_group in stats:
+        # The start of the longest outage must come from the same group as its length.
+        if "leaderless_from_s" in of_group and of_group["longest_leaderless_s"] > merged.get(
+            "longest_leaderless_s", -1
+        ):
+            merged["leaderless_from_s"] = of_group["leaderless_from_s"]
+        for name, number in of_group.items():
             if name == "leaderless_from_s":
                 continue
             if isinstance(number, dict):
                 merged[name] = _merge_stats([merged.get(name, {}), number])
-                continue
-            greatest = name.startswith(("longest", "deadline"))
-            merged[name] = max(merged.get(name, 0), number) if greatest else merged.get(name, 0) + number
+            elif name.startswith(("longest", "deadline")):
+                merged[name] = max(merged.get(name, 0), number)
+            else:
+                merged[name] = merged.get(name, 0) + number
     return {name: round(number, 3) if isinstance(number, float) else number for name, number in merged.items()}

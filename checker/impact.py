@@ -1,14 +1,15 @@
-"""The damage of a run in plain words: one short sentence for each type of violation, worst first.
+"""Describes the impact of a run's violations: one short sentence per violation type, worst first.
 
-Each type of violation makes its sentence from the fields of the violations, in the system's own words.  Wrong data is
-worst, then two leaders, then the broken rules that make those possible, then missed bounds.  Of two violations of one
-type, the one that lost more, lasted longer or was staler is worse, and otherwise the earlier one.  `ViolationType`
-declares all of that.
+Each `ViolationType` builds its sentence from the fields of the violations, in the system's own words, and declares how
+bad it is. Wrong data is worst, then two leaders, then the protocol violations that can lead to either, then missed
+deadlines. Within one type, the violation that lost more, lasted longer or was more stale is worse. Ties go to the
+earlier violation.
 
->>> two = Violation("unique-leader", "", [], ["n1", "n2"], [], 16, code="two-leaders", numbers={"epoch": 1})
->>> lost = Violation("durability", "", [], ["n1"], [], 63, code="lost-write", numbers={"lost": 35, "acknowledged": 164})
+>>> two = ViolationRecord("unique-leader", "", [], ["n1", "n2"], [], 16, code="two-leaders", numbers={"epoch": 1})
+>>> counts = {"lost": 35, "acknowledged": 164}
+>>> lost = ViolationRecord("durability", "", [], ["n1"], [], 63, code="lost-write", numbers=counts)
 >>> results = [Result("unique-leader", False, [two]), Result("durability", False, [lost])]
->>> [damage.text for damage in impact_of(results, Vocabulary(epoch="term"))]
+>>> [impact.text for impact in impact_of(results, Vocabulary(epoch="term"))]
 ['Lost 35 of 164 acknowledged writes.', 'Two leaders in term 1.']
 """
 
@@ -21,12 +22,12 @@ from typing import NamedTuple
 from onethrone.checker import catalog
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Result, Violation
+from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import Phrases, name_servers
 
 REFUSED_DATA, NOT_REJOINED = "refused-data", "not-rejoined"
-"""The codes that only the damage of a data fault has.  Its other codes are those of violations."""
+"""The codes that only occur in the impact of a data fault. Its other entries use the codes of violations."""
 
 _FAULT_SENTENCES = {
     REFUSED_DATA: "{} refused to run with the modified data.",
@@ -34,35 +35,36 @@ _FAULT_SENTENCES = {
 }
 
 
-class Impact(NamedTuple):
-    """The violations of one type, in one sentence."""
+class ImpactSentence(NamedTuple):
+    """One sentence that summarizes all violations of one type."""
 
     text: str
-    """With its period."""
+    """The sentence, with its period."""
     code: str
-    """The code of their type."""
+    """The code of the violation type."""
     violation: int
-    """The number of the worst of them, counting from 1 in the order of `worst_first`."""
+    """The position of the worst of these violations in `worst_first`, counting from 1."""
 
 
-def worst_first(results: Iterable[Result]) -> list[Violation]:
-    """Returns the listed violations of the judged promises, worst first."""
+def worst_first(results: Iterable[Result]) -> list[ViolationRecord]:
+    """Returns the listed violations of the enforced guarantees, worst first."""
 
-    def badness(violation: Violation) -> tuple[float, ...]:
+    def badness(violation: ViolationRecord) -> tuple[float, ...]:
         kind = catalog.violation_types().get(violation.code)
         extent = () if kind is None else kind.extent(violation)
         return *catalog.impact_rank(violation.guarantee, violation.code), *(-part for part in extent), violation.time
 
-    return sorted((v for r in results if r.checked and r.valid is False for v in r.violations), key=badness)
+    failed = [result for result in results if result.checked and result.valid is False]
+    return sorted((violation for result in failed for violation in result.violations), key=badness)
 
 
-def impact_of(results: Sequence[Result], words: Vocabulary) -> list[Impact]:
-    """Returns a sentence for each type of violation among the judged promises, worst first; none if all held."""
+def impact_of(results: Sequence[Result], words: Vocabulary) -> list[ImpactSentence]:
+    """Returns one sentence for each type of violation of an enforced guarantee, worst first."""
     by_name = {result.name: result for result in results}
     impact, number = [], 1
     for (guarantee, code), same in groupby(worst_first(results), key=lambda v: (v.guarantee, v.code)):
         violations = list(same)
-        impact.append(Impact(_sentence(Phrases(violations, by_name[guarantee], words)), code, number))
+        impact.append(ImpactSentence(_sentence(Phrases(violations, by_name[guarantee], words)), code, number))
         number += len(violations)
     return impact
 
@@ -79,17 +81,18 @@ def name_cluster(sentence: str, code: str, cluster: str) -> str:
     return violation_type.headline.format(cluster=cluster, impact=sentence[:1].lower() + sentence[1:])
 
 
-def describe_causes(impact: Sequence[Violation]) -> str:
-    """Names the data faults behind this damage: "the wipe fault on n2 (f1)", or "4 data faults on n2"."""
-    causes = {(fault["fault"], fault["f"], host) for one in impact for fault in one.faults for host in fault["hosts"]}
+def describe_causes(impact: Sequence[ViolationRecord]) -> str:
+    """Names the data faults behind these findings: "the wipe fault on n2 (f1)", or "4 data faults on n2"."""
+    faults = [fault for finding in impact for fault in finding.faults]
+    causes = {(fault["fault"], fault["f"], host) for fault in faults for host in fault["hosts"]}
     names, fault_types, hosts = (sorted({cause[part] for cause in causes}) for part in range(3))
     if len(names) == 1:
         return f"the {fault_types[0]} fault on {join_with_and(hosts)} ({names[0]})"
     return f"{len(names)} data faults on {join_with_and(hosts)}"
 
 
-def fault_impact_of(impact: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> list[str]:
-    """Returns a sentence for each type of damage in `Verdict.fault_impact`, worst first."""
+def fault_impact_of(impact: Sequence[ViolationRecord], results: Sequence[Result], words: Vocabulary) -> list[str]:
+    """Returns one sentence for each type of finding in `impact`, such as `Verdict.fault_impact`, worst first."""
     stats = {result.name: result.stats for result in results}
     ordered = worst_first([Result("", False, list(impact))])
     sentences = []
@@ -103,15 +106,16 @@ def fault_impact_of(impact: Sequence[Violation], results: Sequence[Result], word
     return sentences
 
 
-def _sentence(of: Phrases) -> str:
-    worst, count, groups = of.worst, of.result.violation_count, of.groups
+def _sentence(phrases: Phrases) -> str:
+    """Returns the impact sentence for the violations of one type, with their count or their groups if useful."""
+    worst, count, groups = phrases.worst, phrases.result.violation_count, phrases.groups
     if worst.code.startswith(PREFIX):
         return f"Your guarantee {worst.guarantee} was violated{f' {count:,} times' if count > 1 else ''}."
     if worst.code not in catalog.violation_types():  # from a version without codes, or a later one
         return f"The {worst.guarantee} guarantee was violated."
-    text = catalog.violation_types()[worst.code].impact(of)
-    if worst.since is not None and len(of.violations) > 1:
-        return f"{text} ({'one' if of.at_least else 'the longest'} of {count:,} occurrences)."
+    text = catalog.violation_types()[worst.code].impact(phrases)
+    if worst.since is not None and len(phrases.violations) > 1:
+        return f"{text} ({'one' if phrases.at_least else 'the longest'} of {count:,} occurrences)."
     if len(groups) > 1:
-        return f"{text} in {of.at_least}{plural(len(groups), of.words.group)}."
-    return f"{text} ({of.words.group} {worst.group})." if groups else f"{text}."
+        return f"{text} in {phrases.at_least}{plural(len(groups), phrases.words.group)}."
+    return f"{text} ({phrases.words.group} {worst.group})." if groups else f"{text}."

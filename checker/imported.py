@@ -1,7 +1,7 @@
-"""What a history says about itself if it was made from logs: the `imported` field of the op `run`.
+"""Describes where a history that was imported from logs came from. This is the `imported` field of the `run` op.
 
-Nobody knows which faults were active in such a history, or how far apart the clocks of its hosts were.  So only
-`unique-leader` is judged, which needs neither, and the verdict is never valid (docs/checking.md, "Imported histories").
+Logs do not show which faults were active, or exactly how far apart the hosts' clocks were. So only `unique-leader` is
+checked, which needs neither, and the run can never pass (docs/checking.md, "Imported histories").
 """
 
 from __future__ import annotations
@@ -14,55 +14,55 @@ from onethrone.checker.history.op import Time
 
 
 class ImportedFile(msgspec.Struct):
-    """What became of one file.  Each of its `lines` is either `understood` or `skipped`."""
+    """How one log file was read. Each of its `lines` is counted as either `understood` or `skipped`."""
 
     path: str
     system: str = ""
-    """The system that it was taken for; empty if none was recognized."""
+    """The system that was recognized as the file's source, or "" if none was."""
     envelope: str = ""
     layout: str = ""
     servers: list[str] = []
-    """The hosts whose lines it has."""
+    """The hosts whose lines are in the file."""
     lines: int = 0
     understood: int = 0
     skipped: dict[str, int] = {}
-    """The number of lines by reason, which is a phrase such as "not about elections"."""
+    """The number of skipped lines for each reason, such as "not about elections"."""
     zone: Literal["stated", "given", "assumed"] = "stated"
-    """Whether the file states its time zone, the user gave it, or we took it for UTC."""
+    """Whether the time zone was stated in the file, given by the user, or assumed to be UTC."""
     year: Literal["stated", "given", "assumed"] = "stated"
     resolution_ns: int = 0
-    """The unit of the last digit of its coarsest timestamp."""
+    """The precision of the file's coarsest timestamp."""
     notes: list[str] = []
     """Anything else that the user should know, such as that the file is truncated, or why it was not read."""
 
 
 class ImportedClock(msgspec.Struct):
-    """How far a host's clock was ahead of the reference host's, in nanoseconds, as cause and effect bound it."""
+    """How far a host's clock was ahead of the reference host's clock, in ns, inferred from cause and effect."""
 
     offset_ns: int = 0
-    """The best estimate.  It was subtracted from the host's times."""
+    """The best estimate of the offset. It was subtracted from the host's timestamps."""
     min_ns: int | None = None
     max_ns: int | None = None
-    """None if nothing bounds it on that side.  `time_error` then covers only the other side."""
+    """The limits of the offset. If one is None, it is unknown, and `time_error` covers only the other side."""
     contradictory: bool = False
-    """Whether no constant offset fits all its lines, so that the clock must have jumped or drifted."""
+    """Whether no constant offset fits all of the host's lines, so its clock must have jumped or drifted."""
     steps: int = 0
-    """How often its log goes back in time.  The offset is that of its longest stretch."""
+    """How often the host's log jumps back in time. The offset applies to the longest stretch without a jump."""
 
     @property
     def is_bounded(self) -> bool:
-        """Whether `time_error` is a true bound for this host."""
+        """Whether the offset has consistent lower and upper limits, so that `time_error` can be trusted."""
         return self.min_ns is not None and self.max_ns is not None and not self.contradictory
 
 
 class ImportedServer(msgspec.Struct):
-    """A server of the ensemble, as the logs know it."""
+    """What the logs reveal about one server of the cluster."""
 
     names: list[str] = []
-    """Everything that the logs call it: ids, names and addresses."""
+    """All IDs, names and addresses that the logs use for the server."""
     since: Time | None = None
     until: Time | None = None
-    """The times of its first and its last line, in nanoseconds of the history; None if it has no log."""
+    """The times of the server's first and last line, in ns since time 0, or None if it has no log."""
 
 
 class Imported(msgspec.Struct):
@@ -73,18 +73,18 @@ class Imported(msgspec.Struct):
     """The wall time of time 0 on the reference host's clock, in nanoseconds since 1970."""
     title: str = ""
     run_as: str = ""
-    """The system that a run can start to repeat the incident; empty if there is none."""
+    """The system to run in order to reproduce the incident, or "" if there is none."""
     version: str = ""
     """The last release that a server logged."""
     zone: str = ""
-    """The zone that the user gave, such as "Europe/Berlin" or "+02:00".  Without one, show times as UTC."""
+    """The zone that the user gave, such as "Europe/Berlin" or "+02:00". Without one, show times as UTC."""
     files: list[ImportedFile] = []
     servers: dict[str, ImportedServer] = {}
     reference: str = ""
-    """The host by whose clock the history's times go."""
+    """The host whose clock defines the times in the history."""
     clocks: dict[str, ImportedClock] = {}
-    """For each host that has a log."""
+    """The clock offset of each host that has a log."""
     assumptions: list[str] = []
-    """Whole sentences."""
+    """What the importer had to assume, as complete sentences."""
     has_quorum: bool = True
-    """False if a leader needs no followers, as the holder of a lock does not."""
+    """False if a leader needs no followers, like the holder of a lock."""

@@ -1,14 +1,14 @@
-"""What a built-in promise is: one `Guarantee`, which stands as `GUARANTEE` at the end of its module.
+"""Defines how a built-in guarantee is declared: as a `Guarantee` named `GUARANTEE`, at the end of its own module.
 
-The model.  A `Guarantee` holds everything that the rest of Onethrone knows about a promise: its name and statement, how
-it is checked, the types of its violations, and its sentences.  `checker.catalog` lists the modules.  Verdicts, reports,
-campaigns, system files and `onethrone list` derive what they need from there.
+A `Guarantee` holds everything that the rest of Onethrone knows about it: its name and statement, how it is checked, its
+violation types, and its sentences. `checker.catalog` lists the modules. Verdicts, reports, campaigns, system files and
+`onethrone list` all take what they need from there.
 
-Its `check` is a pure function from the table of facts to a result.  It reports through `checker.findings`, and measures
+Its `check` is a pure function from the table of facts to a result. It reports through `checker.findings`, and measures
 time with `checker.waits`.
 
-A promise that lacks something, or contradicts itself, fails as its module is imported.  CONTRIBUTING.md, "Add a
-promise", has a whole example.
+An incomplete or inconsistent declaration raises an error when its module is imported. CONTRIBUTING.md, "Add a
+guarantee", has a complete example.
 """
 
 from __future__ import annotations
@@ -16,52 +16,58 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, get_args
+from typing import Any, Literal, NamedTuple, get_args
 
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
-from onethrone.checker.results import Result, Severity, Violation
+from onethrone.checker.facts.table import Table
+from onethrone.checker.results import Result, Severity, ViolationRecord
 from onethrone.checker.vocabulary import ZAB
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
-if TYPE_CHECKING:  # parsing needs the names of the promises, and the table needs parsing
-    from onethrone.checker.facts.table import Table
-
 Category = Literal["safety", "liveness"]
-"""Safety: a report can break it, and nothing repairs it later.  Liveness: it breaks when something does not happen
-within a bound."""
+"""Safety: something bad happened, and nothing can undo it. Liveness: something did not happen within a deadline."""
 
 Need = Literal["epochs", "votes", "disk", "restarts", "internals", "clients", "appends", "deadlines", "step-downs"]
-"""What a system must provide, beyond who leads: the epoch of each leader; each server's vote; the disk of a server that
-died; its epoch across restarts; a leader's evidence; clients that write and read; clients that append to lists; the
-timeouts from which bounds follow; a report when a leader gives up."""
+"""What a system must provide for a guarantee to be checked, beyond who the leader is.
+
+    epochs       the epoch of each leader
+    votes        each server's vote
+    disk         the contents of a dead server's disk
+    restarts     a server's epoch across restarts
+    internals    a leader's evidence for its election
+    clients      clients that write and read
+    appends      clients that append to lists
+    deadlines    the timeouts from which deadlines are derived
+    step-downs   a report when a leader steps down
+"""
 
 DataFaultRule = Literal["forgotten state", "second leader", "outdated leader", "corrupt read", "outage", "refusal"]
-"""How a fault that changed a server's data can explain a violation (`checker.facts.forgetting.impact`)."""
+"""How a fault that changed a server's data can explain a violation (`checker.fault_impact`)."""
 
 
 class DeadlineSpec(NamedTuple):
-    """The time bound that every system states for a promise."""
+    """Where to find a guarantee's deadline, and the measurement that is compared with it."""
 
     key: str
-    """Its field in `schema.Deadlines`."""
+    """The name of the deadline's field in `schema.Deadlines`."""
     longest_stat: str
-    """The key of `Result.stats` that has the longest time which was held against it."""
+    """The key in `Result.stats` of the longest time that counted against the deadline."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class ViolationType:
-    """One way in which a promise can break.
+    """One way in which a guarantee can be violated.
 
     Attributes:
-        code: Its stable name.  Programs group and compare failures by it, never by a message.
-        severity: How bad it is.
-        title: What happened, for a list of many runs: "a server crashed".
-        impact: Returns what all violations of this type did to one run, for the headline, without a period.
+        code: The type's stable name. Programs group and compare failures by code, never by message.
+        severity: How bad such a violation is.
+        title: What happened, for a list of many runs, such as "a server crashed".
+        impact: Returns a sentence for the headline, without a period, about all violations of this type in one run.
         headline: How the terminal's headline names the cluster, such as "{cluster} had {impact}". The impact then
             starts in lowercase. Empty if the impact has a subject of its own.
-        rank: Its place among the types of the same severity.  The lowest is the worst.
-        extent: Returns a key that is greater for the worse of two violations.  Of equal ones, the earlier is worse.
-        data_fault_rule: How a data fault can explain it.  Without a rule, it counts in spite of such faults.
+        rank: The order among types of the same severity. The lowest rank is the worst.
+        extent: Returns a key that is greater for the worse of two violations. In a tie, the earlier violation is worse.
+        data_fault_rule: How a data fault can explain such a violation. Without a rule, it counts despite data faults.
     """
 
     code: str
@@ -70,7 +76,7 @@ class ViolationType:
     impact: Callable[[Phrases], str]
     headline: str = ""
     rank: int = 1000
-    extent: Callable[[Violation], tuple[float, ...]] = lambda _: ()
+    extent: Callable[[ViolationRecord], tuple[float, ...]] = lambda _: ()
     data_fault_rule: DataFaultRule | None = None
 
     def __post_init__(self) -> None:
@@ -78,37 +84,38 @@ class ViolationType:
         _check_choice(self.code, "severity", self.severity, Severity)
 
 
-def by_number(name: str) -> Callable[[Violation], tuple[float, ...]]:
-    """Returns a `ViolationType.extent` that compares one of the `Violation.numbers`."""
+def by_number(name: str) -> Callable[[ViolationRecord], tuple[float, ...]]:
+    """Returns a `ViolationType.extent` function that ranks violations by the named entry of their `numbers`."""
     return lambda violation: (violation.numbers.get(name, 0),)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Guarantee:
-    """The declaration of a built-in promise.  The first five fields are required.
+    """The declaration of a built-in guarantee. The first five fields are required.
 
-    Texts may contain `{leader}` and `{epoch}`, which become the system's own words.
+    Texts may contain `{leader}` and `{epoch}`, which are replaced with the system's own words.
 
     Attributes:
-        name: What results, options and system files call it.
-        statement: What it promises, as one sentence.
-        category: Results and summaries list safety first, then liveness.
-        check: Judges a table.
-        violation_types: The ways in which it can break.
-        needs: What a system must provide for it.  System files and attached servers cannot provide everything.
-        opt_in: Whether it is judged only for a system that claims it.  Otherwise a system has to disclaim it.
-        presumed: Whether a system file makes it without a claim.  A run that judges nothing else is not valid.
-        declared_with: The promise whose bound it shares.  A system makes both or neither.
-        needs_faults: Whether it can only be judged if the faults are known, which they are not in imported logs.
+        name: The guarantee's name in results, options and system files.
+        statement: What is guaranteed, as one sentence.
+        category: "safety" or "liveness". Results and summaries list safety first.
+        check: Checks the guarantee against a table of facts.
+        violation_types: The ways in which it can be violated.
+        needs: What a system must provide for it. System files and attached servers cannot provide everything.
+        opt_in: Whether it is only enforced for a system that declares it. Otherwise a system has to opt out.
+        presumed: Whether it is enforced for every system file without being declared. A run that checks nothing else
+            is inconclusive.
+        declared_with: Another guarantee whose deadline it shares. Either both are enforced or neither is.
+        needs_faults: Whether it can only be checked if the faults are known, which they are not in imported logs.
         election: The kind of election that it applies to.
-        per_group: Whether `check` gets the table of each group in turn.  Otherwise it gets that of the run.
-        deadline: Its time bound, if systems state one.
-        warns_if_unenforced: Returns whether the summary mentions the violations in a result that is not judged.
-        stat_labels: Labels for those keys of `Result.stats` that do not explain themselves.
-        condition: What lasts during a violation that has a span, for the timeline: "no agreement on a {leader}".
-        held: Returns a clause for the summary of a valid run in which it held.
-        unharmed: Returns a sentence for the report of an invalid run in which it held; or nothing.
-        remark: Returns sentences for the summary of any run; or nothing.
+        per_group: Whether `check` is called with the table of each group. Otherwise it gets the table of the whole run.
+        deadline: Its deadline, if systems state one.
+        warns_if_unenforced: Returns whether the summary should mention a result's violations if it is not enforced.
+        stat_labels: Display labels for the keys of `Result.stats` that are not self-explanatory.
+        condition: The timeline's label for a violation that lasts a while, such as "no agreement on a {leader}".
+        held: Returns a clause for the summary of a passed run in which the guarantee held.
+        unharmed: Returns a sentence for the report of a failed run in which the guarantee held, or "".
+        remark: Returns sentences for the summary of any run, or "".
     """
 
     name: str
@@ -133,7 +140,7 @@ class Guarantee:
 
     @property
     def needs_election(self) -> bool:
-        """Whether it is about votes and their epochs, which a primary and its replicas do not have."""
+        """Whether the guarantee is about votes and their epochs, which a primary and its replicas do not have."""
         return not {"votes", "disk", "restarts", "internals"}.isdisjoint(self.needs)
 
     def __post_init__(self) -> None:
@@ -152,10 +159,12 @@ class Guarantee:
 
 
 def _check_name(what: str, name: str) -> None:
+    """Raises ValueError unless `name` is lowercase words joined by hyphens. `what` describes it in the message."""
     if not re.fullmatch(r"[a-z0-9]+(-[a-z0-9]+)*", name):
         raise ValueError(f"the {what} {name!r} must be lowercase words joined by hyphens, such as 'two-leaders'")
 
 
 def _check_choice(name: str, key: str, value: str, choices: Any) -> None:
+    """Raises ValueError unless `value`, the field `key` of the declaration `name`, is in the Literal type `choices`."""
     if value not in get_args(choices):
         raise ValueError(f"{name}: {key} must be one of {', '.join(get_args(choices))}, not {value!r}")

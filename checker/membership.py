@@ -1,17 +1,17 @@
-"""Who is a member, and who votes, at each instant (docs/checking.md, "Changes of membership").
+"""Tracks which hosts are members and voters while membership changes (docs/checking.md, "Membership changes").
 
-The model.  A run declares all its hosts at the start, spare ones too.  A host is a *voter*, a *learner*, or no member.
-A *change* gives one host another role.  The controller records it as the op `reconfigure`, and records what each server
-lists as its configuration as the op `members`.  While a change is *undecided*, its host has more than one possible
-role, so there are several possible configurations.  An accusation must hold under all of them.
+A run declares all its hosts at the start, including spares. A host is a *voter*, a *learner*, or not a member. A
+*change* gives one host a different role. The controller records each change as a `reconfigure` op, and each server's
+member list as a `members` op. While a change is *undecided*, its host has more than one possible role, so there are
+several possible configurations. A violation is only reported if it is a violation in all of them.
 
 The rules:
 
-1.  A change is undecided from its `invoke` on.  Its `ok` does not decide it: other voters may not know it yet.
+1.  A change is undecided from its `invoke` on. Its `ok` does not decide it: other voters may not know it yet.
 2.  It is decided when every running voter of the new configuration has listed it since, and those are a majority.
     A server whose removal the system has accepted does not count: it may be gone before it has listed anything.
-3.  A list without it decides nothing, since it may still commit.  So a list that the host's earlier role explains as
-    well counts only after the change's `ok`.
+3.  A member list that does not show the change decides nothing, because the change may still commit. If the host may
+    already have had the new role before, a list that shows it counts only after the change's `ok`.
 4.  A change that the system refused (`fail`) did not happen.
 
 Example: n4 joins three voters.
@@ -49,12 +49,16 @@ ROLE_AFTER: Mapping[str, MemberRole] = {"add-voter": VOTER, "add-learner": LEARN
 
 
 def role_in(members: Members, host: str) -> MemberRole:
-    """The role that a list of members gives a host."""
-    return VOTER if host in members.voters else LEARNER if host in members.learners else NONE
+    """Returns the role that a member list gives to a host."""
+    if host in members.voters:
+        return VOTER
+    return LEARNER if host in members.learners else NONE
 
 
 @dataclass(eq=False)
 class _Undecided:
+    """A membership change that may or may not have taken effect, with the `role` that it gives its host."""
+
     change: Reconfigure
     role: MemberRole
     number: int
@@ -68,18 +72,18 @@ _number = attrgetter("number")
 
 
 class _HostChanges:
-    """The undecided changes of one host, kept so that no op has to go through them all."""
+    """The undecided changes of one host, indexed so that handling an op does not have to scan them all."""
 
     def __init__(self) -> None:
         self.entries: dict[str, _Undecided] = {}
         self.counts: Counter[MemberRole] = Counter()
         self.decidable: dict[MemberRole, list[_Undecided]] = {VOTER: [], LEARNER: [], NONE: []}
-        """Those that are not ambiguous, oldest first.  Lists that decide one of them decide the first."""
+        """The unambiguous changes by new role, oldest first. Member lists that decide any of them decide the first."""
         self.last_decided: Reconfigure | None = None
 
 
 class Membership:
-    """The possible roles of a run's hosts after the ops so far.
+    """Tracks the possible roles of a run's hosts as `reconfigure` and `members` ops arrive.
 
     Args:
         roles: The role of each host at the start, in the order of their sids.
@@ -92,11 +96,11 @@ class Membership:
         self._by_host = {host: _HostChanges() for host in roles}
         self._invokes = 0
         self._lists: dict[str, tuple[int, Members]] = {}
-        """By server, its last list, and the number of the last change before that."""
+        """Maps each server to (number of changes invoked before its latest member list, that list)."""
 
     @classmethod
     def of(cls, run: RunOp) -> Membership:
-        """The membership at the start of a run.  Observers are learners, and candidates are no members."""
+        """Returns the membership at the start of a run. Observers are learners, and candidates are not members."""
         roles = {"participant": VOTER, "observer": LEARNER}
         return cls({host: roles.get(run.ensemble[host].role, NONE) for host in sorted(run.ensemble, key=run.sid)})
 
@@ -117,32 +121,32 @@ class Membership:
         return bool(self._undecided)
 
     def possible_roles(self, host: str) -> set[MemberRole]:
-        """The roles that a host may have now."""
+        """Returns the host's decided role, plus the roles that its undecided changes would give it."""
         return {self.roles[host], *(role for role, count in self._by_host[host].counts.items() if count)}
 
     def is_undecided(self, change: Reconfigure) -> bool:
-        """Whether the change is among `undecided`."""
+        """Returns True if the change was invoked, and has neither failed nor been decided."""
         return change.change in self._undecided
 
     def accepted(self, host: str) -> Reconfigure | None:
-        """The host's last undecided change, if it has an `ok`."""
+        """Returns the host's latest undecided change if the system accepted it with `ok`, or else None."""
         entry = next(reversed(self._by_host[host].entries.values()), None)
         return entry.change if entry is not None and entry.is_accepted else None
 
     def removal(self, host: str) -> Reconfigure | None:
-        """The host's last change that has not failed, if that is a removal which was accepted or is decided."""
+        """Returns the host's latest change that did not fail if it is an accepted or decided removal, or None."""
         own = self._by_host[host]
         change = self.accepted(host) if own.entries else own.last_decided
         return change if change is not None and change.action == "remove" else None
 
     def not_listing(self, change: Reconfigure) -> list[str]:
-        """The voters after this undecided change that have yet to list it, running or not."""
+        """Returns the voters of the new configuration, running or not, that do not list this undecided change yet."""
         entry = self._undecided[change.change]
         hosts = self._voters_after(entry)[0] - self._listing(entry)
         return [host for host in self.roles if host in hosts and self.removal(host) is None]
 
     def on_change(self, type: str, change: Reconfigure) -> None:
-        """Takes an op `reconfigure` of this type.  One whose host is unknown, or that is repeated, does nothing."""
+        """Handles a `reconfigure` op of the given op type. Repeated ops and unknown hosts are ignored."""
         entry = self._undecided.get(change.change)
         if entry is None:
             if type == "invoke" and change.host in self.roles:
@@ -155,11 +159,11 @@ class Membership:
             entry.is_ambiguous, entry.is_accepted = False, True
 
     def on_members(self, reporter: str, members: Members) -> None:
-        """Takes what a server lists."""
+        """Records the member list that the server on `reporter` has just reported."""
         self._lists[reporter] = (self._invokes, members)
 
     def decide(self, running: Collection[str]) -> list[Reconfigure]:
-        """Applies the changes that are decided, given the hosts whose servers may be running, and returns them."""
+        """Applies and returns the changes that are now decided. `running` has the hosts whose servers may be up."""
         decided = []
         while self._undecided and (entry := self._next_decided(running)):
             self._apply(entry)
@@ -167,16 +171,19 @@ class Membership:
         return decided
 
     def _next_decided(self, running: Collection[str]) -> _Undecided | None:
+        """Returns the oldest pending change that the reported member lists now decide, or None."""
         oldest = [entries[0] for own in self._by_host.values() for entries in own.decidable.values() if entries]
         return next((entry for entry in sorted(oldest, key=_number) if self._is_decided(entry, running)), None)
 
     def _is_decided(self, entry: _Undecided, running: Collection[str]) -> bool:
+        """Returns True if a majority of the new configuration, including every running voter, lists the change."""
         listing, (voters, sure) = self._listing(entry), self._voters_after(entry)
         silent = {host for host in voters - listing if self.removal(host) is None}
-        # The worst configuration has all who do not list it, and few who do.
+        # Assume the worst case: every possible voter that does not list the change, but only the certain ones that do.
         return len(sure & listing) > len(silent) and silent.isdisjoint(running)
 
     def _listing(self, entry: _Undecided) -> set[str]:
+        """Returns the servers whose latest member list was reported after the change began, and shows the change."""
         return {
             reporter
             for reporter, (invokes, members) in self._lists.items()
@@ -184,11 +191,12 @@ class Membership:
         }
 
     def _voters_after(self, entry: _Undecided) -> tuple[set[str], set[str]]:
-        """The possible voters and the sure ones, if the change has happened."""
+        """Returns (possible voters, certain voters), assuming that the change has taken effect."""
         roles = {host: self.possible_roles(host) for host in self.roles} | {entry.change.host: {entry.role}}
         return {h for h, own in roles.items() if VOTER in own}, {h for h, own in roles.items() if own == {VOTER}}
 
     def _add(self, change: Reconfigure, role: MemberRole) -> None:
+        """Starts tracking a newly invoked change, which would give its host `role`, as undecided."""
         self._invokes += 1
         own = self._by_host[change.host]
         entry = _Undecided(change, role, self._invokes, is_ambiguous=role in self.possible_roles(change.host))
@@ -198,6 +206,7 @@ class Membership:
             own.decidable[role].append(entry)
 
     def _drop(self, entry: _Undecided) -> None:
+        """Stops tracking an undecided change, without applying it."""
         own = self._by_host[entry.change.host]
         del self._undecided[entry.change.change], own.entries[entry.change.change]
         own.counts[entry.role] -= 1
@@ -205,7 +214,7 @@ class Membership:
             own.decidable[entry.role].remove(entry)
 
     def _apply(self, entry: _Undecided) -> None:
-        """The change also replaces the earlier undecided ones of its host."""
+        """Gives the host its new role, and stops tracking this change and the host's earlier undecided changes."""
         own = self._by_host[entry.change.host]
         self.roles[entry.change.host], own.last_decided = entry.role, entry.change
         while entry.change.change in own.entries:

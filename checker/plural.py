@@ -1,4 +1,4 @@
-"""Counts with the right plural, and lists, for messages."""
+"""Formats counts and lists as English for messages."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 
 def plural(count: int, one: str, many: str = "") -> str:
-    """Returns the count followed by the noun in the right number.
+    """Returns the count followed by the singular or the plural of a noun.
 
     Args:
         count: How many there are.
@@ -20,7 +20,7 @@ def plural(count: int, one: str, many: str = "") -> str:
 
 
 def join_with_and(parts: Sequence[str], last_comma: bool = False) -> str:
-    """Joins words or clauses.  `last_comma` puts a comma before the "and" of three or more.
+    """Joins words or clauses with commas and a final "and". `last_comma` adds the serial comma.
 
     >>> join_with_and(["n1", "n2", "n3"])
     'n1, n2 and n3'

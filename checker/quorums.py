@@ -1,15 +1,15 @@
 """Quorums, implemented separately for the checkers, so that they cannot share a bug with the server under test.
 
-Majority: more than half of the voters.  Hierarchical (ZooKeeper's QuorumHierarchical): every voter is in one group and
+Majority: more than half of the voters. Hierarchical (ZooKeeper's QuorumHierarchical): every voter is in one group and
 has a weight; a group agrees when members with more than half of its weight do; a quorum is more than half of the groups
-that have any weight.  Only voters count, and each once.
+that have any weight. Only voters count, and each once.
 
     >>> Quorum({1, 2, 3, 4, 5}).is_quorum([1, 2, 2, 9])
     False
     >>> Quorum({1, 2, 3, 4, 5, 6}, groups=[{1, 2, 3}, {4, 5, 6}]).is_quorum([1, 2, 4, 5])
     True
 
-While a change of members is undecided, a quorum may be one under every possible configuration, or only under some:
+While a membership change is undecided, a set of servers may be a quorum in all possible configurations or only in some:
 
     >>> growing = Quorum({1, 2, 3, 4}, undecided={4})
     >>> growing.is_quorum([1, 2]), growing.may_be_quorum([1, 2]), growing.is_quorum([1, 2, 4])
@@ -22,17 +22,17 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Generic, TypeVar
 
 Id = TypeVar("Id", int, str)
-"""What names a server: its sid, or its host."""
+"""The identifier of a server: its sid or its host name."""
 
 
 class Quorum(Generic[Id]):
-    """The quorum rule of an ensemble.
+    """Decides whether a set of servers is a quorum of a cluster.
 
     Args:
         voters: The sids of the participants.
-        groups: For a hierarchical quorum, the sids of each group.  Empty for a majority.
-        weights: Sid -> weight.  The default weight is 1.
-        undecided: Those of the `voters` that may be none.  Only for a majority.
+        groups: For a hierarchical quorum, the sids of each group. Empty for a majority.
+        weights: Sid -> weight. The default weight is 1.
+        undecided: The `voters` that may not be voters after all. Only supported for a majority quorum.
     """
 
     def __init__(
@@ -48,7 +48,7 @@ class Quorum(Generic[Id]):
         self.weights: dict[Id, int] = dict(weights or {})
 
     def is_quorum(self, sids: Iterable[Id]) -> bool:
-        """Whether `sids` surely contain a quorum.  Duplicates, observers and unknown sids do not count."""
+        """Returns True if `sids` are a quorum in every possible configuration. Non-voters are ignored."""
         present = self.voters.intersection(sids)
         if not self.groups:
             return len(present - self.undecided) > len(self.voters) - len(present)
@@ -57,7 +57,7 @@ class Quorum(Generic[Id]):
         return 2 * len(agreed) > len(weighted)
 
     def may_be_quorum(self, sids: Iterable[Id]) -> bool:
-        """Whether `sids` contain a quorum of some possible configuration."""
+        """Returns True if `sids` are a quorum in at least one possible configuration."""
         if not self.undecided:
             return self.is_quorum(sids)
         present = self.voters.intersection(sids)
@@ -66,7 +66,7 @@ class Quorum(Generic[Id]):
     def tolerated_failures(self) -> int:
         """Returns how many voters may fail, no matter which, while the rest still form a quorum.
 
-        With groups this can be less than a minority.  The cheapest way to prevent every quorum is to break half of the
+        With groups this can be less than a minority. The cheapest way to prevent every quorum is to break half of the
         groups, each by removing its heaviest members until no more than half of its weight remains.
         """
         if not self.groups:
@@ -75,6 +75,7 @@ class Quorum(Generic[Id]):
         return sum(costs[: (len(costs) + 1) // 2]) - 1
 
     def _failures_to_break(self, group: Collection[Id]) -> int:
+        """Returns the fewest members that must fail to leave the group with at most half of its weight."""
         total = remaining = self._weight(group)
         lost = 0
         for weight in sorted((self.weights.get(sid, 1) for sid in group), reverse=True):
@@ -85,4 +86,5 @@ class Quorum(Generic[Id]):
         return lost
 
     def _weight(self, sids: Iterable[Id]) -> int:
+        """Returns the total weight of these servers."""
         return sum(self.weights.get(sid, 1) for sid in sids)

@@ -1,6 +1,6 @@
-"""Errors that the servers reported themselves, in ops with `f` "complaint".  They convict nobody by themselves.
+"""Counts and describes the errors that servers logged (ops with `f` "complaint"). These alone never fail a run.
 
->>> errors = ReportedErrors()
+>>> errors = LoggedErrorCounter()
 >>> for host, count in (("n1", 1), ("n2", 1), ("n2", 228)):
 ...     errors.add(Op(7, 1_500_000_000, host, "info", "complaint", {"signature": "write out of order", "count": count}))
 >>> errors.add(Op(9, 1_600_000_000, "n1", "info", "complaint", {"signature": "digest mismatch", "line": "First ..."}))
@@ -28,12 +28,12 @@ SUMMARY_CHARS = 250
 """Maximum number of characters that the summary spends on signatures, unless the first is longer."""
 _OTHERS = "error of another type"
 _NOUN = re.compile(r"[^:]*?(?= (?:above|in|of|on|out|with) |$)")
-"""What there may be several of: "write" in "write out of order"."""
+"""Matches the part of a signature that takes the plural ending, such as "write" in "write out of order"."""
 _WORDS = re.compile(r"([A-Za-z][\w.'-]* ){0,3}[A-Za-z][\w.-]+")
-"""A noun is a few words.  A piece of a log line has no plural."""
+"""Matches a noun phrase of up to four words. Anything else is a fragment of a log line, and has no plural."""
 
 
-class ReportedError(msgspec.Struct):
+class LoggedError(msgspec.Struct):
     """All occurrences of one error, identified by its signature."""
 
     signature: str
@@ -53,7 +53,7 @@ class ReportedError(msgspec.Struct):
 
 
 def describe_count(count: int, signature: str) -> str:
-    """Returns a count with an error's signature in the right number.
+    """Returns a count followed by an error's signature, which is made plural if it is a noun phrase.
 
     >>> [describe_count(n, "digest mismatch") for n in (1, 2)], describe_count(2, "Exception in Learner.sync")
     (['1 digest mismatch', '2 digest mismatches'], '2 Exceptions in Learner.sync')
@@ -69,37 +69,41 @@ def describe_count(count: int, signature: str) -> str:
     return plural(count, signature, f"{noun[0]}{ending}{signature[noun.end() :]}")
 
 
-def repeated(ops: Iterable[Op], host: str, since: int, until: int) -> dict[str, list[Op]]:
-    """Returns the first few errors that a host reported in each third of a span, by signature.  Times are in ns.
+def recurring_errors(ops: Iterable[Op], host: str, since: int, until: int) -> dict[str, list[Op]]:
+    """Returns up to three errors that a host logged in every third of a time span, in ns, as ops by signature.
 
-    An error counts when it was read: the lines of a server that never gets to a state have no earlier bound.
+    An error is dated by when its line was read, because a server that never reports a state gives no earlier limit.
     """
     errors: dict[str, list[Op]] = {}
     for op in ops:
         if (op.process, op.f) == (host, "complaint") and since <= op.latest < until and isinstance(op.value, dict):
             errors.setdefault(str(op.value.get("signature")), []).append(op)
-    thirds = {text: {3 * (op.latest - since) // (until - since) for op in own} for text, own in errors.items()}
-    return dict([(text, own) for text, own in errors.items() if len(thirds[text]) == 3][:3])
+    recurring = []
+    for signature, occurrences in errors.items():
+        thirds = {3 * (op.latest - since) // (until - since) for op in occurrences}
+        if len(thirds) == 3:
+            recurring.append((signature, occurrences))
+    return dict(recurring[:3])
 
 
 def quote(errors: Mapping[str, list[Op]]) -> str:
-    """Returns these errors and their counts, for a message."""
+    """Formats errors, given as ops by signature, as a list of quoted signatures with their counts."""
     return join_with_and([f"{text[:200]!r} ({plural(len(own), 'time')})" for text, own in errors.items()])
 
 
-class ReportedErrors:
+class LoggedErrorCounter:
     """Counts the reported errors of a history by signature."""
 
     def __init__(self) -> None:
-        self._by_signature: dict[str, ReportedError] = {}
+        self._by_signature: dict[str, LoggedError] = {}
 
     @property
-    def errors(self) -> list[ReportedError]:
-        """In order of first occurrence, since the first may have caused the others."""
+    def errors(self) -> list[LoggedError]:
+        """The errors in order of first occurrence, because the first may have caused the others."""
         return list(self._by_signature.values())
 
     def add(self, op: Op) -> None:
-        """Counts one `complaint` op.  A malformed value counts as one error without a signature."""
+        """Counts one `complaint` op. A malformed value counts as one error without a signature."""
         value = op.value if isinstance(op.value, dict) else {}
         signature, line, count = value.get("signature"), value.get("line"), value.get("count")
         kind = signature if isinstance(signature, str) and signature else "error without a signature"
@@ -108,7 +112,7 @@ class ReportedErrors:
         error = self._by_signature.get(kind)
         if error is None:
             text = line if isinstance(line, str) else ""
-            error = self._by_signature[kind] = ReportedError(kind, 0, [], op.index, op.time, text)
+            error = self._by_signature[kind] = LoggedError(kind, 0, [], op.index, op.time, text)
         error.count += count if type(count) is int and count > 0 else 1
         if str(op.process) not in error.hosts:
             error.hosts.append(str(op.process))

@@ -1,7 +1,7 @@
-"""What a promise reports: violations, reasons for an unknown verdict, and the result that holds both.
+"""Defines what a guarantee reports: violations, reasons for being inconclusive, and the result that holds both.
 
-The three outcomes are Jepsen's: `True`, `False` and "unknown" (`jepsen.checker`).  docs/checking.md lists the codes of
-violations ("What must hold") and of reasons ("The verdict").
+The three outcomes are stored as in Jepsen (`jepsen.checker`): `True`, `False` and "unknown". docs/checking.md lists the
+codes of violations ("What must hold") and of reasons ("The verdict").
 """
 
 from __future__ import annotations
@@ -11,58 +11,66 @@ from typing import Any, Literal
 import msgspec
 
 Valid = bool | Literal["unknown"]
-"""A verdict: True (valid), False (invalid) or "unknown"."""
+"""A verdict: True (passed), False (failed) or "unknown" (inconclusive)."""
 
 Severity = Literal["critical", "high", "medium"]
-"""Critical: wrong data, or two leaders.  High: a broken rule that makes those possible.  Medium: a missed bound."""
+"""Critical: wrong data or two leaders. High: a protocol violation that can cause those. Medium: a missed deadline."""
 
 DATA_FAULT = "data-fault"
-"""The `explained_by` of the damage that a fault did to a server's data, and the code of the reason that it may leave.
-"""
+"""The `explained_by` of a finding that a data fault explains, and the code of the resulting reason."""
 
 NOT_TESTED = "not-tested"
-"""The reason code of a promise that the run never exercised."""
+"""The reason code of a guarantee that the run never exercised."""
 
 VIOLATIONS_MAX = 100
-"""Maximum number of violations listed for a promise.  The rest are only counted."""
+"""Maximum number of violations listed for one guarantee. The rest are only counted."""
 
 UNCONFIRMED = "unconfirmed"
-"""The reason code of a finding that counts only if it comes back at the user's own timeouts."""
+"""The reason code of a finding that counts only if it is reproduced with the normal timeouts."""
 
 
-class Violation(msgspec.Struct, omit_defaults=True):
-    """One violation of a promise, as a verdict stores it.  `custom.with_ops` makes the public one from it."""
+class ViolationRecord(msgspec.Struct, omit_defaults=True):
+    """One violation of a guarantee, as stored in a verdict. `custom.with_ops` converts it to the public form.
+
+    The same type holds findings that do not count as violations. Those usually have an `explained_by`.
+    """
 
     guarantee: str
     message: str
-    """For people.  Programs use `code` and `numbers`."""
+    """A human-readable description. Programs should use `code` and `numbers` instead."""
     ops: list[int]
     """Indexes of the ops that prove it."""
     servers: list[str]
     faults: list[dict[str, Any]]
     """The faults that may have been active then, each as {"fault": name, "f": type, "hosts": [...], "surely": bool}."""
     time: int
-    """When the promise broke, in nanoseconds of the run.  For a liveness promise, when the bound expired."""
+    """When the guarantee was violated, in ns since the start of the run. For liveness, when the deadline passed."""
     since: int | None = None
-    """For a liveness promise, when the wait began, in nanoseconds of the run.  Likewise for an overlap."""
+    """When the wait of a liveness violation, or an overlap, began, in ns since the start of the run."""
     until: int | None = None
-    """For a liveness promise, until when the wait is known to have lasted, in nanoseconds of the run."""
+    """Until when the wait or the overlap is known to have lasted, in ns since the start of the run."""
     code: str = ""
     """The code of its `ViolationType`; empty in older results."""
     severity: Severity | None = None
     group: str | None = None
-    """None in a run without groups, and for a promise of the whole run."""
+    """The affected group. None in a run without groups, and for a guarantee about the whole run."""
     numbers: dict[str, int | float] = {}
     """The numbers in the message by name, such as `epoch`, `lost` or `duration_s`."""
     leader: str | None = None
-    """For `leader-behind`, which of `servers` leads.  For `stale-read`, the successor of a deposed leader.  For
-    `overlap` and the codes of tokens, the newer candidate.  For a failover that was due, the lost primary."""
+    """The host with a special role in the violation, which depends on the code.
+
+    For `leader-behind`, the leader. For `stale-read`, the successor of a deposed leader. For `overlap` and for fencing
+    tokens, the newer candidate. For a missed failover, the lost primary.
+    """
     explained_by: str | None = None
-    """For an `overlap` that no lease could have prevented, the reason: a key of `checker.leases.allowances.ALLOWANCES`.
-    For damage by a fault, `DATA_FAULT`; `faults` then has its causes.  Within a known limit, "known-limit".
-    For an outage under wrong names, "dns-fault"."""
+    """Why the finding does not count as a violation, if there is such an explanation.
+
+    `DATA_FAULT` for the impact of a data fault, with the causes in `faults`. "known-limit" for a known limit.
+    "dns-fault" for a DNS outage. A key of `checker.leases.allowances.ALLOWANCES` for an overlap that no lease could
+    have prevented.
+    """
     spans: list[tuple[int, int]] = []
-    """For an `overlap`, the parts from `since` to `until` in which neither candidate was silent."""
+    """For an `overlap`, the parts between `since` and `until` in which both candidates were working."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -77,33 +85,33 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Result(msgspec.Struct):
-    """The outcome of one promise over one history."""
+    """The outcome of checking one guarantee against one history."""
 
     name: str
     valid: Valid
-    violations: list[Violation] = []
+    violations: list[ViolationRecord] = []
     more_violations: int = 0
-    """Violations beyond those that are listed."""
+    """The number of violations beyond those in `violations`."""
     inconclusive: list[Reason] = []
-    """Why it is unknown, or not judged."""
+    """Why the guarantee is inconclusive, or was not checked."""
     stats: dict[str, Any] = {}
-    """What the promise counted and measured.  Keys that end in `_s` are seconds."""
+    """What the guarantee counted and measured. Keys that end in `_s` are in seconds."""
     checked: bool = True
     """False if the result is only shown, and does not count toward the verdict."""
     tested: bool = True
-    """False if the run never exercised the promise, so that it neither held nor broke."""
+    """False if the run never exercised the guarantee, so that it neither passed nor failed."""
     description: str = ""
-    """For a custom promise, the first paragraph of its docstring."""
-    known_limits: list[Violation] = []
+    """For a custom guarantee, the first paragraph of its docstring."""
+    known_limits: list[ViolationRecord] = []
     """The outages that would be violations, if a known limit did not cover them (`checker.gray_faults`)."""
-    unconfirmed: list[Violation] = []
-    """The violations that would count, if the timeouts had not been divided (`checker.fast_runs`)."""
-    limits: list[Violation] = []
-    """The overlaps that no lease could have prevented.  `results.json` has them with the verdict."""
-    fault_impact: list[Violation] = []
-    """The findings that data faults explain.  `results.json` has them with the verdict."""
-    dns_outages: list[Violation] = []
-    """What wrong names have cost (`checker.dns_outages`).  `Verdict.dns_outages` leaves out the repetitions."""
+    unconfirmed: list[ViolationRecord] = []
+    """The violations that would count if the timeouts had not been shortened (`checker.shortened_timeouts`)."""
+    limits: list[ViolationRecord] = []
+    """The overlaps that no lease could have prevented. `results.json` lists them at its top level."""
+    fault_impact: list[ViolationRecord] = []
+    """The findings that data faults explain. `results.json` lists them at its top level."""
+    dns_outages: list[ViolationRecord] = []
+    """The outages during DNS faults. `Verdict.dns_outages` has them without duplicates."""
 
     @property
     def reasons(self) -> list[str]:
@@ -112,12 +120,12 @@ class Result(msgspec.Struct):
 
     @property
     def must_be_tested(self) -> bool:
-        """Whether a run that does not test this promise is unknown, since it has not shown a single recovery."""
+        """Whether leaving this guarantee untested makes the run inconclusive, as it then shows no recovery."""
         return self.name == "convergence"
 
     @property
-    def decides(self) -> bool:
-        """Whether the result counts toward the verdict.  An untested promise does not, unless it must be tested."""
+    def affects_verdict(self) -> bool:
+        """Whether the result counts toward the verdict. An untested guarantee does not, unless it `must_be_tested`."""
         merely_untested = not self.tested and all(reason.code == NOT_TESTED for reason in self.inconclusive)
         return self.checked and (not merely_untested or self.must_be_tested)
 
@@ -126,9 +134,11 @@ class Result(msgspec.Struct):
         """One of "passed", "failed", "inconclusive", "not tested", "reported" (measured only), and "not checked"."""
         if not self.checked:
             return "reported" if self.stats else "not checked"
-        if not self.tested and not self.decides:
+        if not self.tested and not self.affects_verdict:
             return "not tested"
-        return "passed" if self.valid is True else "failed" if self.valid is False else "inconclusive"
+        if self.valid is True:
+            return "passed"
+        return "failed" if self.valid is False else "inconclusive"
 
     @property
     def violation_count(self) -> int:
@@ -137,7 +147,7 @@ class Result(msgspec.Struct):
 
 
 def not_reported(guarantee: str, reason: str) -> Result:
-    """Returns the unjudged result of a promise whose data the system did not report.  `reason` says what is missing."""
+    """Returns an unchecked result for a guarantee whose data was not reported. `reason` says what is missing."""
     return Result(guarantee, "unknown", inconclusive=[Reason("not-reported", reason)], checked=False)
 
 
@@ -147,7 +157,7 @@ def seconds(ns: int) -> float:
 
 
 def format_duration(length_s: float) -> str:
-    """Formats a length of time.  Every output uses it, so that one figure reads the same everywhere.
+    """Formats a duration given in seconds. All output uses this, so that a number looks the same everywhere.
 
     >>> [format_duration(length_s) for length_s in (0.412, 3.214, 125, 3720, 442_800)]
     ['412 ms', '3.21 s', '2 min 5 s', '1 h 2 min', '5 days 3 h']
@@ -170,4 +180,6 @@ def format_age(age_s: float) -> str:
     >>> [format_age(age_s) for age_s in (12.34, 0.0456, 0.0002)]
     ['12.3 s', '46 ms', 'under 1 ms']
     """
-    return f"{age_s:,.1f} s" if age_s >= 0.9995 else f"{age_s * 1000:.0f} ms" if age_s >= 0.001 else "under 1 ms"
+    if age_s >= 0.9995:  # Anything from here on would round to "1000 ms".
+        return f"{age_s:,.1f} s"
+    return f"{age_s * 1000:.0f} ms" if age_s >= 0.001 else "under 1 ms"

@@ -1,16 +1,16 @@
-"""Which scenarios a run has reached (docs/checking.md, "Scenarios").  That changes no verdict.
+"""Counts which scenarios hit their target situation (docs/checking.md, "Scenarios"). This never affects the verdict.
 
-The model.  A scenario is a short sequence of faults with a point, such as a restart that falls within an election.
-Its faults may all take effect and still miss that point.  The op `run` lists the *signs* of each scenario, and each
-nemesis op names its *occurrence*, such as "stale-voter.3".
+A scenario is a short sequence of faults that aims at a situation, such as a restart during an election. All its faults
+can take effect and still miss that situation. The `run` op lists the evidence that each scenario needs, and each
+nemesis op names the *occurrence* of a scenario that it belongs to, such as "stale-voter.3".
 
 The rules:
 
-1.  An occurrence is reached if the history shows all of its signs (`checker.signs`).
-2.  Only its own verified faults count.  Without any, it is not reached.
-3.  A sign that this version does not know is never shown.
+1.  An occurrence hit its target (was *reached*) if the history has all the evidence (`checker.scenario_evidence`).
+2.  Only the occurrence's own verified faults count. If it has none, it missed.
+3.  Evidence that this version of Onethrone does not know counts as missing.
 
-Example: a voter is killed, and is back only after the next leader was elected.  That was tried, and not reached.
+Example: a voter is killed, and only restarts after the next leader was elected. That counts as tried, but not reached.
 """
 
 from __future__ import annotations
@@ -21,39 +21,46 @@ from typing import Annotated
 
 import msgspec
 
-from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.signs import SIGNS, Occurrence
+from onethrone.checker.scenario_evidence import EVIDENCE_CHECKS, Occurrence
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 53)]
 
 
 class Reach(msgspec.Struct, frozen=True):
-    """How often a scenario was tried and reached, in one run or in many."""
+    """How often a scenario was `tried`, and how often it `reached` its target situation, in one run or in many."""
 
     tried: _Count = 0
     reached: _Count = 0
     lacked: str = ""
-    """A sign that a try did not show."""
+    """The name of a piece of evidence that was missing in one of the attempts."""
     impossible: str = ""
-    """Why no run could draw it, which says what would make it possible."""
+    """Why no run could generate the scenario, with advice on how to make it possible."""
 
     def __add__(self, other: Reach) -> Reach:
         lacked, impossible = self.lacked or other.lacked, other.impossible and self.impossible
         return Reach(self.tried + other.tried, self.reached + other.reached, lacked, impossible)
 
     @property
-    def why_not(self) -> str:
-        """Why it was not reached; empty if it was."""
+    def why_not(self) -> str | None:
+        """Why the scenario never hit its target situation, or None if it did."""
         if not self.tried:
             return self.impossible or "not selected in any run; a long enough campaign selects every scenario"
-        lack = SIGNS[self.lacked].lack if self.lacked in SIGNS else "its faults did not take effect"
-        return "" if self.reached else f"in {'1 attempt' if self.tried == 1 else f'{self.tried:,} attempts'}, {lack}"
+        if self.reached:
+            return None
+        problem = (
+            EVIDENCE_CHECKS[self.lacked].if_missing
+            if self.lacked in EVIDENCE_CHECKS
+            else "its faults did not take effect"
+        )
+        attempts = "1 attempt" if self.tried == 1 else f"{self.tried:,} attempts"
+        return f"in {attempts}, {problem}"
 
 
-def of(table: Table) -> dict[str, Reach]:
-    """Returns each scenario that the op `run` lists."""
+def measure_reach(table: Table) -> dict[str, Reach]:
+    """Returns how often each scenario listed in the `run` op was tried and hit its target, by scenario name."""
     run, occurrences = table.run, defaultdict(list)
     for fault in table.faults:
         occurrences[fault.value.scenario].append(fault)
@@ -68,22 +75,30 @@ def of(table: Table) -> dict[str, Reach]:
     return scenarios | {name: Reach(impossible=why) for name, why in run.impossible_scenarios.items()}
 
 
-def _reach(table: Table, faults: list[Fault], until: int, signs: list[str]) -> Reach:
+def _reach(table: Table, faults: list[RecordedFault], until: int, evidence: list[str]) -> Reach:
+    """Evaluates one occurrence of a scenario, which hit its target if the history has all the named `evidence`.
+
+    `faults` are the occurrence's faults, and `until` is when the next occurrence or phase began, in ns.
+    """
     verified = [fault for fault in faults if fault.started and not fault.had_no_effect]
     if not verified:
-        return Reach(1)
+        return Reach(tried=1)
     occurrence = Occurrence(table, verified, until)
-    lacked = next((sign for sign in signs if not (sign in SIGNS and SIGNS[sign].is_shown(occurrence))), "")
-    return Reach(1, int(not lacked), lacked)
+    missing = (
+        name for name in evidence if name not in EVIDENCE_CHECKS or not EVIDENCE_CHECKS[name].is_shown(occurrence)
+    )
+    if first_missing := next(missing, ""):
+        return Reach(tried=1, lacked=first_missing)
+    return Reach(tried=1, reached=1)
 
 
 def unreached(scenarios: Mapping[str, Reach]) -> dict[str, str]:
-    """Returns those that were not reached, each with the reason."""
-    return {name: reach.why_not for name, reach in scenarios.items() if not reach.reached}
+    """Maps each scenario that never hit its target situation to the reason."""
+    return {name: reach.why_not for name, reach in scenarios.items() if not reach.reached and reach.why_not}
 
 
 def describe(scenarios: Mapping[str, Reach]) -> str:
-    """Returns a sentence on those that were reached; empty if the run has no scenarios.
+    """Returns a sentence that lists the scenarios that hit their target, or "" if the run has no scenarios.
 
     >>> describe({"stale-voter": Reach(3, 2), "long-partition": Reach()})
     'Covered 1 of 2 scenarios: stale-voter (2).'
@@ -94,7 +109,9 @@ def describe(scenarios: Mapping[str, Reach]) -> str:
 
 
 def describe_briefly(scenarios: Mapping[str, Reach]) -> str:
-    """Returns their number, for a verdict.  It names only a missing long cut, which no other fault can stand in for.
+    """Returns a sentence that counts the scenarios that hit their target, or "" if the run has no scenarios.
+
+    The only missed scenario that it names is the long partition, because no other fault can substitute for that.
 
     >>> describe_briefly({"stale-voter": Reach(3, 2), "long-partition": Reach()})
     'Covered 1 of 2 scenarios; no long partition was tested.'

@@ -1,6 +1,6 @@
-"""The values of ops as types: the tables of docs/history.md in Python.
+"""Defines a type for the value of each op. These are the tables of docs/history.md in Python.
 
-`checker.facts.parsing` converts the values in a file to these types.  It ignores fields that are not named here.
+`checker.parsing` converts the values in a history file to these types, and ignores fields that are not declared here.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ SCHEMA = 1
 Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 ServerPhase = Literal["election", "discovery", "synchronization", "broadcast"]
 Count = Annotated[int, msgspec.Meta(ge=0)]
-"""An epoch, an interval, a weight: never negative."""
+"""A non-negative integer, such as an epoch, an interval or a weight."""
 
 BOOT_S = 15.0
 """The default for `Deadlines.boot_s`."""
@@ -44,14 +44,17 @@ PANIC = re.compile(
     r"panic: |fatal error: |thread '[^']*' (\(\d+\) )?panicked at |(#\s+)?SIG(SEGV|BUS|ILL|FPE|ABRT)\b"
     r"|(Aborted|Segmentation fault)( \(core dumped\))?$"
 )
-"""How Go, Rust, the JVM and a shell log an abort.  An uncaught exception is none: that is how many programs give up."""
+"""Matches how Go, Rust, the JVM or a shell logs an abort.
+
+An uncaught exception does not count as an abort, because many programs exit that way on purpose.
+"""
 
 RESERVED_NAMES = ("controller", "nemesis")
 """Names of processes that are not hosts."""
 
 
 class InvalidValue(Exception):
-    """An op's value does not match what its `f` requires.  The message names the field."""
+    """An op's value does not match what its `f` requires. The message names the field."""
 
     def __init__(self, message: str, index: int | None = None) -> None:
         super().__init__(message)
@@ -60,25 +63,25 @@ class InvalidValue(Exception):
 
 
 class ServerEntry(msgspec.Struct):
-    """One server of the ensemble.  Participants vote.  ZooKeeper's observers and the candidates for a lease do not."""
+    """One host of the cluster. Participants vote. ZooKeeper's observers and the candidates for a lease do not."""
 
     sid: int
     role: Literal["participant", "observer", "candidate", "spare", "service"] = "participant"
-    """Its role at the start.  A spare is no member and does not run, until a change adds it (`checker.membership`)."""
+    """The role at the start. A spare does not run until a membership change adds it (`checker.membership`)."""
     system: str = ""
-    """The server's system, in an ensemble that mixes several."""
+    """The server's system, in a cluster that mixes several."""
     uses: list[str] | None = None
-    """For a candidate, the servers of the store whose addresses it has.  None means all."""
+    """For a candidate, the lock service's servers whose addresses it knows. None means all of them."""
     name: str = ""
-    """For a service, what people call it."""
+    """For a service, its readable name."""
     used_by: list[str] | None = None
-    """For a service, the hosts that depend on it.  None means all servers."""
+    """For a service, the hosts that depend on it. None means all servers."""
     logged: bool = True
-    """False for a server of an imported history that only the others' logs mention."""
+    """False for a server in an imported history that has no log, and is only mentioned by other servers."""
 
 
 class QuorumRule(msgspec.Struct):
-    """What counts as a quorum.  `groups` maps a name to sids, and `weights` a sid to its weight (default: 1)."""
+    """What counts as a quorum. `groups` maps a name to sids, and `weights` a sid to its weight (default: 1)."""
 
     kind: Literal["majority", "hierarchical"]
     groups: dict[str, list[int]] = {}
@@ -86,7 +89,7 @@ class QuorumRule(msgspec.Struct):
 
 
 class EnsembleSettings(msgspec.Struct):
-    """The zoo.cfg settings from which missing bounds are derived.  Limits are in ticks; 0 means not stated."""
+    """The zoo.cfg settings from which missing deadlines are derived. Limits are in ticks, and 0 means not stated."""
 
     tick_ms: Count = 0
     init_limit: Count = 0
@@ -95,28 +98,30 @@ class EnsembleSettings(msgspec.Struct):
 
 
 class Deadlines(msgspec.Struct):
-    """Bounds in seconds.  A null one follows from the settings, as in histories of version 0.1."""
+    """A run's deadlines, in seconds, and its limits. A missing deadline is derived from the settings."""
 
     convergence_s: Seconds | None = None
     stepping_down_s: Seconds | None = None
     boot_s: Seconds | None = None
-    """From a server's start to its first report."""
+    """How long a server may take from its start to its first report."""
     restart_s: Seconds | None = None
-    """A longer time for that, if `--start-timeout` or a health check allows one."""
+    """A longer boot deadline, if `--start-timeout` or a health check allows one."""
     detection_s: Seconds | None = None
     """The shortest silence that can trip the system's failure detector."""
     availability_s: Seconds | None = None
     """How long a healthy majority may refuse writes, if the system's own waits exceed `convergence_s`."""
     lost_writes: Count | None = None
     lost_writes_s: Seconds | None = None
-    """With `replication`, how many writes `durability` lets a run lose, and in how long a window.  If neither is
-    given, it may lose none."""
+    """With `replication`, how many lost writes `durability` tolerates, and over how long a window.
+
+    If neither limit is given, no write may be lost.
+    """
     two_primaries_s: Seconds | None = None
-    """With `replication`, for how long `unique-leader` lets two primaries take writes."""
+    """With `replication`, how long `unique-leader` tolerates two primaries that accept writes."""
 
 
 LIMITS = {"lost_writes": "durability", "lost_writes_s": "durability", "two_primaries_s": "unique-leader"}
-"""The fields of `Deadlines` that are limits for a primary, each with the promise that it claims."""
+"""Maps each field of `Deadlines` that is a limit for a primary to the guarantee that setting it enforces."""
 
 
 class LookupTimes(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -134,7 +139,7 @@ class LookupTimes(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class FastDeadlines(msgspec.Struct, frozen=True):
-    """The bounds that follow from the divided timeouts of a fast run, in seconds.  They convict nobody."""
+    """The deadlines that follow from a run's shortened timeouts, in seconds. Missing them never fails the run."""
 
     convergence_s: Seconds
     stepping_down_s: Seconds
@@ -142,7 +147,7 @@ class FastDeadlines(msgspec.Struct, frozen=True):
 
     @property
     def shortest_s(self) -> float:
-        """The shortest one that the run has a promise for."""
+        """The shortest of these deadlines that applies to the run's kind of election."""
         return (
             min(self.convergence_s, self.stepping_down_s)
             if self.failover_deadline_s is None
@@ -151,27 +156,30 @@ class FastDeadlines(msgspec.Struct, frozen=True):
 
 
 class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The lease for which a run's candidates compete (docs/checking.md, "Leases").  The participants are its store."""
+    """The lease that a run's candidates compete for (docs/checking.md, "Leases").
+
+    The run's participants are the servers of its lock service.
+    """
 
     store: str
-    """The name of the store's system, or "none" if the candidates only talk to each other."""
+    """The name of the lock service's system, or "none" if the candidates only talk to each other."""
     duration_s: Seconds
     failover_deadline_s: Seconds = msgspec.field(name="takeover_s")
-    """The bound of the promise `failover`."""
+    """The deadline of the `failover` guarantee."""
     grace_s: Seconds
-    """How long a candidate may still act after a pause that cost it the lease."""
+    """How long a candidate may keep working as leader after a pause that cost it the lease."""
     tolerance_s: Seconds = 0.0
-    """The longest overlap that is no violation."""
+    """The longest overlap of two leaders that is not a violation."""
     strict: bool = False
     """Whether an overlap is a violation even if no lease could have prevented it."""
     assumed: bool = False
     """Whether `duration_s` is a default, because the user did not state it."""
     probed: bool = False
-    """Whether acts come from a probe.  What a probe sees may outlive the candidate's process."""
+    """Whether work reports come from a probe. The work that a probe sees may outlive the candidate's process."""
     volatile: bool = False
-    """Whether the store forgets its locks when one of its servers restarts."""
+    """Whether the lock service forgets its locks when one of its servers restarts."""
     is_deadline_stated: bool = msgspec.field(default=False, name="takeover_stated")
-    """Whether the user stated `failover_deadline_s`, so that it holds even if `duration_s` is assumed."""
+    """Whether the user set `failover_deadline_s`, so that it applies even if `duration_s` is assumed."""
 
     @property
     def duration_ns(self) -> int:
@@ -190,7 +198,7 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def tail_ns(self) -> int:
-        """The longest time for which a correct candidate may act on a lease that it has lost."""
+        """The longest time for which a correct candidate may keep working after it has lost the lease."""
         return max(self.duration_ns, self.grace_ns)
 
     @property
@@ -200,7 +208,7 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def pace_ns(self) -> int:
-        """The longest time between two acts that is no silence."""
+        """The longest gap between two work reports that still counts as continuous work."""
         return min(self.duration_ns // 4, 10**9)
 
 
@@ -233,7 +241,7 @@ class KnownLimit(
 
 
 class RunOp(msgspec.Struct):
-    """The value of `run`, the first op: the ensemble and its bounds (docs/history.md, "run")."""
+    """The value of `run`, the first op: the cluster, its settings and its deadlines (docs/history.md, "run")."""
 
     ensemble: dict[str, ServerEntry]
     settings: EnsembleSettings
@@ -244,90 +252,92 @@ class RunOp(msgspec.Struct):
     deadlines: Deadlines = msgspec.field(default_factory=Deadlines, name="bounds")
     lookup_times: LookupTimes = LookupTimes()
     speedup: Annotated[float, msgspec.Meta(ge=1, le=10**6)] = 1
-    """The factor by which the system's timeouts were divided (`checker.fast_runs`)."""
+    """The factor by which the system's timeouts were divided (`checker.shortened_timeouts`)."""
     fast_deadlines: FastDeadlines | None = msgspec.field(default=None, name="fast_bounds")
-    """Only in a fast run.  `deadlines` and `lease.failover_deadline_s` are then those at the user's own settings."""
+    """Set only with shortened timeouts. The other deadlines are then those for the normal timeouts."""
     low_thresholds: dict[str, int] = {}
     """The system's thresholds for snapshots and batches that this run lowered, with their values."""
     groups: dict[str, list[str]] | None = None
-    """Group -> its members; None: the run has one group, which has no name."""
+    """Maps each group to its members. None means that the run has a single, unnamed group."""
     unchecked: list[str] = msgspec.field(default_factory=list, name="unjudged")
-    """Promises that the system does not claim, or does not report enough data for."""
+    """The guarantees that are not enforced, or for which the system reports too little data."""
     enforced_opt_ins: list[str] = msgspec.field(name="claimed", default_factory=list)
-    """The opt-in promises that the system claims.  Parsing adds the others to `unchecked`."""
+    """The opt-in guarantees that are enforced. Parsing adds the other opt-in guarantees to `unchecked`."""
     known_limits: list[KnownLimit] | None = None
-    """None in a history from before `gray-failures`.  Its faults have no sizes, and that promise convicts nobody."""
+    """None in a history that predates `gray-failures`. Its faults have no sizes, and that guarantee cannot fail."""
     why: Any = None
-    """Promise -> why it is not judged, or how its bound is calculated; for messages."""
+    """Maps a guarantee to why it is not enforced, or to how its deadline is calculated. Only used in messages."""
     default_faults: bool = False
-    """Whether the user chose neither a schedule nor kinds of fault.  The run must then judge a failover."""
+    """Whether the user chose neither a schedule nor fault types. The run must then check a failover to pass."""
     impossible_faults: dict[str, str] = {}
-    """Kind of fault -> why this run could not have it, for the kinds that a schedule is usually drawn from."""
+    """Maps each default fault type that this run could not use to the reason."""
     scenarios: dict[str, list[str]] = {}
-    """Scenario -> its signs (`checker.scenarios`), for those that a drawn schedule could have."""
+    """Maps each scenario that a generated schedule could contain to the evidence it needs (`checker.scenarios`)."""
     impossible_scenarios: dict[str, str] = {}
-    """Scenario -> why this run could not have it."""
+    """Maps each scenario that this run could not use to the reason."""
     latency: dict[str, float] = {}
-    """The `delay_ms` and `jitter_ms` of every link, for the whole run.  The bounds include it already."""
+    """The `delay_ms` and `jitter_ms` of every link, for the whole run. The deadlines already allow for it."""
     read_mode: str = ""
     """How clients read, in the system's own words, such as "serializable"; for messages."""
     heal_after_s: Seconds | None = msgspec.field(default=None, name="lease_s")
     """The run gives up on a host that has been silent for twice this time."""
     start_timeout_s: Seconds | None = None
-    """The longest that the run waits for its servers and services to start.  The checkers do not use it."""
+    """The longest that the run waits for its servers and services to start. The checkers do not use it."""
     complete_reports: bool | None = None
-    """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
+    """False if a server may change its state without a report. Liveness violations are then cross-checked."""
     stated_binding_reports: bool | None = msgspec.field(default=None, name="binding_reports")
-    """Use `binding_reports`."""
+    """The value in the history, if any. Read `binding_reports` instead, which applies the default."""
     reports_from: str | None = None
     """The patterns or the log layout that the reports come from, for messages."""
     assumptions: list[str] = []
     """What the harness assumed about the system, one sentence each; for messages."""
     leader_reads: bool = False
-    """Whether followers may refuse a `read-all`.  A server that does needs no final read."""
+    """Whether followers may refuse a `read-all`. A server that does needs no final read."""
     without_data: list[str] = []
-    """The hosts whose servers vote and serve no clients, such as arbiters.  They need no final read."""
+    """The hosts whose servers vote and serve no clients, such as arbiters. They need no final read."""
     dirty_reads: bool = False
-    """Whether a read may return a value that is not committed.  `durability` then covers only acknowledged values."""
+    """Whether a read may return a value that is not committed. `durability` then covers only acknowledged values."""
     client_timeout_s: Seconds | None = None
-    """How long a client waits for an answer.  A run that states it has clients that try to write all the time."""
+    """How long a client waits for an answer. A run that states it has clients that try to write all the time."""
     must_recover: bool = False
-    """Whether the system should elect a leader even if `convergence` is unjudged, since only its bound is unknown."""
+    """Whether a leader is expected even if `convergence` is not enforced, because only the deadline is unknown."""
     standing_leader: bool = True
-    """False if the system elects a leader only when it has a job for one, so that time without one means nothing."""
+    """False if the system only elects a leader when it needs one, so that time without a leader is normal."""
     stated_strict_epochs: bool | None = msgspec.field(default=None, name="strict_epochs")
-    """Use `strict_epochs`."""
+    """The value in the history, if any. Read `strict_epochs` instead, which applies the default."""
     durable_epochs: bool = False
     """Whether a leader stores its role, and so may resume its epoch after a restart."""
     survives_power_cut: bool = False
-    """Whether the system claims that its servers can lose all that they have not synced."""
+    """Whether the system guarantees that its servers can recover from losing all unsynced data."""
     services: dict[str, ServerEntry] = {}
-    """The hosts with the role `service`.  A file has them in `ensemble`, and here that keeps only the other hosts."""
+    """The hosts with the role `service`. The file lists them in `ensemble`, and parsing moves them here."""
     vocabulary: Vocabulary | None = None
-    """None stands for ZooKeeper's, and in histories before version 0.3 also for Raft's.  Use `words`."""
+    """The system's own words, if it states any. Read `words` instead, which applies the default."""
     lease: LeaseTerms | None = None
     """None unless candidates compete for a lease."""
     replication: RecordedReplication | None = None
-    """None unless the members are a primary and its replicas, whose failover others decide."""
+    """None unless the members are a primary and its replicas, whose failover is decided by coordinators."""
     libraries: dict[str, str] = {}
-    """The candidates' programs and packages, each with its release or "".  The checkers do not use it."""
+    """The candidates' programs and packages, each with its release or "". The checkers do not use it."""
     custom_guarantees: dict[Annotated[str, msgspec.Meta(pattern=r"\A[\w-]{1,200}\Z")], str] = msgspec.field(
         name="promises", default_factory=dict
     )
-    """Custom promises: name -> where its function is.  The checkers never load one."""
+    """Maps the name of each custom guarantee to the location of its function. The checker never loads it."""
     workload: str = ""
-    """Where the custom client class is, if one took the place of ours."""
+    """The location of the user's client class, if it replaced the built-in clients."""
     writes: list[str] | None = None
-    """The names of that workload's writes.  None means the customary ones (`checker.facts.clients`)."""
+    """The names of that workload's write operations. None means the usual names (`checker.facts.clients`)."""
     faults_known: bool = True
-    """False if faults may have been active that the history does not have.  Few promises can then be judged."""
+    """False if faults may have been active that are not in the history. Few guarantees can then be checked."""
     imported: Imported | None = None
     """None unless the history was made from logs."""
     schema: int = SCHEMA
 
     def __post_init__(self) -> None:
-        self.services = self.services | {host: one for host, one in self.ensemble.items() if one.role == "service"}
-        self.ensemble = {host: one for host, one in self.ensemble.items() if one.role != "service"}
+        self.services = self.services | {
+            host: entry for host, entry in self.ensemble.items() if entry.role == "service"
+        }
+        self.ensemble = {host: entry for host, entry in self.ensemble.items() if entry.role != "service"}
 
     @property
     def election(self) -> ElectionKind:
@@ -336,32 +346,38 @@ class RunOp(msgspec.Struct):
 
     @property
     def cluster_under_test(self) -> str:
-        """What the verdict is about: the members' services or systems if the run names them, or else its system."""
+        """The cluster's name for messages: its members' services or systems if known, or else the run's system."""
         names = dict.fromkeys(server.system for server in self.ensemble.values() if server.system)
         return join_with_and(list(names)) or self.system or "the cluster"
 
     @property
     def words(self) -> Vocabulary:
-        """The system's own words.  A system that states none, and has no ticks, is taken for Raft."""
+        """The system's own words. The default is ZooKeeper's, or Raft's for a named system without tick settings."""
         return self.vocabulary or (ZAB if self.settings.tick_ms or not self.system else RAFT)
 
     @property
     def strict_epochs(self) -> bool:
-        """Whether the system claims that no leader ever resumes its epoch.  ZAB does, unless the run says otherwise."""
+        """Whether the system guarantees that a leader never resumes its epoch. The default is True only for ZAB."""
         return self.words.zab if self.stated_strict_epochs is None else self.stated_strict_epochs
 
     @property
     def binding_reports(self) -> bool:
-        """Whether a server has stored or sent each vote and durable epoch that it reports.  A log may be ahead."""
+        """Whether every vote and durable epoch that a server reports has already been stored or sent.
+
+        This is False by default for incomplete reports, because a log line can be written before the disk sync.
+        """
         stated = self.stated_binding_reports
-        return self.complete_reports is not False if stated is None else stated
+        if stated is not None:
+            return stated
+        return self.complete_reports is not False
 
     @property
     def convergence_ns(self) -> int:
-        """The bound of `convergence`.  In a history that does not state it, it follows from ZooKeeper's settings.
+        """The failover deadline of `convergence`. If the history has none, it is derived from ZooKeeper's settings.
 
-        Servers notice a loss in `sync_limit` ticks, and have each other's votes after one notification interval.  The
-        three steps of discovery and synchronization take at most `init_limit` ticks each.  A second is for busy hosts.
+        Servers notice a lost leader within `sync_limit` ticks, and have each other's votes after one notification
+        interval. The three steps of discovery and synchronization take at most `init_limit` ticks each. One more second
+        allows for busy hosts.
         """
         if self.deadlines.convergence_s is not None:
             return round(self.deadlines.convergence_s * 1e9)
@@ -370,7 +386,7 @@ class RunOp(msgspec.Struct):
 
     @property
     def stepping_down_ns(self) -> int:
-        """The bound of `stepping-down`.  In a history that does not state it, it follows from ZooKeeper's settings.
+        """The step-down deadline. If the history has none, it is derived from ZooKeeper's settings.
 
         A leader gives up on a follower after either limit, and counts its followers once in each whole tick.
         """
@@ -381,7 +397,7 @@ class RunOp(msgspec.Struct):
 
     @property
     def boot_ns(self) -> int:
-        """The boot time that the system declares, in nanoseconds.  A fault explains a crash for no longer than this."""
+        """The boot time that the system declares, in nanoseconds. A fault explains a crash for no longer than this."""
         return round((BOOT_S if self.deadlines.boot_s is None else self.deadlines.boot_s) * 1e9)
 
     @property
@@ -420,11 +436,11 @@ class RunOp(msgspec.Struct):
 
     @property
     def coordinators_needed(self) -> int:
-        """How many of them must agree on a failover."""
+        """How many coordinators must agree on a failover."""
         return max(len(self.coordinators) // 2 + 1, self.replication.quorum if self.replication else 0)
 
     def at_fast_deadlines(self) -> RunOp:
-        """Returns the run as if its divided timeouts were the user's own settings."""
+        """Returns the run with the deadlines for its shortened timeouts, if it has any, as its normal deadlines."""
         if (fast := self.fast_deadlines) is None:
             return self
         replace, lease = msgspec.structs.replace, self.lease
@@ -455,11 +471,11 @@ class RunOp(msgspec.Struct):
         return (self.ensemble.get(host) or self.services[host]).sid
 
     def host(self, sid: int | None) -> str:
-        """The host of `sid`, or `server SID` if it is not in the ensemble."""
+        """Returns the host whose server has this ID, or "server SID" if there is none."""
         return next((h for h, s in self.ensemble.items() if s.sid == sid), f"server {sid}")
 
     def quorums(self) -> Quorum[int]:
-        """Returns the ensemble's quorum rule."""
+        """Returns the cluster's quorum rule for the initial voters, identified by sid."""
         weights = {int(sid): weight for sid, weight in self.quorum.weights.items()}
         groups = self.quorum.groups.values() if self.quorum.kind == "hierarchical" else ()
         return Quorum({self.sid(h) for h in self.voters}, groups, weights)
@@ -470,7 +486,7 @@ PHASES_OF_0_1 = {"core": "majority", "all": "everyone"}
 
 
 class Phase(msgspec.Struct):
-    """The value of `phase`: the run enters a phase.  `majority` is majority recovery, `everyone` full recovery."""
+    """The value of `phase`: the run enters a phase. `majority` is majority recovery, `everyone` full recovery."""
 
     phase: Literal["calm", "storm", "majority", "everyone", "end", "core", "all"]
 
@@ -479,17 +495,17 @@ class Phase(msgspec.Struct):
 
 
 class Granted(msgspec.Struct, gc=False):
-    """A server's binding vote: the last epoch that it granted, and to which sid.  In Raft, currentTerm and votedFor."""
+    """A server's binding vote: the last epoch that it granted, and to which sid. In Raft, currentTerm and votedFor."""
 
     epoch: Count
     to: int | Literal["nobody"]
 
     def keeps(self, earlier: Granted) -> bool:
-        """Whether it may follow the other as a server's last vote."""
+        """Returns True if this vote can follow `earlier` without the server having forgotten or changed its vote."""
         return self.epoch > earlier.epoch or (self.epoch == earlier.epoch and earlier.to in ("nobody", self.to))
 
     def contradicts(self, other: Granted) -> bool:
-        """Whether the two give one epoch to different servers."""
+        """Returns True if the two votes are for different servers in the same epoch."""
         return not self.keeps(other) and not other.keeps(self)
 
 
@@ -501,14 +517,14 @@ class GroupOp(msgspec.Struct):
 
 
 class GroupLabel(msgspec.Struct):
-    """The value of `label`: what people call a group whose own name says little, such as "stream orders"."""
+    """The value of `label`: a readable name, such as "stream orders", for a group whose own name is cryptic."""
 
     group: str
     label: Annotated[str, msgspec.Meta(min_length=1, max_length=LABEL_MAX)]
 
 
 class CastVote(msgspec.Struct, gc=False):
-    """One vote in a leader's evidence.  A field of an unexpected type counts as unknown."""
+    """One vote in a leader's evidence. A field of an unexpected type counts as unknown."""
 
     leader: Any = None
     round: Any = None
@@ -516,33 +532,34 @@ class CastVote(msgspec.Struct, gc=False):
 
 
 class LeaderEvidence(msgspec.Struct, gc=False):
-    """The `evidence` in a leader's report.  Sids are given as a list, or as the keys of an object."""
+    """The `evidence` in a leader's report. Sids are given as a list, or as the keys of an object."""
 
     votes: list[int] | dict[int, CastVote] | None = None
     epoch_acks: list[int] | dict[int, Any] | None = None
-    """By sid: its current epoch and last zxid."""
+    """The servers that acknowledged the epoch, optionally each with its [current epoch, last zxid]."""
     newleader_acks: list[int] | dict[int, Any] | None = None
     own: Any = None
-    """Its own current epoch and last zxid when it was elected."""
+    """The leader's own [current epoch, last zxid] when it was elected."""
 
     def acked_histories(self) -> dict[int, list[int]]:
-        """Returns the known pairs of `epoch_acks` by sid, if they can be compared with `own`."""
+        """Returns each acknowledging server's [current epoch, last zxid] by sid, or {} if the leader's is unknown."""
         if not _is_pair(self.own) or not isinstance(self.epoch_acks, dict):
             return {}
         return {sid: ack for sid, ack in self.epoch_acks.items() if _is_pair(ack)}
 
     @property
     def shows_histories(self) -> bool:
-        """Whether it has the leader's own pair, and room for those of the others."""
+        """Whether the evidence has the leader's [epoch, zxid], and acknowledgements in a form that can have theirs."""
         return _is_pair(self.own) and isinstance(self.epoch_acks, dict)
 
 
 def _is_pair(value: Any) -> bool:
+    """Returns True if the value is a list of exactly two integers."""
     return type(value) is list and len(value) == 2 and type(value[0]) is type(value[1]) is int
 
 
 class State(msgspec.Struct, gc=False, kw_only=True):
-    """The value of `state`: a server's state after a transition (docs/history.md, "state").  None means not reported.
+    """The value of `state`: a server's state after a transition (docs/history.md, "state"). None means not reported.
 
     The fields are nearly in the order in which servers write them, since msgspec finds the next field fastest.
     """
@@ -563,38 +580,38 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     granted: Granted | None = None
     assumed: bool | None = None
     epoch_inferred: bool | None = None
-    """The leader did not name its epoch.  `epoch`, if there is one, comes from an earlier report."""
+    """Whether the leader did not state its epoch. `epoch`, if it is set, then comes from an earlier report."""
     seen_epoch: Count | None = None
-    """A later epoch than `epoch`, which the same process has been in."""
+    """An epoch higher than `epoch` that the same process has already been in."""
     restarts_epochs: bool | None = msgspec.field(default=None, name="recounted")
     """In an imported history: the leaders before this one may belong to another cluster, or to an earlier one."""
 
     @property
     def is_established(self) -> bool:
-        """Whether it leads, and a quorum has acknowledged its epoch."""
+        """Whether the server is the leader, and a quorum has acknowledged its epoch."""
         return self.established is True and self.role == "LEADING"
 
     @property
     def highest_epoch(self) -> int:
-        """The highest epoch in any of its fields; 0 if there is none."""
+        """The highest epoch in any field of this report, or 0 if there is none."""
         granted = 0 if self.granted is None else self.granted.epoch
         return max(self.epoch or 0, self.accepted_epoch or 0, self.current_epoch or 0, self.seen_epoch or 0, granted)
 
     @property
     def has_joined(self) -> bool:
-        """Whether it leads, follows or observes, in phase `broadcast` or an unknown one."""
+        """Whether the server has finished the election and is now a leader, follower or observer."""
         if self.role == "LOOKING" or self.phase not in (None, "broadcast"):
             return False
         return self.role != "LEADING" or self.established is not False
 
     @property
     def may_be_established(self) -> bool:
-        """Whether it reports LEADING, and leaves open whether a quorum has acknowledged its epoch."""
+        """Whether the server reports LEADING without saying whether a quorum has acknowledged its epoch."""
         return self.role == "LEADING" and self.established is None and self.phase not in ("election", "discovery")
 
 
 class StatusAnswer(msgspec.Struct):
-    """The value of `status`: a server's reply to a status request.  Only `checker.witnesses` uses it."""
+    """The value of `status`: a server's reply to a status request. Only `checker.cross_checks` uses it."""
 
     role: Role
     leader: int | None = None
@@ -603,7 +620,7 @@ class StatusAnswer(msgspec.Struct):
 
 
 Duration = Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
-"""Nanoseconds."""
+"""A length of time in nanoseconds."""
 
 
 class WorkReport(msgspec.Struct, gc=False):
@@ -614,11 +631,11 @@ class WorkReport(msgspec.Struct, gc=False):
 
     window_ns: Duration = 0
     token: int | None = None
-    """Its fencing token."""
+    """The fencing token that the candidate used."""
     folded: Count = 0
-    """How many acts came between the host's previous `act` op and this one.  All three have the same token."""
+    """How many ACT lines since the host's previous `act` op were collapsed into this op. All have the same token."""
     gap_ns: Duration = 0
-    """If acts were folded, the longest window of any of them.  So it acted at least once in any time twice as long."""
+    """The longest window of any collapsed line. The candidate worked at least once in any period twice as long."""
 
 
 class Lead(msgspec.Struct, gc=False):
@@ -643,61 +660,61 @@ class Started(msgspec.Struct):
 
 
 class Stopped(msgspec.Struct):
-    """The value of `stopped`: the server's process has exited.  Also that of `child-exited`."""
+    """The value of `stopped`: the server's process has exited. Also that of `child-exited`."""
 
     how: str | None = None
     code: int | None = None
     pid: Any = None
     asked: Any = None
-    """How we ended it, if we did: "kill" or "stop"."""
+    """How Onethrone ended the process, if it did: "kill" or "stop"."""
     reason: Any = None
     """Why it exited, if the server reports that itself."""
     last_lines: list[str] = []
-    """The end of its output.  First comes the line most likely to say why: that of a panic, or else the very last."""
+    """The end of the output. The most informative line comes first: a panic message, or else the very last line."""
     permitted_by: list[str] = []
-    """The kinds of fault during which the system declares this exit to be its design."""
+    """The fault types during which the system declares this exit to be intended."""
     restarts: bool = False
-    """Whether its restart policy starts it again.  That explains nothing."""
+    """Whether a restart policy starts the server again. This does not make the exit acceptable."""
     program: str = ""
-    """The name of a child's program."""
+    """For `child-exited`, the name of the child's program."""
 
     @property
     def last_words(self) -> str:
-        """The line that is most likely to say why it ended; or nothing."""
+        """The line that is most likely to say why the process ended, or "" if there is none."""
         return str(self.reason or next(iter(self.last_lines), ""))
 
     @property
     def signal_number(self) -> int | None:
-        """The signal that ended it.  A wrapper, such as a shell, reports its child's as a status above 128."""
+        """The signal that ended the process, or None. A wrapper such as a shell reports it as status 128 + signal."""
         if self.how == "exit" and self.code is not None and 128 < self.code < 160:
             return self.code - 128
         return self.code if self.how == "signal" else None
 
     @property
     def is_sigkill(self) -> bool:
-        """Whether it was killed, which no program brings about by failing."""
+        """Whether the process died of SIGKILL, which comes from outside and not from a failure of its own."""
         return self.signal_number == signal.SIGKILL
 
     @property
     def is_graceful(self) -> bool:
-        """Whether it ended as a server does that is asked to stop."""
+        """Whether the process ended as it would when asked to stop: with status 0 or by SIGTERM."""
         return (self.how, self.code) == ("exit", 0) or self.signal_number == signal.SIGTERM
 
     @property
     def is_abort(self) -> bool:
-        """Whether it died of a signal that a bug raises, or failed with a panic in its log."""
+        """Whether the process died of a signal that indicates a bug, such as SIGSEGV, or failed with a logged panic."""
         has_panicked = any(map(PANIC.match, [self.last_words, *self.last_lines]))
         return self.signal_number in ABORT_SIGNALS or (has_panicked and not (self.is_graceful or self.is_sigkill))
 
     @property
     def is_failure(self) -> bool:
-        """Whether it is known to have ended in a way that neither a stop nor a kill brings about."""
+        """Whether the process is known to have failed, as opposed to stopping gracefully or being killed."""
         is_known = self.how == "exit" or self.signal_number is not None or self.is_abort
         return is_known and not (self.is_graceful or self.is_sigkill)
 
     def describe(self) -> str:
-        """How it ended, as a predicate: "exited with status 2", "died of SIGSEGV"."""
-        name = next((each.name for each in signal.Signals if each == self.signal_number), "")
+        """Says how the process ended, as a phrase such as "exited with status 2" or "died of SIGSEGV"."""
+        name = next((known.name for known in signal.Signals if known == self.signal_number), "")
         if self.code is None or self.how not in ("exit", "signal"):
             return "exited" if self.how == "exit" else "stopped"
         if self.how == "signal":
@@ -716,26 +733,26 @@ class Stored(msgspec.Struct, gc=False):
 
     @property
     def highest_epoch(self) -> int:
-        """The highest epoch in any of its fields; 0 if there is none."""
+        """The highest epoch on the disk, or 0 if there is none."""
         return max(self.accepted_epoch or 0, self.current_epoch or 0, self.granted.epoch if self.granted else 0)
 
 
 class Healed(msgspec.Struct):
-    """The value of `healed`: the host's injector undid these faults on its own.  None means all of them."""
+    """The value of `healed`: the host's injector undid these faults on its own. None means all of them."""
 
     faults: list[str] | None = None
 
 
-class Snapshot(msgspec.Struct):
+class SnapshotOp(msgspec.Struct):
     """The value of `snapshot`: the server installs a snapshot from its leader."""
 
 
-class Repaired(msgspec.Struct):
-    """The value of `repaired`: the server did not rejoin with the data that `fault` left, and has its own back."""
+class RepairedOp(msgspec.Struct):
+    """The value of `repaired`: the server did not rejoin with the data that `fault` left, so its data was restored."""
 
     fault: str | None = None
     why: str | None = None
-    """It "exited", or it ran and stayed "absent"."""
+    """"exited" if the server exited, or "absent" if it kept running without rejoining."""
 
 
 class Starved(msgspec.Struct):
@@ -763,25 +780,25 @@ class Size(msgspec.Struct, frozen=True, gc=False):
     """How much a fault disturbs each link, clock or disk that it hits (`checker.facts.sizes`)."""
 
     loss: Annotated[float, msgspec.Meta(ge=0, le=1)] = 0.0
-    """The share of the packets that it loses."""
+    """The fraction of packets that the fault drops."""
     delay_s: Seconds = 0.0
-    """The most by which it delays a packet, a sync or a timer, or by which a clock jumps."""
+    """The maximum delay of a packet, a sync or a timer, or the maximum jump of a clock."""
     drift: Seconds = 0.0
-    """The share by which a clock runs fast or slow."""
+    """The fraction by which a clock runs fast or slow."""
 
 
 class Lookups(msgspec.Struct, frozen=True):
-    """What the lookups get that a fault with the effect `names` meets."""
+    """How DNS lookups are answered during a fault with the effect `names`."""
 
     answer: Literal["nxdomain", "servfail", "timeout", "slow", "stale"]
     names: dict[str, str] = {}
-    """Each wrong name, and the host that it belongs to."""
+    """Maps each affected DNS name to the host that it belongs to."""
     delay_s: Seconds | None = None
-    """By how much a slow answer is late."""
+    """How long a slow answer is delayed."""
     addresses: dict[str, str] = {}
-    """By name, the address that a stale answer gives."""
+    """Maps each name to the address in its stale answer."""
     owners: dict[str, str | None] = {}
-    """By name, the host that has that address now, if any."""
+    """Maps each name to the host that now has the stale address, if any."""
 
 
 class FaultOp(msgspec.Struct, gc=False):
@@ -795,25 +812,25 @@ class FaultOp(msgspec.Struct, gc=False):
     shape: str = ""
     port: int | None = None
     targets: list[str] = []
-    """The hosts that it was aimed at."""
+    """The hosts that the fault was aimed at."""
     process: str | None = None
-    """The one program of each server that it hits, if it does not hit all."""
+    """The only program on each server that the fault affects, or None if it affects all of them."""
     scenario: str = ""
-    """The occurrence that it belongs to, such as "stale-voter.3"."""
+    """The occurrence of a scenario that the fault belongs to, such as "stale-voter.3"."""
     runs_ordinarily: bool | None = None
     forgets: bool | None = None
     corrupts: bool | None = None
     isolates_clients: bool | None = msgspec.field(default=None, name="cuts_clients")
     is_load: bool | None = None
-    """Whether it is a burst of writes, which is no fault for any promise."""
+    """Whether this is only a burst of writes, which no guarantee treats as a fault."""
     lookups: Lookups | None = None
     moved: list[str] = []
-    """The hosts that get another address.  Others may remember the old one, even if the name follows at once."""
+    """The hosts that get a new address. Other hosts may cache the old address, even if DNS is updated at once."""
     evidence: dict[str, Any] | None = None
 
 
 class Stream(msgspec.Struct):
-    """How many events a host wrote, and how many of them arrived.  None means unknown."""
+    """How many events a host wrote, and how many of them arrived. None means unknown."""
 
     sent: Count | None = None
     received: Count | None = None
@@ -823,22 +840,22 @@ ChangeAction = Literal["add-voter", "add-learner", "promote", "remove"]
 
 
 class Reconfigure(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The value of `reconfigure`: one step of a change of members (`checker.membership`).
+    """The value of `reconfigure`: one step of a membership change (`checker.membership`).
 
     Its `invoke` is followed by `ok` if the system accepted it and a server lists it, by `fail` if the system refused
     it, or by `info` if nobody knows.
     """
 
     change: str
-    """Unique in the history, such as "f3.2"."""
+    """An ID that is unique in the history, such as "f3.2"."""
     action: ChangeAction
     host: str
     fault: str = ""
-    """The fault whose procedure it belongs to."""
+    """The name of the fault that requested this change."""
     via: str = ""
     """The server that was asked last."""
     empty: bool = False
-    """Whether the host's server starts with empty data.  It is then a new server, whatever ran there before."""
+    """Whether the host's server starts with empty data. It is then a new server, whatever ran there before."""
 
 
 class Members(msgspec.Struct, frozen=True):
@@ -859,7 +876,7 @@ class ServiceEvent(msgspec.Struct):
     service: str
 
 
-class Connected(msgspec.Struct):
+class ConnectedOp(msgspec.Struct):
     """The value of `connected`: a host was first seen with a connection `to` the host of a service."""
 
     host: str
@@ -867,7 +884,7 @@ class Connected(msgspec.Struct):
 
 
 class RestartLoop(msgspec.Struct):
-    """A service that its policy restarted again and again, also after the set-up, with whatever exit code."""
+    """A service that its restart policy kept restarting, even after setup, whatever its exit code."""
 
     restarts: int
     longest_up_s: Seconds
@@ -878,14 +895,15 @@ class RestartLoop(msgspec.Struct):
 
 
 class ServiceEnd(msgspec.Struct, omit_defaults=True):
-    """An entry of `End.services`."""
+    """How one service fared during the run. An entry of `End.services`."""
 
     host: str = ""
     exits: int = 0
-    """How often it exited by itself after the set-up, or failed permanently in it."""
+    """How often the service exited by itself after setup, or failed permanently during setup."""
     restarted: bool = False
+    """Whether the service was started again after the last of those exits."""
     last_line: str = ""
-    """Of the last of those exits: whether it was started again, and the line that is most likely to say why."""
+    """The line that is most likely to explain the last of those exits."""
     loop: RestartLoop | None = None
 
 
@@ -898,19 +916,19 @@ class End(msgspec.Struct):
     impaired: dict[str, str] = msgspec.field(default_factory=dict, name="hindered")
     """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
     disturbed: dict[str, str] = {}
-    """Host -> how an instrument of ours changed what its server does."""
+    """Maps a host to how Onethrone's own instrumentation changed the behavior of its server."""
     own_errors: dict[str, str] = {}
     """Host -> the error with which one of Onethrone's own processes failed there."""
     impossible_faults: dict[str, str] = {}
-    """Kind of fault -> why it was left out, where that showed only once the servers ran."""
+    """Maps a fault type to why it was left out, if that only became clear once the servers were running."""
     latency: dict[str, Any] = {}
-    """Host -> what it measured of the run's `latency`.  The checkers do not use it."""
+    """Host -> what it measured of the run's `latency`. The checkers do not use it."""
     services: dict[str, ServiceEnd] = {}
-    """By name, what ran beside the servers (`checker.facts.services`)."""
+    """The services that ran alongside the servers, by name (`checker.facts.services`)."""
     setup_s: Seconds = 0
-    """How long servers ran before the time at which the history has their first reports."""
+    """How long the servers had been running before the time of their first reports in the history."""
     setup_exits: dict[str, int] = {}
-    """Host -> how often its server exited before it first joined, and was restarted.  The history leaves those out."""
+    """Host -> how often its server exited before it first joined, and was restarted. The history leaves those out."""
     stopping_at: Count | None = None
     """The run time, in ns, at which the run began to stop its servers."""
 

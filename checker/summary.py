@@ -1,4 +1,4 @@
-"""The verdict in sentences: the summary that people read first, and notes on anything unusual."""
+"""Turns a verdict into sentences: the summary that people read first, and notes on anything unusual."""
 
 from __future__ import annotations
 
@@ -14,29 +14,28 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.impact import describe_causes, fault_impact_of, impact_of, worst_first
+from onethrone.checker.insufficient_testing import FAULTS_UNKNOWN, effective_faults
 from onethrone.checker.interface import Guarantee
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Result, Valid, Violation, format_duration, seconds
+from onethrone.checker.results import Reason, Result, Valid, ViolationRecord, format_duration, seconds
 from onethrone.checker.schema import UNSORTED_REPORTS, End, RunOp
 from onethrone.checker.units import Seconds
-from onethrone.checker.vacuity import FAULTS_UNKNOWN, effective_faults
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
 MEASURED = ("durability", "unique-leader")
-"""The promises that a run with `replication` measures even if it does not judge them."""
+"""The guarantees that a run with `replication` measures even if they are not enforced."""
 
 
 class LongestTimes(msgspec.Struct, frozen=True):
-    """The times that every output gives, in seconds, for one run or for many.  None stands for not measured."""
+    """The key durations that every output shows, in seconds, for one run or for many. None means not measured."""
 
     leaderless_s: Seconds | None = None
-    """The longest outage: the longest time without a leader between the first leader and the start of our shutdown,
-    whatever caused it."""
+    """The longest time without a leader between the first leader and the final shutdown, whatever the cause."""
     wait_s: Seconds | None = None
-    """The longest wait that counted against the bound of `convergence`.  It is no outage, so only programs get it."""
+    """The longest wait that counted against the failover deadline. It is not an outage, so it is not displayed."""
     without_write_s: Seconds | None = None
     """The longest time, in the same span, in which clients tried to write and no write was acknowledged."""
     boot_s: Seconds | None = None
@@ -75,20 +74,24 @@ class LongestTimes(msgspec.Struct, frozen=True):
 
 
 def _longer(one_s: float | None, other_s: float | None) -> float | None:
+    """Returns the longer of two durations, ignoring None. Returns None if both are None."""
     return max((time_s for time_s in (one_s, other_s) if time_s is not None), default=None)
 
 
 class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a run cannot test.  Each kind of fault, each promise and each scenario comes with the reason."""
+    """The fault types, guarantees and scenarios that a run cannot test, each mapped to the reason."""
 
     faults: dict[str, str] = {}
     guarantees: dict[str, str] = {}
     scenarios: dict[str, str] = {}
-    """Those that a finished run did not reach."""
+    """The scenarios that never hit their target situation in a finished run."""
 
     @classmethod
     def of(cls, run: RunOp, results: Collection[Result] = (), end: End | None = None) -> Untestable:
-        """What `run` and `end` state, and the promises for which `results` show that the system reported nothing."""
+        """Collects the fault types and guarantees that a run cannot test.
+
+        They come from the `run` and `end` ops, and from the `results` for which the system reported no data.
+        """
         if not run.faults_known:  # logs test nothing, and their verdict says so
             return cls()
         why = run.why if isinstance(run.why, dict) else {}
@@ -101,29 +104,31 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         guarantees |= {name: reason for name, reason in unreported.items() if name not in guarantees}
         if run.replication:
             omitted = [name for name, guarantee in catalog.guarantees().items() if guarantee.needs_election]
-            omitted += MEASURED if run.client_timeout_s and not run.workload else ()
+            if run.client_timeout_s and not run.workload:
+                omitted += MEASURED
             guarantees = {name: reason for name, reason in guarantees.items() if name not in omitted}
         return cls(run.impossible_faults | (end.impossible_faults if end else {}), guarantees)
 
     @property
     def declarable(self) -> dict[str, str]:
-        """The `guarantees` that are worth a mention: a claim or a pattern of the user's could make them testable."""
+        """The untested guarantees that the user could make testable, by declaring them or adding a log pattern."""
         internal = [name for name, guarantee in catalog.guarantees().items() if "internals" in guarantee.needs]
         return {name: why for name, why in self.guarantees.items() if name not in internal}
 
     @property
     def _by_noun(self) -> dict[str, dict[str, str]]:
+        """The three mappings of names to reasons, keyed by the noun that messages use for them."""
         return {"fault": self.faults, "guarantee": self.declarable, "scenario": self.scenarios}
 
     @property
     def sentence(self) -> str:
-        """The names of the faults and promises in one sentence; empty if there are none.
+        """One sentence that names the unsupported faults and guarantees, or "" if there are none.
 
         >>> Untestable({"delay": "no netem"}, {"votes": "not logged", "stored": "not logged"}).sentence
         'Not supported here: the delay fault; the votes and stored guarantees.'
         """
         lists = "; ".join(filter(None, (_named("fault", self.faults), _named("guarantee", self.declarable))))
-        return lists and f"Not supported here: {lists}."
+        return f"Not supported here: {lists}." if lists else ""
 
     @property
     def reasons(self) -> list[str]:
@@ -136,28 +141,29 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def _named(noun: str, names: Collection[str]) -> str:
+    """Returns a phrase such as "the delay and reorder faults", or "" if there are no names."""
     if not names:
         return ""
     return f"the {join_with_and(list(names))} {noun}{'s' if len(names) > 1 else ''}"
 
 
 def stat_labels(guarantee: str) -> Mapping[str, str]:
-    """Returns the `Guarantee.stat_labels` of a promise; none for one that is not built in."""
+    """Returns a guarantee's display labels for its statistics, or {} if the guarantee is not built in."""
     return catalog.guarantees()[guarantee].stat_labels if guarantee in catalog.guarantees() else {}
 
 
 def label(guarantee: str, key: str) -> str:
-    """Returns the label, without a unit, for a key of a promise's `Result.stats`."""
+    """Returns the display label, without a unit, for one key of a guarantee's `Result.stats`."""
     return stat_labels(guarantee).get(key, key.removesuffix("_s").replace("_", " "))
 
 
 class Summary(NamedTuple):
-    """The verdict in one line, and the same in two parts for a page."""
+    """A verdict as one line of `text`, and split into `headline` and `details` for a web page."""
 
     text: str
     headline: str
     details: str
-    """What follows the headline, less what pages show themselves: violations, `LongestTimes` and `Untestable`."""
+    """The text after the headline, without what pages show separately: violations, times and untestable items."""
 
 
 class Harm(NamedTuple):
@@ -170,7 +176,7 @@ class Harm(NamedTuple):
 
 
 def harms(results: Collection[Result], words: Vocabulary, cost: FailoverCost | None, restart_loops: str) -> list[Harm]:
-    """Returns the harm that turns the headline of a passing run into PASSED WITH WARNINGS."""
+    """Returns the problems that turn the headline of a passing run into PASSED WITH WARNINGS."""
     found = []
     if cost and cost.is_harmed:
         first, *others = cost.sentences()
@@ -187,7 +193,7 @@ def unenforced_harms(results: Collection[Result], words: Vocabulary) -> list[Har
     """Returns the worst impact of each guarantee that was violated but is not enforced, worst first."""
     ranked = []
     for result in unenforced_violations({result.name: result for result in results}):
-        rank, code = min((catalog.impact_rank(result.name, one.code), one.code) for one in result.violations)
+        rank, code = min((catalog.impact_rank(result.name, found.code), found.code) for found in result.violations)
         ranked.append((rank, Harm(fault_impact_of(result.violations, list(results), words)[0], code)))
     return [harm for _, harm in sorted(ranked)]
 
@@ -198,19 +204,19 @@ def summarize(
     untestable: Untestable,
     reasons: Sequence[Reason],
     table: Table,
-    limits: Sequence[Violation] = (),
+    limits: Sequence[ViolationRecord] = (),
     cost: FailoverCost | None = None,
 ) -> Summary:
-    """Puts the verdict into sentences.
+    """Returns the headline, details and full text that describe a verdict.
 
     Args:
         valid: The verdict.
-        results: The result of every promise, by name.
-        untestable: The faults and the promises that the run could not test.
-        reasons: Why the verdict is unknown; not empty if it is.
-        table: The run's table.
+        results: The result of every guarantee, by name.
+        untestable: The faults and guarantees that the run could not test.
+        reasons: Why the run is inconclusive. Must not be empty for an inconclusive run.
+        table: The run's table of facts.
         limits: The overlaps that no lease could have prevented.
-        cost: For a primary, the writes that it lost and the time with two primaries.
+        cost: For a primary, its lost writes and its time with two primaries.
     """
     run, words = table.run, table.run.words
     summaries = _summaries(valid, results, words, limits)
@@ -225,13 +231,17 @@ def summarize(
         if loops := services.describe_loops(table.end):
             head = extend_headline(head, f"Also, {loops}.")
         if cost:
-            head = extend_headline(head, cost.describe([one.code for one in worst_first(results.values())]))
+            head = extend_headline(head, cost.describe([violation.code for violation in worst_first(results.values())]))
         if run.faults_known:
             head = head._replace(text=f"{head.text} System under test: {run.cluster_under_test}.")
     longest = LongestTimes.of(results.values()).sentence
     remarks = [guarantee.remark(summary) for guarantee, summary in summaries]
     parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
-    parts += [_describe_own(results), _describe_idle(table), _describe_kept(kept_unsynced(table))]
+    parts += [
+        _describe_custom_guarantees(results),
+        _describe_ineffective_faults(table),
+        _describe_kept(kept_unsynced(table)),
+    ]
     parts += [describe_untested(results.values()), untestable.sentence]
     if unenforced:
         parts.append(_describe_unenforced(unenforced))
@@ -243,14 +253,14 @@ def summarize(
     return append_sentences(head, *parts)._replace(details=details)
 
 
-def known_limits(results: Collection[Result]) -> list[Violation]:
+def known_limits(results: Collection[Result]) -> list[ViolationRecord]:
     """Returns the outages that a known limit covers, longest first."""
     outages = [outage for result in results for outage in result.known_limits]
     return sorted(outages, key=lambda outage: -outage.numbers.get("duration_s", 0))
 
 
 def describe_known_limits(results: Collection[Result], words: Vocabulary) -> str:
-    """Returns a sentence on the longest outage that a known limit covers; or nothing."""
+    """Returns a sentence about the longest outage that a known limit covers, or "" if there is none."""
     if not (outages := known_limits(results)):
         return ""
     worst, result = outages[0], next(result for result in results if result.name == outages[0].guarantee)
@@ -261,12 +271,13 @@ def describe_known_limits(results: Collection[Result], words: Vocabulary) -> str
 
 
 def describe_untested(results: Collection[Result]) -> str:
-    """Returns a sentence on the promises that the run happened not to exercise; or nothing."""
+    """Returns a sentence that lists the guarantees that the run never exercised, or "" if there are none."""
     untested = ", ".join(result.name for result in results if result.status == "not tested")
-    return untested and f"Not tested: {untested}."
+    return f"Not tested: {untested}." if untested else ""
 
 
-def _describe_idle(table: Table) -> str:
+def _describe_ineffective_faults(table: Table) -> str:
+    """Returns a sentence about the verified faults that had no effect, or "" if there are none."""
     idle = [fault.f for fault in table.faults if fault.started and fault.had_no_effect]
     if not idle:
         return ""
@@ -274,17 +285,21 @@ def _describe_idle(table: Table) -> str:
 
 
 def kept_unsynced(table: Table) -> dict[str, str]:
-    """Returns the files in which a power cut may have left unsynced data, each with the reason."""
+    """Maps each file whose unsynced data may have survived a simulated power cut to the reason."""
     kept = {}
-    for host, own in (item for fault in table.faults if fault.started for item in fault.started.value.evidence.items()):
-        if isinstance(own, dict) and "unmodeled" in own:
-            kept[f"any file of {host}"] = str(own["unmodeled"])
-        elif isinstance(own, dict) and isinstance(own.get("kept"), dict):
-            kept |= {name: str(why) for name, why in own["kept"].items()}
+    for fault in table.faults:
+        if not fault.started:
+            continue
+        for host, evidence in fault.started.value.evidence.items():
+            if isinstance(evidence, dict) and "unmodeled" in evidence:
+                kept[f"any file of {host}"] = str(evidence["unmodeled"])
+            elif isinstance(evidence, dict) and isinstance(evidence.get("kept"), dict):
+                kept |= {name: str(why) for name, why in evidence["kept"].items()}
     return kept
 
 
 def _describe_kept(kept: Mapping[str, str]) -> str:
+    """Returns a warning that the loss of unsynced data was not tested in these files, or "" if there are none."""
     if not kept:
         return ""
     name, why = next(iter(kept.items()))
@@ -295,21 +310,21 @@ def _describe_kept(kept: Mapping[str, str]) -> str:
     )
 
 
-def _with_dns_outages(head: Summary, valid: Valid, outages: Sequence[Violation]) -> Summary:
-    """What wrong names have cost comes right after the headline."""
+def _with_dns_outages(head: Summary, valid: Valid, outages: Sequence[ViolationRecord]) -> Summary:
+    """Returns the summary with a sentence about the DNS outages. In a passed run, it opens the details."""
     sentence = dns_outages.describe(outages)
     details = f"{sentence} {head.details}".strip() if valid is True else f"{head.details} {sentence}".strip()
     return Summary(f"{head.text} {sentence}", head.headline, details)
 
 
 def append_sentences(head: Summary, *sentences: str) -> Summary:
-    """Returns the summary with more sentences at its end.  Empty ones are skipped."""
+    """Returns the summary with more sentences at its end. Empty ones are skipped."""
     text, details = (" ".join(filter(None, [start, *sentences])) for start in (head.text, head.details))
     return Summary(text, head.headline, details)
 
 
 def extend_headline(head: Summary, sentences: str) -> Summary:
-    """Returns the summary with more sentences in its headline, with which its text begins."""
+    """Returns the summary with sentences appended to its headline, which is also the start of its full text."""
     if not sentences:
         return head
     headline = f"{head.headline.removesuffix('.')}. {sentences}"
@@ -317,10 +332,12 @@ def extend_headline(head: Summary, sentences: str) -> Summary:
 
 
 def _one_part(sentence: str) -> Summary:
+    """Returns a summary that consists of a headline only."""
     return Summary(sentence, sentence, "")
 
 
 def _describe_inconclusive(reasons: Sequence[Reason], results: Mapping[str, Result], words: Vocabulary) -> str:
+    """Returns the headline of an inconclusive run, which gives the first reason and counts the others."""
     if reasons[0] == FAULTS_UNKNOWN:
         return _describe_import(results["unique-leader"], words)
     more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
@@ -328,7 +345,7 @@ def _describe_inconclusive(reasons: Sequence[Reason], results: Mapping[str, Resu
 
 
 def _describe_import(result: Result, words: Vocabulary) -> str:
-    """The unknown verdict of a history without known faults.  `result` is that of `unique-leader`."""
+    """Returns the INCONCLUSIVE headline for imported logs, given the result of `unique-leader`."""
     epochs = result.stats.get("epochs", 0)
     if not (result.checked and epochs):
         finding = f"no {words.leader} in the logs has a verifiable {words.epoch}, so nothing could be checked"
@@ -342,7 +359,10 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
 def _summarize_passed(
     table: Table, results: Mapping[str, Result], held: Sequence[str], cost: FailoverCost | None
 ) -> Summary:
-    """The headline reports any harm. Without harm, it names the cluster and counts its failovers."""
+    """Returns the summary of a passed run. `held` has a clause for each guarantee that held.
+
+    The headline lists any warnings. Without warnings, it names the cluster and counts its failovers.
+    """
     run, fault_types = table.run, [fault.f for fault in effective_faults(table)]
     count = failovers.count(run, results)
     faults = f"{plural(len(fault_types), 'verified fault')} of {plural(len(set(fault_types)), 'type')}"
@@ -366,16 +386,20 @@ def passed_headline(cluster: str, failover_count: int) -> str:
 
 
 def _in_failovers(count: int) -> str:
+    """Returns the end of a headline: " in 3 failovers", or ", but no failover was tested"."""
     return f" in {plural(count, 'failover')}" if count else ", but no failover was tested"
 
 
 def _describe_unenforced(unenforced: Sequence[Result]) -> str:
+    """Names the guarantees that were violated but are not enforced, and quotes the first violation."""
     names, example = ", ".join(result.name for result in unenforced), unenforced[0].violations[0]
     return f"Violated but not enforced: {names}. At {seconds(example.time)} s: {example.message}."
 
 
 def describe_changes(counts: Mapping[str, int]) -> str:
-    """Returns a sentence on `Changes.counts`, so that a run of refusals does not pass for a test; or nothing.
+    """Returns a sentence that counts the membership changes by outcome, or "" if there were none.
+
+    Without it, a run in which the system refused every change would look like a successful test.
 
     >>> describe_changes({"decided": 2, "failed": 1, "undecided": 0})
     'Membership changes: 2 took effect, 1 failed.'
@@ -386,32 +410,32 @@ def describe_changes(counts: Mapping[str, int]) -> str:
 
 
 def describe_snapshots(installed: int, low_thresholds: Mapping[str, int]) -> str:
-    """Returns sentences on the thresholds that a run lowered, and the snapshots that it saw; or nothing."""
-    values = ", ".join(f"{name} = {value}" for name, value in low_thresholds.items())
+    """Describes the thresholds that a run lowered and the snapshots that followers installed, or returns ""."""
     count = f"Followers installed {plural(installed, 'snapshot')}." if installed else ""
-    return (
-        f"Lowered thresholds: {values}. {count or 'No follower reported installing a snapshot.'}" if values else count
-    )
+    if not low_thresholds:
+        return count
+    values = ", ".join(f"{name} = {value}" for name, value in low_thresholds.items())
+    return f"Lowered thresholds: {values}. {count or 'No follower reported installing a snapshot.'}"
 
 
 def unenforced_violations(results: Mapping[str, Result]) -> list[Result]:
-    """The promises that were seen broken and are not judged."""
+    """Returns the results of the guarantees that were violated but are not enforced, if they deserve a warning."""
     unenforced = [result for result in results.values() if not result.checked and result.valid is False]
     guarantees = catalog.guarantees()
     return [r for r in unenforced if r.name not in guarantees or guarantees[r.name].warns_if_unenforced(r)]
 
 
 def _describe_held(summaries: Sequence[tuple[Guarantee, GuaranteeSummary]]) -> list[str]:
-    """Returns the clauses of the promises that held: the election's first promise, then liveness, then the others."""
+    """Returns a clause for each guarantee that held: the main safety guarantee, then liveness, then the rest."""
     ordered = [*summaries[:1], *sorted(summaries[1:], key=lambda pair: pair[0].category != "liveness")]
     clauses = (guarantee.held(summary) for guarantee, summary in ordered if summary.result.status == "passed")
     return [clause for clause in clauses if clause]
 
 
 def describe_unharmed(
-    valid: Valid, results: Mapping[str, Result], words: Vocabulary, limits: Sequence[Violation]
+    valid: Valid, results: Mapping[str, Result], words: Vocabulary, limits: Sequence[ViolationRecord]
 ) -> str:
-    """For an invalid run, returns sentences on the worst kinds of damage that it did not have; otherwise nothing."""
+    """For a failed run, says what did not go wrong, such as that no write was lost. Otherwise returns ""."""
     summaries = _summaries(valid, results, words, limits) if valid is False else []
     held = [(guarantee, summary) for guarantee, summary in summaries if summary.result.status == "passed"]
     held.sort(key=lambda pair: min(catalog.impact_rank(pair[0].name, kind.code) for kind in pair[0].violation_types))
@@ -419,9 +443,9 @@ def describe_unharmed(
 
 
 def _summaries(
-    valid: Valid, results: Mapping[str, Result], words: Vocabulary, limits: Sequence[Violation]
+    valid: Valid, results: Mapping[str, Result], words: Vocabulary, limits: Sequence[ViolationRecord]
 ) -> list[tuple[Guarantee, GuaranteeSummary]]:
-    """Each built-in promise that has a result, with what it makes its sentences from."""
+    """Pairs each built-in guarantee that has a result with the data that its sentences are built from."""
     guarantees = catalog.guarantees()
     return [
         (guarantees[name], GuaranteeSummary(result, words, valid, results, limits))
@@ -430,14 +454,14 @@ def _summaries(
     ]
 
 
-def _describe_own(results: Mapping[str, Result]) -> str:
-    """A sentence on custom promises that held; or nothing."""
+def _describe_custom_guarantees(results: Mapping[str, Result]) -> str:
+    """Returns a sentence that names the custom guarantees that held, or "" if there are none."""
     held = [name for name, result in results.items() if name not in catalog.guarantees() and result.status == "passed"]
     return f"Your guarantee{'s' if len(held) > 1 else ''} {join_with_and(held)} held." if held else ""
 
 
-def describe_fault_impact(impact: Sequence[Violation], results: Sequence[Result], words: Vocabulary) -> str:
-    """Returns sentences on the damage that data faults did; or nothing."""
+def describe_fault_impact(impact: Sequence[ViolationRecord], results: Sequence[Result], words: Vocabulary) -> str:
+    """Describes the impact of data faults, which does not count as a violation, or returns "" if there is none."""
     if not impact:
         return ""
     sentences = " ".join(fault_impact_of(impact, results, words))
@@ -445,19 +469,22 @@ def describe_fault_impact(impact: Sequence[Violation], results: Sequence[Result]
 
 
 def _summarize_failed(results: Sequence[Result], words: Vocabulary) -> Summary:
-    """The damage, the names of the broken promises, and the worst violation.  The headline is the worst damage."""
+    """Returns the summary of a failed run: the impact, the violated guarantees, and the worst violation.
+
+    The headline has the worst impact, and the second worst too if both fit.
+    """
     impact, violations = [impact.text for impact in impact_of(results, words)], worst_first(results)
     in_headline = 2 if len(" ".join(impact[:2]).split()) < HEADLINE_WORDS_MAX else 1
     guarantees = ", ".join(dict.fromkeys(violation.guarantee for violation in violations))
     worst = f"{'Worst violation, at' if len(violations) > 1 else 'At'} {seconds(violations[0].time)} s"
-    is_named = all(violation.code.startswith(PREFIX) for violation in violations)  # by the damage of custom promises
+    is_named = all(violation.code.startswith(PREFIX) for violation in violations)  # Their impact names them.
     violated = "" if is_named else f" Violated: {guarantees}."
     text = f"FAILED: {' '.join(impact)}{violated} {worst}: {violations[0].message}."
     return Summary(text, f"FAILED: {' '.join(impact[:in_headline])}", "")
 
 
 def notes(table: Table, unknown_f: Mapping[str, int]) -> list[str]:
-    """Returns sentences about anything unusual that breaks no promise.  `unknown_f` counts the unparsed ops."""
+    """Returns notes on anything unusual that is not a violation. `unknown_f` counts the unparsed ops by their `f`."""
     sentences = [*table.run.assumptions, *starvation.notes(table), *tcp_backoff.notes(table.faults)]
     for f, count in unknown_f.items():
         if f not in UNSORTED_REPORTS:
@@ -465,10 +492,11 @@ def notes(table: Table, unknown_f: Mapping[str, int]) -> list[str]:
     return sentences
 
 
-def name_systems(violation: Violation, systems: Mapping[str, str]) -> str:
-    """Returns the violation's message, followed by the system of each of its servers if the ensemble mixes systems.
+def name_systems(violation: ViolationRecord, systems: Mapping[str, str]) -> str:
+    """Returns the violation's message, followed by the system of each of its servers if the cluster mixes systems.
 
-    >>> name_systems(Violation("votes", "n2 forgot its vote", [], ["n2"], [], 0), {"n1": "etcd", "n2": "ZooKeeper"})
+    >>> forgot = ViolationRecord("votes", "n2 forgot its vote", [], ["n2"], [], 0)
+    >>> name_systems(forgot, {"n1": "etcd", "n2": "ZooKeeper"})
     'n2 forgot its vote; servers involved: n2 (ZooKeeper)'
     """
     servers = [f"{host} ({systems[host]})" for host in violation.servers if systems.get(host, host) != host]

@@ -1,10 +1,10 @@
 """Lets a user say "term" wherever a name has "epoch", and the other way round.
 
-Raft's term is ZAB's epoch.  Our names say epoch, and so does everything that we store.  A name that a user gives is
-translated once, where it enters:
+Raft's term is ZAB's epoch. Onethrone's own names and files say "epoch". A name that a user types is translated once,
+where it enters the program, by one of these functions:
 
-1.  `canonical`, where all the names are ours: options, planted bugs, the groups of a pattern.
-2.  `resolve`, where a user may have chosen some of the names too: promises, events, the keys of a file.
+1.  `canonical`, where Onethrone defines all the names: options, planted bugs, and the groups of a pattern.
+2.  `resolve`, where the user may have defined some of the names: guarantees, events, and the keys of a file.
 3.  `with_terms` and `term_keywords`, for the attributes and keywords of the Python API.
 
 >>> canonical("--terms"), canonical("forgets-term"), canonical("sigterm")
@@ -35,14 +35,14 @@ def canonical(name: str) -> str:
 
 
 def resolve(name: str, known: Collection[str]) -> str:
-    """Returns the known name that is meant: the name itself, or else its synonym.  An unknown name stays as it is."""
+    """Returns the entry of `known` that equals `name` if "term" and "epoch" are the same word, or else `name`."""
     if name in known:
         return name
     return next((other for other in known if canonical(other) == canonical(name)), name)
 
 
 class SynonymDict(dict[str, T]):
-    """A dictionary in which `[key]` also finds the synonym of a key."""
+    """A dictionary whose `[key]` lookup treats "term" and "epoch" in a key as the same word."""
 
     def __missing__(self, key: str) -> T:
         if (known := resolve(key, self)) not in self:
@@ -51,7 +51,7 @@ class SynonymDict(dict[str, T]):
 
 
 def term_keywords(function: Callable[P, T]) -> Callable[P, T]:
-    """Decorates a function, so that each keyword with "epoch" may be given with "term"."""
+    """Decorates a function so that callers can write "term" instead of "epoch" in its keyword arguments."""
 
     @functools.wraps(function)
     def call(*args: P.args, **keywords: P.kwargs) -> T:
@@ -63,7 +63,10 @@ def term_keywords(function: Callable[P, T]) -> Callable[P, T]:
 
 
 def with_terms(cls: type[T]) -> type[T]:
-    """Decorates a class, so that each field with "epoch" can be read with "term".  A dataclass also takes it so."""
+    """Decorates a class so that each field with "epoch" in its name has a read-only alias with "term".
+
+    The constructor of a dataclass accepts the aliases too.
+    """
     for name in inspect.get_annotations(cls):
         if "epoch" in name:
             setattr(cls, name.replace("epoch", "term"), property(attrgetter(name), doc=f"The same as `{name}`."))

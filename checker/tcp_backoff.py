@@ -8,23 +8,26 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.history import Op
 
 NOTES_MAX = 20
 PORTS_MAX = 10
 
 
-def notes(faults: Iterable[Fault]) -> list[str]:
-    """Returns a note for each fault that left connections in backoff."""
+def notes(faults: Iterable[RecordedFault]) -> list[str]:
+    """Returns a note for each fault that left TCP connections in retransmission backoff, up to `NOTES_MAX` notes."""
     return list(islice((note for fault in faults if fault.stopped for note in _note(fault.stopped)), NOTES_MAX))
 
 
 def _note(stop: Op) -> Iterator[str]:
+    """Yields one note with the remaining TCP backoff per port, if the op that stopped a fault reports any."""
     longest_ms: dict[str, int] = {}
     for evidence in (stop.value.evidence or {}).values():
         silent = evidence.get("silent_ms") if isinstance(evidence, dict) else None
-        for peer, remaining_ms in silent.items() if isinstance(silent, dict) else ():
+        if not isinstance(silent, dict):
+            continue
+        for peer, remaining_ms in silent.items():
             port = str(peer).rpartition(":")[2]
             if type(remaining_ms) is int:
                 longest_ms[port] = max(remaining_ms, longest_ms.get(port, 0))

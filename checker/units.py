@@ -6,4 +6,4 @@ import msgspec
 
 SECONDS_MAX = 10**9
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=SECONDS_MAX)]
-"""Seconds, at most 30 years: beyond that the nanoseconds of a violation leave 64 bits."""
+"""A duration in seconds. The limit of about 30 years keeps times within 64 bits when converted to nanoseconds."""

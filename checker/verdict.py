@@ -1,9 +1,8 @@
-"""The verdict: all promises over one history (docs/checking.md, "The verdict").
+"""Checks all guarantees against one history, and produces the verdict (docs/checking.md, "The verdict").
 
-`check(path)` turns the history into a table of facts, judges each promise on it, and returns
- a `Verdict`.  As in Jepsen, it is `True` (valid), `False` (invalid) or
-"unknown".  Invalid beats unknown, and unknown beats valid.  A run that tested too little is unknown, never valid
-(`checker.vacuity`).
+`check(path)` turns the history into a table of facts, checks each guarantee against it, and returns a `Verdict`. As in
+Jepsen, its `valid` is `True` (passed), `False` (failed) or "unknown" (inconclusive), and the worst result wins. A run
+that tested too little is inconclusive, and never passes (`checker.insufficient_testing`).
 """
 
 from __future__ import annotations
@@ -22,25 +21,25 @@ from onethrone.checker import (
     custom,
     dns_outages,
     failovers,
-    fast_runs,
+    fault_impact,
     group_results,
+    insufficient_testing,
     scenarios,
+    shortened_timeouts,
     summary,
-    vacuity,
 )
 from onethrone.checker.election_kinds import ElectionKind
 from onethrone.checker.facts import clients, dns, members, services
-from onethrone.checker.facts.forgetting import impact as fault_impact
-from onethrone.checker.facts.loading import load, tabulate
 from onethrone.checker.facts.table import Table
 from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
-from onethrone.checker.impact import Impact, impact_of, worst_first
+from onethrone.checker.impact import ImpactSentence, impact_of, worst_first
 from onethrone.checker.interface import Guarantee
-from onethrone.checker.reported_errors import ReportedError, ReportedErrors
-from onethrone.checker.results import Reason, Result, Valid, Violation, not_reported, seconds
+from onethrone.checker.loading import load, tabulate
+from onethrone.checker.reported_errors import LoggedError, LoggedErrorCounter
+from onethrone.checker.results import Reason, Result, Valid, ViolationRecord, not_reported, seconds
 from onethrone.checker.scenarios import Reach
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.summary import LongestTimes, Untestable
@@ -48,54 +47,56 @@ from onethrone.checker.vocabulary import ZAB, Vocabulary
 
 
 class Verdict(msgspec.Struct, omit_defaults=True):
-    """What a history proves.  A run saves it as `results.json`."""
+    """The outcome of checking a history. A run saves it as `results.json`."""
 
     valid: Valid
     summary: str
     """The verdict in a few sentences."""
     inconclusive: list[Reason]
-    """Why it is unknown, or would be if it were not invalid."""
+    """Why the run is inconclusive, or would be if it had not failed."""
     results: list[Result]
-    """In the order of `checker.catalog`: safety first."""
+    """The result of each guarantee, in the order of `checker.catalog`: safety first."""
     notes: list[str]
-    """Anything unusual that breaks no promise."""
+    """Anything unusual that is not a violation."""
     run: dict[str, Any]
-    """The run's `name`, `seed`, `system`, `history` (a path), `ops` (a count) and `length_s`.  In an ensemble that
-    mixes systems, `systems` has each host's.
+    """The run's `name`, `seed`, `system`, `history` (a path), `ops` (a count) and `length_s`.
+
+    In a cluster that mixes systems, `systems` maps each host to its system.
     """
     counts: dict[str, Any]
-    """`faults` and `faults_verified` by kind, and `unknown_f`, the ops that the checkers do not parse.  In a run with
-    changes of membership, `changes` has how many were `decided`, `failed` or stayed `undecided`.
+    """`faults` and `faults_verified` count faults by type, and `unknown_f` counts the ops that were not parsed.
+
+    In a run with membership changes, `changes` has how many were `decided`, `failed` or stayed `undecided`.
     """
-    reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
-    """Errors that the servers reported themselves.  They do not affect the verdict."""
+    reported_errors: list[LoggedError] = msgspec.field(default_factory=list, name="complaints")
+    """Errors that the servers reported themselves. They do not affect the verdict."""
     groups: dict[str, group_results.GroupVerdict] = {}
-    """In a run with groups, the verdict on each."""
+    """In a run with groups, the verdict on each group."""
     headline: str = ""
     details: str = ""
-    """The summary in two parts, as `checker.summary.Summary` has them; both empty if it has only one."""
+    """The part of the summary that follows `headline` on a web page (see `checker.summary.Summary`)."""
     words: Vocabulary = msgspec.field(default=ZAB, name="vocabulary")
     """The system's own words, for sentences about this verdict."""
-    limits: list[Violation] = []
-    """The overlaps that no lease could have prevented, by time.  Each has an `explained_by`.  They break no promise."""
-    fault_impact: list[Violation] = []
-    """What faults did by changing a server's data, by time.  `faults` has the causes.  None of it is a system's bug."""
+    limits: list[ViolationRecord] = []
+    """The overlaps that no lease could have prevented, by time, each with `explained_by`. They are not violations."""
+    fault_impact: list[ViolationRecord] = []
+    """The findings that data faults explain, by time, with the causes in `faults`. They are not violations."""
     untestable: Untestable = Untestable()
-    """The faults, promises and scenarios that the run could not test."""
+    """The faults, guarantees and scenarios that the run could not test."""
     scenarios: dict[str, Reach] = {}
-    """For a drawn schedule, how often each was tried and reached."""
+    """For a generated schedule, how often each scenario was tried and hit its target situation."""
     speedup: float = 1
     """The factor by which the system's timeouts were divided."""
-    fast_misses: list[Violation] = []
-    """The waits that missed only the bound of the divided timeouts, longest first.  They break no promise."""
+    fast_misses: list[ViolationRecord] = []
+    """The waits that missed only the deadline for the shortened timeouts, longest first. They are not violations."""
     cluster_under_test: str = ""
-    """What the verdict is about, in the user's own names."""
+    """The name of the cluster that the verdict is about."""
     failovers: int | None = None
-    """The number of failovers that were judged against a bound.  None in the results of earlier versions."""
+    """The number of failovers that were checked against a deadline. None in the results of earlier versions."""
     failover_cost: FailoverCost | None = None
     """For a primary, the writes that it lost and the time with two primaries, whether they are violations or not."""
     kept_unsynced: dict[str, str] = {}
-    """The files in which a power cut may have left unsynced data, each with the reason."""
+    """Maps each file whose unsynced data may have survived a simulated power cut to the reason."""
     snapshots: int = 0
     """How many times a server installed a snapshot from its leader."""
     low_thresholds: dict[str, int] = {}
@@ -105,7 +106,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def election(self) -> ElectionKind:
-        """How the run's leader was chosen.  The names of the results show it."""
+        """How the run's leader was chosen, as inferred from which guarantees have results."""
         return catalog.election_of(result.name for result in self.results)
 
     @property
@@ -115,24 +116,32 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def lacks_only_faults(self) -> bool:
-        """Whether the only reason for doubt is that no fault was verified."""
+        """Whether the only reason for being inconclusive is that no fault took effect."""
         return [reason.code for reason in self.inconclusive] == ["no-fault"]
 
     @property
-    def valid_among_many(self) -> Valid:
-        """What it counts as in a campaign or a sweep, where another run may supply a failover or a change."""
-        lacks = {vacuity.NO_CHANGE.code, *(() if self.failovers else failovers.CODES)}
-        is_only_lack = all(reason.code in lacks for reason in self.inconclusive)
-        return True if self.valid == "unknown" and self.inconclusive and is_only_lack else self.valid
+    def valid_in_campaign(self) -> Valid:
+        """The verdict that the run contributes to a campaign or a sweep.
+
+        A run that is inconclusive only because it had no failover or no membership change counts as passed, because
+        another run may have had one.
+        """
+        tolerated = {insufficient_testing.NO_CHANGE.code}
+        if not self.failovers:
+            tolerated |= failovers.CODES
+        is_tolerated = all(reason.code in tolerated for reason in self.inconclusive)
+        if self.valid == "unknown" and self.inconclusive and is_tolerated:
+            return True
+        return self.valid
 
     @property
     def account_s(self) -> dict[str, float]:
-        """The seconds in each state of the account of time (`checker.account`), added up over all groups."""
+        """The time breakdown: the seconds spent in each state (`checker.run_stats`), summed over all groups."""
         return next((dict(result.stats["account_s"]) for result in self.results if "account_s" in result.stats), {})
 
     @property
     def longest(self) -> LongestTimes:
-        """The longest times without a leader and without an acknowledged write, and the time of the boot."""
+        """The longest times without a leader and without an acknowledged write, and the startup time."""
         return LongestTimes.of(self.results)
 
     @property
@@ -146,6 +155,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return self._span("without_write_from_s", "longest_without_write_s")
 
     def _span(self, start: str, length: str) -> tuple[int, int] | None:
+        """Returns (since, until) in ns from the statistics with the keys `start` and `length`, or None if absent."""
         stats = next((result.stats for result in self.results if start in result.stats), None)
         if stats is None:
             return None
@@ -153,57 +163,58 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return since, since + round(stats[length] * 1e9)
 
     @property
-    def violations(self) -> list[Violation]:
-        """All violations of the judged promises, by time."""
-        return sorted(
-            (v for r in self.results if r.checked and r.valid is False for v in r.violations), key=lambda v: v.time
-        )
+    def violations(self) -> list[ViolationRecord]:
+        """All listed violations of the enforced guarantees, sorted by time."""
+        failed = [result for result in self.results if result.checked and result.valid is False]
+        violations = [violation for result in failed for violation in result.violations]
+        return sorted(violations, key=lambda violation: violation.time)
 
     @property
-    def known_limits(self) -> list[Violation]:
-        """The outages that a known limit covers, longest first.  They break no promise."""
+    def known_limits(self) -> list[ViolationRecord]:
+        """The outages that a known limit covers, longest first. They are not violations."""
         return summary.known_limits(self.results)
 
     @property
-    def dns_outages(self) -> list[Violation]:
-        """What wrong names have cost, worst first.  It breaks no promise."""
+    def dns_outages(self) -> list[ViolationRecord]:
+        """The outages during DNS faults, worst first. They are not violations."""
         return dns_outages.listed(self.results)
 
     @property
     def dns_text(self) -> str:
-        """Sentences on the names that were wrong at the worst violation, and on `dns_outages`; or nothing."""
+        """Sentences about the DNS faults during the worst violation and about `dns_outages`, or ""."""
         causes = next((dns.describe(violation.faults) for violation in self.worst_first), "")
-        return " ".join(
-            filter(None, [causes and f"At the same time, {causes}.", dns_outages.describe(self.dns_outages)])
-        )
+        during_violation = f"At the same time, {causes}." if causes else ""
+        return " ".join(filter(None, [during_violation, dns_outages.describe(self.dns_outages)]))
 
     @property
-    def unconfirmed(self) -> list[Violation]:
-        """The violations of a fast run that count only if they come back at the user's own settings."""
+    def unconfirmed(self) -> list[ViolationRecord]:
+        """The findings of a run with shortened timeouts that count only if reproduced with normal timeouts."""
         return [violation for result in self.results for violation in result.unconfirmed]
 
     @property
     def cost_text(self) -> str:
-        """`failover_cost` as the headline has it, after the violations; or nothing."""
-        return self.failover_cost.describe([one.code for one in self.violations]) if self.failover_cost else ""
+        """Sentences about `failover_cost`, without what the violations already say, or "" if there is no cost."""
+        if not self.failover_cost:
+            return ""
+        return self.failover_cost.describe([violation.code for violation in self.violations])
 
     @property
     def caveats(self) -> str:
-        """Sentences on known limits, names, untested promises, speedup and snapshots, for a page without `details`."""
+        """Sentences on known limits, DNS, untested guarantees, speedup and snapshots, for a page without `details`."""
         limit = summary.describe_known_limits(self.results, self.words)
-        speed = fast_runs.describe(self.speedup, self.results, self.fast_misses)
+        speed = shortened_timeouts.describe(self.speedup, self.results, self.fast_misses)
         dns_text, untested = self.dns_text, summary.describe_untested(self.results)
         snapshots = summary.describe_snapshots(self.snapshots, self.low_thresholds)
         return " ".join(filter(None, [limit, dns_text, untested, speed, snapshots]))
 
     @property
-    def worst_first(self) -> list[Violation]:
-        """The same violations, worst first.  Reports number them in this order, from 1."""
+    def worst_first(self) -> list[ViolationRecord]:
+        """The listed violations, worst first. Reports number them in this order, starting at 1."""
         return worst_first(self.results)
 
     @property
-    def impact(self) -> list[Impact]:
-        """A short sentence for each type of violation, worst first; none unless the run is invalid."""
+    def impact(self) -> list[ImpactSentence]:
+        """A short sentence for each type of violation, worst first. Empty unless the run failed."""
         return impact_of(self.results, self.words)
 
     @property
@@ -213,17 +224,17 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def unharmed(self) -> str:
-        """For an invalid run, the worst kinds of damage that it was checked for and did not have; else empty."""
+        """For a failed run, sentences about what did not go wrong, such as that no write was lost. Otherwise ""."""
         results = {result.name: result for result in self.results}
         return summary.describe_unharmed(self.valid, results, self.words, self.limits)
 
     @property
     def violated(self) -> list[str]:
-        """The judged promises that were broken."""
+        """The names of the enforced guarantees that were violated."""
         return [result.name for result in self.results if result.checked and result.valid is False]
 
     def group_name(self, group: str) -> str:
-        """What a sentence calls a group, such as "stream orders"."""
+        """Returns the name of a group for use in a sentence, such as "stream orders"."""
         return (self.groups[group].label if group in self.groups else "") or f"{self.words.group} {group}"
 
     def to_dict(self) -> dict[str, Any]:
@@ -250,23 +261,23 @@ def check(
     on_progress: Callable[[float], None] | None = None,
     guarantees: custom.CustomGuarantees | None = None,
 ) -> Verdict:
-    """Checks a history against all promises.
+    """Reads a history, checks all guarantees against it, and returns the verdict.
 
     Args:
         path: A history file, or a run's folder.
-        on_progress: Receives the share of the history that was read so far, from 0 to 1, many times a second.
-        guarantees: The custom promises.  One that the history names, and that is not among these, is unknown.
+        on_progress: Called many times a second with the fraction of the history that has been read, from 0 to 1.
+        guarantees: The custom guarantees. If the history lists one that is missing here, it is inconclusive.
 
     Returns:
-        The verdict.  A broken promise is a result, not an exception.
+        The verdict. A violation is reported in it, and is not raised as an exception.
 
     Raises:
-        HistoryError: The history cannot be read or is malformed.  The error names file and line.
+        HistoryError: The history cannot be read or is malformed. The error gives the file and the line.
     """
     history = read(path)
     history.on_progress = on_progress
     try:
-        with contextlib.nullcontext() if guarantees else _gc_paused():  # custom promises may make any garbage
+        with contextlib.nullcontext() if guarantees else _gc_paused():  # User code may create cycles.
             verdict = check_table(load(history), history.path, History(history.path), guarantees)
     except InvalidValue as error:
         line = None if error.index is None else history.line_of(error.index)
@@ -277,7 +288,7 @@ def check(
 
 @contextlib.contextmanager
 def _gc_paused() -> Iterator[None]:
-    """A table only grows, so the garbage collector would walk it again and again, and find nothing."""
+    """Disables the garbage collector inside the block. A table only grows, so collecting would just waste time."""
     was_enabled = gc.isenabled()
     gc.disable()
     try:
@@ -290,29 +301,32 @@ def _gc_paused() -> Iterator[None]:
 def check_table(
     table: Table, path: Path, ops: Iterable[Op] = (), guarantees: custom.CustomGuarantees | None = None
 ) -> Verdict:
-    """Returns the verdict on a run's table.
+    """Checks all guarantees against a table of facts, and returns the verdict.
 
     Args:
-        table: From `checker.facts.loading.load`.
-        path: Where its history is, for the record.
-        ops: That history, for the custom promises to read.
-        guarantees: The custom promises.
+        table: The run's table, from `checker.loading.load`.
+        path: The path of the history, which is only recorded in the verdict.
+        ops: The ops of that history, for the custom guarantees to read.
+        guarantees: The custom guarantees.
     """
     run = table.run
     results, by_group = check_guarantees(table, catalog.guarantees_of(run.election).values())
-    reasons = list(vacuity.reasons(table, results))
+    reasons = list(insufficient_testing.reasons(table, results))
     results |= custom.check_guarantees(guarantees or {}, ops, table)
-    checked = [result for result in results.values() if result.decides]
+    checked = [result for result in results.values() if result.affects_verdict]
     # A server that died is often the cause of the other reasons, so the summary begins with it, unless we killed it.
     reasons = sorted(
         [*reasons, *_reasons_of(checked)],
-        key=lambda one: (one.code not in ("own-error", "disturbed"), one.guarantee != "no-crash"),
+        key=lambda reason: (reason.code not in ("own-error", "disturbed"), reason.guarantee != "no-crash"),
     )
     valid = combine(result.valid for result in checked)
-    is_otherwise_fine = valid is True and reasons in ([], [vacuity.NOTHING_CHECKED])  # else this advice misleads
+    is_otherwise_fine = valid is True and reasons in (
+        [],
+        [insufficient_testing.NOTHING_CHECKED],
+    )  # else this advice misleads
     if run.default_faults and not failovers.count(run, results) and is_otherwise_fine:
-        reasons.insert(0, failovers.why_none(run))
-    reaches, untestable = scenarios.of(table), Untestable.of(run, results.values(), table.end)
+        reasons.insert(0, failovers.why_no_failover(run))
+    reaches, untestable = scenarios.measure_reach(table), Untestable.of(run, results.values(), table.end)
     verdict = Verdict(
         valid="unknown" if valid is True and reasons else valid,
         summary="",
@@ -344,16 +358,20 @@ def check_table(
 def check_guarantees(
     table: Table, guarantees: Iterable[Guarantee]
 ) -> tuple[dict[str, Result], dict[str | None, dict[str, Result]]]:
-    """Returns the results of these promises by name: for the whole run, and for each group."""
+    """Checks these built-in guarantees, and returns (merged results by name, results by group and name)."""
     guarantees = list(guarantees)
     by_group: dict[str | None, dict[str, Result]] = {group: {} for group in [None, *table.groups]}
     for guarantee in guarantees:
-        for own in table.groups.values() if guarantee.per_group else [table]:
-            by_group[own.group][guarantee.name] = _check(guarantee, own)
+        if guarantee.per_group:
+            for group_table in table.groups.values():
+                by_group[group_table.group][guarantee.name] = _check(guarantee, group_table)
+        else:
+            by_group[table.group][guarantee.name] = _check(guarantee, table)
     return group_results.merge_all([guarantee.name for guarantee in guarantees], by_group, _labels(table)), by_group
 
 
 def _check(guarantee: Guarantee, table: Table) -> Result:
+    """Checks one guarantee against one table, or returns an unchecked result if it does not apply to the run."""
     run = table.run
     means_nothing = guarantee.category == "liveness" and guarantee.name in run.unchecked and not run.standing_leader
     if run.replication and guarantee.needs_election and guarantee.name in run.unchecked:
@@ -364,20 +382,21 @@ def _check(guarantee: Guarantee, table: Table) -> Result:
 
 
 def _labels(table: Table) -> dict[str, str]:
+    """Maps each group that has a readable label, such as "stream orders", to that label."""
     return {op.value.group: op.value.label for op in table.ops("label")}
 
 
-def _fast_misses(table: Table, results: dict[str, Result]) -> list[Violation]:
-    """Judges a fast run once more, by its fast bounds, if a wait may have missed them."""
-    if not fast_runs.may_have_missed(results.values(), table.run):
+def _fast_misses(table: Table, results: dict[str, Result]) -> list[ViolationRecord]:
+    """Returns the waits that missed only the shortened deadlines, by checking liveness again if necessary."""
+    if not shortened_timeouts.may_have_missed(results.values(), table.run):
         return []
     liveness = [catalog.guarantees()[name] for name in results if catalog.is_liveness(name)]
     by_fast_deadlines, _ = check_guarantees(tabulate(table.record, table.run.at_fast_deadlines()), liveness)
-    return fast_runs.misses(by_fast_deadlines.values(), results.values())
+    return shortened_timeouts.misses(by_fast_deadlines.values(), results.values())
 
 
 def _reasons_of(results: list[Result]) -> list[Reason]:
-    """Returns the reasons of the results that are not valid, each labeled with its promise."""
+    """Returns the inconclusive reasons of the results that did not pass, each labeled with its guarantee."""
     return [
         msgspec.structs.replace(reason, message=f"{result.name}: {reason.message}", guarantee=result.name)
         for result in results
@@ -387,6 +406,7 @@ def _reasons_of(results: list[Result]) -> list[Reason]:
 
 
 def _about_run(table: Table, path: Path) -> dict[str, Any]:
+    """Returns the run's metadata for `Verdict.run`, such as its name, seed and length."""
     run = table.run
     systems = {host: server.system for host, server in run.ensemble.items() if server.system}
     return {
@@ -401,9 +421,10 @@ def _about_run(table: Table, path: Path) -> dict[str, Any]:
 
 
 def _counts(table: Table) -> dict[str, Any]:
+    """Counts the faults, unparsed ops and membership changes, for `Verdict.counts`."""
     counts = {
         "faults": dict(Counter(fault.f for fault in table.faults if fault.value.step == "start")),
-        "faults_verified": dict(Counter(fault.f for fault in vacuity.effective_faults(table))),
+        "faults_verified": dict(Counter(fault.f for fault in insufficient_testing.effective_faults(table))),
         "unknown_f": dict(
             Counter(op.f for op in table.record.remarks if note_text(op) is None)
             + Counter(clients.unknown_names(table))
@@ -414,7 +435,11 @@ def _counts(table: Table) -> dict[str, Any]:
 
 
 def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -> None:
-    errors = ReportedErrors()
+    """Fills in the verdict's summary, headline, details, notes and logged errors.
+
+    In a cluster that mixes systems, it also adds the servers' systems to each violation's message.
+    """
+    errors = LoggedErrorCounter()
     for op in table.record.remarks:
         if op.f == "complaint":
             errors.add(op)
@@ -425,7 +450,7 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
     )
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         head,
-        fast_runs.describe(verdict.speedup, verdict.results, verdict.fast_misses),
+        shortened_timeouts.describe(verdict.speedup, verdict.results, verdict.fast_misses),
         summary.describe_snapshots(verdict.snapshots, verdict.low_thresholds),
         verdict.fault_impact_text,
         errors.summary(),

@@ -1,6 +1,6 @@
-"""A system's own words, for the sentences that people read.
+"""Holds a system's own words for leaders, epochs and roles, for use in messages.
 
-Histories use ZooKeeper's names for every system: epoch, LOOKING, FOLLOWING, LEADING.  The `run` op says what the system
+Histories use ZooKeeper's names for every system: epoch, LOOKING, FOLLOWING, LEADING. The `run` op says what the system
 itself calls these things (docs/history.md, "run"), and sentences use that.
 
 >>> words = Vocabulary(epoch="term", leader="primary", follower="secondary", looking="looking for a primary")

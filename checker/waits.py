@@ -1,23 +1,28 @@
-"""The one rule of all promises about time (docs/checking.md, "Waits").
+"""Measures how long a cluster took to do something, for all guarantees with a deadline (docs/checking.md, "Waits").
 
-The model.  Such a promise says when some hosts have a `Duty`, and what meets it.  It says so twice: with every doubt
-settled for the system (*mild*), and against it (*harsh*).  A `Wait` is a part of a duty in which it is not met.
+Such a guarantee describes each `Duty`: a period in which some hosts must achieve something, such as having a leader,
+and the times at which they did. A `DutyWait` is a part of that period in which they had not. The guarantee lists its
+duties twice. The *best case* resolves every uncertainty in the system's favor, and the *worst case* against it.
 
-    mild wait > bound: a violation        harsh wait <= bound: fine        otherwise: unknown, naming the doubt
+    the best case exceeds the deadline     a violation
+    the worst case is within the deadline  fine
+    otherwise                              inconclusive, with the uncertainty as the reason
 
 The rules:
 
-1.  The bound grows by what small faults and wrong names can add.
-2.  The mild clock stops while one of the hosts may be starved, or a step of the nemesis is about to fail.  It starts
-    again after a possible stall, and after each `Uncertainty`.  If it still exceeds the bound, the delay that the
-    servers' waits for a CPU can explain is subtracted (`checker.facts.cpu_waits`).
-3.  The harsh clock stops while a whole host was suspended, and while the nemesis awaits a clear answer.  It starts
-    again after a suspension that was a stall.  These excuses count only if they add up to at most one bound, in a wait
-    of at most three.  Otherwise a few stalls could explain an outage of any length.  A lack of CPU time does not stop
-    this clock: nobody knows whether the servers would have met the deadline on an idle machine.
+1.  The deadline is extended by the delay that minor faults and DNS faults can cause.
+2.  In the best case, the timer pauses while one of the hosts may be short of CPU time, or while a step of the nemesis
+    is about to fail. It restarts after a possible stall, and after each `Uncertainty`. If it still exceeds the
+    deadline, the delay that the servers' waits for a CPU can explain is subtracted (`checker.facts.cpu_waits`).
+3.  In the worst case, the timer pauses while a whole host was suspended, and while the nemesis is waiting for a clear
+    answer. It restarts after a suspension that was long enough to be a stall. These allowances apply only if they add
+    up to at most one deadline, in a wait of at most three deadlines. Otherwise a few stalls could explain an outage of
+    any length. A lack of CPU time does not pause this timer, because nobody knows whether the servers would have met
+    the deadline on an idle machine.
 
-Example: the bound is 3 s.  Nobody leads for 5 s, and the new leader's report has an error of 1 s.  The mild wait is
-4 s, so that is a violation.  With an error of 2.5 s the waits are 2.5 s and 7.5 s, and the run is unknown.
+Example: the deadline is 3 s. There is no leader for 5 s, and the timestamp of the new leader's report has an error of
+1 s. The wait is 4 s in the best case, so that is a violation. With an error of 2.5 s, the wait is between 2.5 s and
+7.5 s, and the run is inconclusive.
 """
 
 from __future__ import annotations
@@ -34,49 +39,53 @@ from onethrone.checker.results import Reason, seconds
 
 
 class Duty(NamedTuple):
-    """From `since` to `until`, these hosts must never go for longer than the bound without being `met`.  All in ns."""
+    """A period in which some hosts must achieve something, such as having a leader, within a deadline.
+
+    Between `since` and `until`, no gap in `met` may be longer than `deadline_ns`. All times are in ns.
+    """
 
     hosts: frozenset[str]
     since: int
     until: int
     deadline_ns: int
     met: Intervals = NEVER
+    """The times at which the hosts did what is required."""
     paused: Intervals = NEVER
-    """When the clock stops, without starting again."""
+    """The times at which the timer pauses without being reset."""
     uncertainties: Sequence[Uncertainty] = ()
-    """Those that only this promise has, such as a witness against the reports."""
+    """Uncertainties specific to this guarantee, such as evidence that contradicts the servers' reports."""
     askers: frozenset[str] = frozenset()
-    """The hosts whose wrong names add to the bound, if not all do."""
+    """The hosts whose DNS faults extend the deadline. Empty means all of `hosts`."""
     depends_on: frozenset[str] = frozenset()
     """Other servers that the hosts need, and whose waits for a CPU therefore delay them too."""
 
 
-class Wait(NamedTuple):
-    """A part of a duty in which its clock never started again.  All times are in ns."""
+class DutyWait(NamedTuple):
+    """A period in which a duty was not met and its timer was never reset. All times are in ns."""
 
     duty: Duty
     since: int
     until: int
     counted: Intervals
-    """When the clock ran."""
+    """The times that count against the deadline."""
     deadline_ns: int
-    """The duty's, and what faults add to it."""
-    harsh_until: int = 0
-    """For an overdue mild wait, when the same outage ends in the harsh reading."""
+    """The duty's deadline, plus the extension for minor faults and DNS faults."""
+    worst_case_until: int = 0
+    """For a wait that is overdue in the best case, when the same outage ends in the worst case."""
 
     @property
     def is_overdue(self) -> bool:
-        """Whether the clock exceeded the bound."""
+        """Whether the counted time exceeds the deadline."""
         return self.counted.length_ns > self.deadline_ns
 
     @property
     def overdue_at(self) -> int:
-        """When the bound ran out; `FOREVER` if it did not."""
+        """When the deadline passed, or `FOREVER` if it did not."""
         return self.counted.after(self.deadline_ns)
 
     @property
     def numbers(self) -> dict[str, float]:
-        """The `Violation.numbers` of every wait, in seconds."""
+        """The wait's total length, counted time and deadline, in seconds, for `ViolationRecord.numbers`."""
         lengths = {
             "duration_s": self.until - self.since,
             "waited_s": self.counted.length_ns,
@@ -84,37 +93,40 @@ class Wait(NamedTuple):
         }
         return {name: seconds(ns) for name, ns in lengths.items()}
 
-    def part(self, since: int, until: int) -> Wait:
-        """Returns a part of it, as a wait of its own."""
-        return Wait(self.duty, since, until, self.counted.within(since, until), self.deadline_ns)
+    def part(self, since: int, until: int) -> DutyWait:
+        """Returns the part of this wait between two times as a separate wait, with the same deadline."""
+        return DutyWait(self.duty, since, until, self.counted.within(since, until), self.deadline_ns)
 
     def describe_deadline(self) -> str:
-        """Describes the bound and the excused time, for a message."""
+        """Returns a phrase such as "deadline 3.0 s, not counting 1.2 s of that time", for a message."""
         allowance_ns = self.until - self.since - self.counted.length_ns
         deadline = f"deadline {seconds(self.deadline_ns)} s"
         return f"{deadline}, not counting {seconds(allowance_ns)} s of that time" if allowance_ns else deadline
 
 
-class Measurement(NamedTuple):
-    """What the two readings of a promise show."""
+class WaitMeasurement(NamedTuple):
+    """The outcome of measuring a guarantee's waits in the best and in the worst case."""
 
-    waits: list[Wait]
-    """All mild waits."""
-    unclear: list[tuple[Wait, Reason]]
-    """The harsh waits that exceed the bound although no mild one does, each with the doubt that separates them."""
+    waits: list[DutyWait]
+    """All waits, as measured in the best case."""
+    unclear: list[tuple[DutyWait, Reason]]
+    """The waits that exceed the deadline only in the worst case, each with the most likely reason."""
 
     @property
-    def overdue(self) -> list[Wait]:
-        """The violations."""
+    def overdue(self) -> list[DutyWait]:
+        """The waits that exceed the deadline even in the best case. These are the violations."""
         return [wait for wait in self.waits if wait.is_overdue]
 
     @property
     def longest_s(self) -> float:
-        """The most that counted against the bound."""
+        """The longest time that counted against the deadline in the best case."""
         return seconds(max((wait.counted.length_ns for wait in self.waits), default=0))
 
     def reasons(self, predicate: str) -> list[Reason]:
-        """Returns a reason for each unclear wait.  `predicate` follows the hosts: "had no common leader"."""
+        """Returns an inconclusive reason for each unclear wait.
+
+        `predicate` follows the host names in the message, such as "had no common leader".
+        """
         return [
             Reason(
                 uncertainty.code,
@@ -126,28 +138,35 @@ class Measurement(NamedTuple):
         ]
 
 
-def measure(table: Table, mild: Sequence[Duty], harsh: Iterable[Duty]) -> Measurement:
-    """Measures the waits of both readings.  `harsh` may cover the same time in several ways, and the worst counts."""
-    waits = [wait for duty in mild for wait in mild_waits(table, duty)]
-    overruns = [wait for duty in harsh for wait in _harsh_overruns(table, duty)]
+def measure(table: Table, best_case: Sequence[Duty], worst_case: Iterable[Duty]) -> WaitMeasurement:
+    """Measures a guarantee's duties, and finds the waits that certainly or possibly missed their deadline.
+
+    Args:
+        table: The table of facts.
+        best_case: The duties with every uncertainty resolved in the system's favor.
+        worst_case: The duties with every uncertainty resolved against the system. They may overlap.
+    """
+    waits = [wait for duty in best_case for wait in best_case_waits(table, duty)]
+    overruns = [wait for duty in worst_case for wait in _worst_case_overruns(table, duty)]
     for position, wait in enumerate(waits):
         if wait.is_overdue:
             ends = (other.until for other in overruns if other.since <= wait.since)
-            waits[position] = wait._replace(harsh_until=max(ends, default=0))
+            waits[position] = wait._replace(worst_case_until=max(ends, default=0))
     reported = [wait for wait in waits if wait.is_overdue]
-    uncertainties, unclear = [uncertainty for duty in mild for uncertainty in duty.uncertainties], []
+    uncertainties = [uncertainty for duty in best_case for uncertainty in duty.uncertainties]
+    unclear = []
     for wait in overruns:
         if not any(_is_same_outage(wait, other) for other in reported):
             unclear.append((wait, _uncertainty_reason(table, wait, [*wait.duty.uncertainties, *uncertainties])))
             reported.append(wait)
-    return Measurement(waits, unclear)
+    return WaitMeasurement(waits, unclear)
 
 
-def mild_waits(table: Table, duty: Duty, now_ns: int = FOREVER) -> Iterator[Wait]:
-    """Yields the waits of a duty by rule 2.
+def best_case_waits(table: Table, duty: Duty, now_ns: int = FOREVER) -> Iterator[DutyWait]:
+    """Yields the waits of a duty in the best case, in which stalls and uncertainties pause or reset the timer.
 
-    A run that is still going on asks many times a second.  It passes `now_ns`, to skip the costly CPU delay of waits
-    that are not overdue yet.
+    A run in progress calls this many times a second. It passes `now_ns` to skip the expensive calculation of the CPU
+    delay for waits that are not overdue yet.
     """
     uncertainties = Intervals((uncertainty.since, uncertainty.until) for uncertainty in duty.uncertainties)
     for whole in _waits(table, duty):
@@ -163,22 +182,25 @@ def mild_waits(table: Table, duty: Duty, now_ns: int = FOREVER) -> Iterator[Wait
                 yield _without_cpu_delay(table, part) if part.overdue_at < now_ns else part
 
 
-def _cpu_delay(table: Table, wait: Wait) -> cpu_waits.CpuDelay:
+def _cpu_delay(table: Table, wait: DutyWait) -> cpu_waits.CpuDelay:
+    """Returns how much waiting for a CPU delayed the wait's hosts and the servers that they depend on."""
     return cpu_waits.delay(table, wait.duty.hosts | wait.duty.depends_on, wait.counted)
 
 
-def _without_cpu_delay(table: Table, wait: Wait) -> Wait:
-    """Starts the clock later, by the delay that waiting for a CPU can explain."""
+def _without_cpu_delay(table: Table, wait: DutyWait) -> DutyWait:
+    """Returns the wait with its counted time reduced by the delay that waiting for a CPU can explain."""
     explained_ns = _cpu_delay(table, wait).explained_ns(wait.deadline_ns)
     return wait._replace(counted=wait.counted.within(wait.counted.after(explained_ns), wait.until))
 
 
 def _stalls(table: Table, starved: list[starvation.Period]) -> list[starvation.Period]:
+    """Returns the periods of CPU starvation that were long enough to trigger the system's failure detector."""
     return [period for period in starved if period.delay_ns >= table.run.detection_ns]
 
 
 @derived
 def _uncertain(table: Table, hosts: frozenset[str]) -> Intervals:
+    """Returns the times at which an uncertainty in the table makes the waits of these hosts unreliable."""
     return Intervals(
         (uncertainty.since, uncertainty.until)
         for uncertainty in table.uncertainties
@@ -186,8 +208,12 @@ def _uncertain(table: Table, hosts: frozenset[str]) -> Intervals:
     )
 
 
-def _split_by_standstills(wait: Wait, stalls: list[starvation.Period]) -> Iterator[Wait]:
-    """Each starts the clock again once, at an unknown point of its period.  The mildest is the last that helps."""
+def _split_by_standstills(wait: DutyWait, stalls: list[starvation.Period]) -> Iterator[DutyWait]:
+    """Splits a wait once for each suspension of a host in `stalls`, because a suspension resets the timer.
+
+    The exact time of a suspension within its period is unknown. The best case for the system is the latest time before
+    the deadline passes.
+    """
     for stall in stalls:
         time = max(stall.earliest, min(stall.latest, wait.overdue_at))
         if wait.since < time < wait.until:
@@ -196,15 +222,22 @@ def _split_by_standstills(wait: Wait, stalls: list[starvation.Period]) -> Iterat
     yield wait
 
 
-def _harsh_overruns(table: Table, duty: Duty) -> Iterator[Wait]:
-    """Yields the waits of a duty that exceed the bound by rule 3.  A standstill may lie at either end of its period."""
+def _worst_case_overruns(table: Table, duty: Duty) -> Iterator[DutyWait]:
+    """Yields the waits of a duty that exceed the deadline in the worst case.
+
+    Suspended hosts and unanswered nemesis steps are allowed for, but only up to one deadline, and only in a wait of at
+    most three deadlines.
+    """
     for wait in _waits(table, duty, longer_than_ns=duty.deadline_ns):
-        standstills = [one for one in starvation.near(table, duty.hosts, wait.since, wait.until) if one.stood_still]
-        suspended = Intervals((one.since, one.delay_ends) for one in standstills)
+        standstills = [
+            period for period in starvation.near(table, duty.hosts, wait.since, wait.until) if period.stood_still
+        ]
+        suspended = Intervals((period.since, period.delay_ends) for period in standstills)
         counted = wait.counted - suspended - table.when("unanswered", "failing").sure
         stalls = _stalls(table, standstills)
-        early = Intervals((one.since, one.delay_ends) for one in stalls)
-        late = Intervals((one.until - one.delay_ns, one.until) for one in stalls)
+        # A suspension may have been at either end of its period, so try both and keep the longer remainder.
+        early = Intervals((stall.since, stall.delay_ends) for stall in stalls)
+        late = Intervals((stall.until - stall.delay_ns, stall.until) for stall in stalls)
         parts = [*early.gaps(wait.since, wait.until), *late.gaps(wait.since, wait.until)]
         longest_ns = max((counted.within(*part).length_ns for part in parts), default=0)
         allowance_ns = wait.counted.length_ns - counted.length_ns
@@ -212,28 +245,36 @@ def _harsh_overruns(table: Table, duty: Duty) -> Iterator[Wait]:
             yield wait
 
 
-def _waits(table: Table, duty: Duty, longer_than_ns: int = 0) -> Iterator[Wait]:
-    """Yields the waits before any excuse, with the bound of rule 1."""
+def _waits(table: Table, duty: Duty, longer_than_ns: int = 0) -> Iterator[DutyWait]:
+    """Yields each gap in which a duty is not met, with the deadline extended for minor faults and DNS faults.
+
+    Stalls and uncertainties are not yet allowed for. Gaps of at most `longer_than_ns` are skipped.
+    """
     for since, until in duty.met.gaps(duty.since, min(duty.until, table.checked_until)):
         if until - since > longer_than_ns:
             added_ns = sizes.allowed_ns(table, duty.deadline_ns, since, until)
             added_ns += dns.allowances(table, duty.askers or duty.hosts).within(since, until).length_ns
-            yield Wait(duty, since, until, Intervals(duty.paused.gaps(since, until)), duty.deadline_ns + added_ns)
+            yield DutyWait(duty, since, until, Intervals(duty.paused.gaps(since, until)), duty.deadline_ns + added_ns)
 
 
-def _is_same_outage(one: Wait, other: Wait) -> bool:
-    shared_ns = min(one.until, other.until) - max(one.since, other.since)
-    return 2 * shared_ns > one.duty.deadline_ns and not one.duty.hosts.isdisjoint(other.duty.hosts)
+def _is_same_outage(wait: DutyWait, other: DutyWait) -> bool:
+    """Returns True if two waits share a host, and overlap by more than half of the first wait's deadline."""
+    shared_ns = min(wait.until, other.until) - max(wait.since, other.since)
+    return 2 * shared_ns > wait.duty.deadline_ns and not wait.duty.hosts.isdisjoint(other.duty.hosts)
 
 
-def _uncertainty_reason(table: Table, wait: Wait, own: Sequence[Uncertainty]) -> Reason:
-    """Returns the likeliest reason why the mild reading of a wait is so much shorter."""
+def _uncertainty_reason(table: Table, wait: DutyWait, own: Sequence[Uncertainty]) -> Reason:
+    """Returns the most likely reason why a wait exceeds its deadline in the worst case but not in the best case.
+
+    `own` are the guarantee's own uncertainties, which are considered along with those in the table.
+    """
     span, hosts = (wait.since, wait.until), wait.duty.hosts
-    edge_ns = min(wait.counted.length_ns - wait.deadline_ns, wait.deadline_ns) // 2  # a doubt out there explains little
+    # An uncertainty that only touches the very start or end of the wait explains too little of it.
+    edge_ns = min(wait.counted.length_ns - wait.deadline_ns, wait.deadline_ns) // 2
     near = [
-        one
-        for one in (*table.uncertainties, *own)
-        if one.since < wait.until - edge_ns and wait.since + edge_ns < one.until
+        uncertainty
+        for uncertainty in (*table.uncertainties, *own)
+        if uncertainty.since < wait.until - edge_ns and wait.since + edge_ns < uncertainty.until
     ]
     uncertainties = [uncertainty.reason for uncertainty in near if uncertainty.concerns(["wait"], hosts)]
     if crashed := [host for host in table.hosts("crashed", *span) if host in table.hosts("voter", *span)]:
@@ -259,8 +300,8 @@ def _uncertainty_reason(table: Table, wait: Wait, own: Sequence[Uncertainty]) ->
     )
 
 
-def _lack_of_cpu(table: Table, wait: Wait) -> Reason | None:
-    """Returns a reason if a busy machine may be why this wait exceeded its bound."""
+def _lack_of_cpu(table: Table, wait: DutyWait) -> Reason | None:
+    """Returns a reason if a busy machine may be why this wait exceeded its deadline, or else None."""
     advice = "repeat the run on a less busy machine, or with fewer servers or longer timeouts"
     delay = _cpu_delay(table, wait)
     # If it explains less than half of the excess, another uncertainty is the better explanation.
@@ -275,6 +316,7 @@ def _lack_of_cpu(table: Table, wait: Wait) -> Reason | None:
 
 
 def _unverified(table: Table, since: int, until: int) -> Iterator[str]:
+    """Yields the type and name of each fault that may have been active in this span, in ns, without confirmation."""
     for fault in table.faults:
         if fault.since < until and since < fault.until:
             extents = sizes.large_effects(table.root, fault).values()

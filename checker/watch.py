@@ -1,37 +1,44 @@
-"""Decides during a run whether the cluster has converged after the latest step of the nemesis.
+"""Decides, while a run is in progress, whether the cluster has recovered from the nemesis's latest step.
 
-The model (docs/schedules.md, "Conditions").  The watch makes a table of the recent ops, as if nothing would ever change
-again, and reads the mild waits of the promises from it.  It ends waits, and judges nothing: the verdict comes from the
-whole history.
+The watch builds a table of facts from the recent ops, as if nothing would ever change again, and reads the guarantees'
+best-case waits from it (docs/schedules.md, "Conditions"). It only decides when the nemesis stops waiting. The verdict
+comes later, from the whole history.
 
-A wait goes on while the clock of a bound runs in any group: a healthy majority has not converged, a leader leads
-without a quorum, or a server boots or has yet to rejoin after a data fault.  Or a majority that has a leader has not
-acknowledged a write: none at all although clients have tried, or in a recovery phase none lately.
-A wait also goes on while a change of members is undecided, for the bound of `convergence` since the last step.
-Each clock runs to 4/3 of its bound, so that a violation can be proved.  Excuses
-stop it, as they do for the promise.  Then the wait ends as `CONVERGED` when every group has been stable:
+The nemesis keeps waiting while a deadline is running in any group:
+
+- A healthy majority has not converged, or a leader without a quorum has not stepped down.
+- A server is booting, or has yet to rejoin after a data fault.
+- A majority with a leader has acknowledged no write although clients have tried, or no recent write in a recovery
+  phase.
+- A membership change is undecided. It gets the failover deadline, counted from the last step.
+
+Each timer runs to 4/3 of its deadline, so that a violation can be proved, and pauses whenever the guarantee's own timer
+does. After that, the wait ends as `CONVERGED` once every group has been stable:
 
 1.  for a third of `detect_s` since the last step, and since a server last took a role;
-2.  for 1.2 times `detect_s` instead, if a fault has just started and the leader is still the same: the failure detector
-    may be about to fire.  Likewise in full recovery, after which nobody is watching;
+2.  for 1.2 times `detect_s` instead, if a fault has just started and the leader is still the same, because the failure
+    detector may be about to fire. The same applies in full recovery, because the run ends afterward;
 3.  until a client's write was acknowledged after the last step and under the new leader, or for `WRITE_WAIT_NS`;
 4.  in a recovery phase, until `convergence` has seen that recovery;
-5.  with a primary, until its replicas have followed for `settle_s`, and one that may have diverged has had its chance;
-6.  until the application's client, if it has ever written, has done so again.  It gets its bound only once in a run.
+5.  with a primary, until its replicas have followed for `settle_s`, and a diverged member has had time to rejoin;
+6.  until the application's client, if it has ever written, has written again. Once it has missed its deadline, later
+    waits ignore it.
 
-A group without a healthy majority needs no leader, so it is stable.  If it only has poor links, it first gets
-`SLOW_ELECTION` to elect one all the same.  Beside something gray, any leader will do.
-A group is not stable while the state of a healthy voter is `assumed`: one that hangs has answered nothing.
-Otherwise the wait ends as `DEADLINE_PASSED`.  It always ends: at the latest after the bound for booting and four times
-the longer of the other two.  The allowance for wrong names (`checker.facts.dns`) comes on top of all these times.
+A group without a healthy majority needs no leader, so it is stable. If its only problem is degraded links, it first
+gets `SLOW_ELECTION` to elect a leader anyway. During a gray failure, any leader is enough. A group is not stable while
+the state of a healthy voter is only `assumed`, because a server that hangs has not answered.
 
-In a fast run the bounds are those of the user's own settings (`checker.fast_runs`).  The cluster `is_late` from when a
-clock passes its fast bound until that clock stops or runs out.  No fault starts or stops meanwhile.
+Otherwise the wait ends as `DEADLINE_PASSED`. It always ends, at the latest after 4/3 of the boot deadline plus four
+times the longer of the failover and step-down deadlines. The allowance for DNS faults (`checker.facts.dns`) is added to
+all these times.
 
-Example: the leader is cut off, `detect_s` is 1.5 s, and the bound for stepping down is 4 s.
+With shortened timeouts, the normal deadlines apply (`checker.shortened_timeouts`). The cluster `is_late` from when a
+timer passes the shortened deadline until that timer stops or runs out. No fault starts or stops during that time.
 
-    0.0 s cut    1.2 s new leader    1.3 s a write    1.4 s the old leader steps down    1.7 s  CONVERGED
-    0.0 s cut    1.2 s new leader    1.3 s a write    the old leader goes on             5.3 s  BOUND
+Example: the leader is isolated at 0 s, `detect_s` is 1.5 s, and the step-down deadline is 4 s.
+
+    1.2 s new leader    1.3 s a write    1.4 s the old leader steps down    1.7 s  CONVERGED
+    1.2 s new leader    1.3 s a write    the old leader keeps leading       5.3 s  DEADLINE_PASSED
 """
 
 from __future__ import annotations
@@ -45,28 +52,29 @@ from onethrone.checker.facts import dns
 from onethrone.checker.facts.conditions import certain_majority, conditions, converged, parties
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
-from onethrone.checker.facts.live import LiveTable
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.guarantees import availability, convergence, stepping_down
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
+from onethrone.checker.live_table import LiveTable
 from onethrone.checker.schema import RunOp
-from onethrone.checker.waits import Duty, Wait, mild_waits
+from onethrone.checker.waits import Duty, DutyWait, best_case_waits
 
 CONVERGED: Final = "converged"
 DEADLINE_PASSED: Final = "bound"
 
 PAST_DEADLINE: Final = 4 / 3
-"""How long a clock runs, as a multiple of its bound.  The rest is for clock errors and late reports."""
+"""How long a timer runs, as a multiple of its deadline. The extra time covers clock errors and late reports."""
 STABLE: Final = 1 / 3
+"""How long the cluster must stay stable before a wait ends, as a multiple of `detect_s`."""
 DETECTED: Final = 1.2
-"""The times of rules 1 and 2, as multiples of `detect_s`."""
+"""Replaces `STABLE` while the failure detector may still be about to fire."""
 UNENFORCED_WAIT: Final = 2
-"""A brief wait for a leader that the system does not promise, as a multiple of `detect_s`."""
+"""How long to wait for a leader if `convergence` is not enforced, as a multiple of `detect_s`."""
 SLOW_ELECTION: Final = 4
-"""The same for a leader that nobody can promise, since the links are slow or lossy."""
+"""How long to wait for a leader if slow or lossy links leave no healthy majority, as a multiple of `detect_s`."""
 WRITE_WAIT_NS: Final = 2_500_000_000
-"""Longer than a client waits for a server that does not answer."""
+"""How long to wait for an acknowledged write. It exceeds a client's default timeout for an unresponsive server."""
 IN_FLIGHT_NS: Final = 50_000_000
 """How long an acknowledgement may take to reach its client."""
 LAST: Final = FOREVER - 1
@@ -74,25 +82,26 @@ LAST: Final = FOREVER - 1
 
 
 def longest_clock_ns(run: RunOp) -> int:
-    """How long the clock of `convergence` or of a claimed `stepping-down` may run, whichever is longer."""
+    """Returns the longest that a timer runs: 4/3 of the failover deadline or of an enforced step-down deadline."""
     return round(
         PAST_DEADLINE * max(run.convergence_ns, 0 if "stepping-down" in run.unchecked else run.stepping_down_ns)
     )
 
 
 def longest_wait_ns(run: RunOp) -> float:
-    """How long a wait may last, whatever excuses there are."""
+    """Returns the maximum length of a wait for recovery, however often its timers pause or restart."""
     return PAST_DEADLINE * run.boot_deadline_ns + 3 * longest_clock_ns(run)
 
 
 class Watch(ABC):
-    """`feed` it the ops of a run as they are recorded, from the op `run` on, and ask for the `outcome`.
+    """Tells the nemesis when to stop waiting for the cluster to recover.
 
-    Each kind of election adds its rules: `ConvergenceWatch` those above, and `checker.leases.watch` those of a lease.
+    `feed` it the ops of a run as they are recorded, starting with the `run` op, and poll `outcome`. Each kind of
+    election has a subclass: `ConvergenceWatch` for servers, and `checker.leases.watch` for a lease.
     """
 
     memory_ns = 0
-    """For how long the past matters once a wait has converged."""
+    """How much of the past is kept after a wait has ended as `CONVERGED`."""
 
     def __init__(self) -> None:
         self._live = LiveTable()
@@ -100,13 +109,13 @@ class Watch(ABC):
         """When the current wait began."""
 
     def feed(self, ops: Iterable[Op]) -> None:
-        """Takes the next ops of the history, with their values as they were recorded.  It does not change them."""
+        """Adds the next ops of the history, with unparsed values. The ops are not modified."""
         self._live.extend(ops)
 
     def outcome(self, now_ns: int) -> str:
-        """Returns `CONVERGED` or `DEADLINE_PASSED` if a wait is over at this time of the run; otherwise "".
+        """Returns `CONVERGED` or `DEADLINE_PASSED` if the wait is over at run time `now_ns`, or "" to keep waiting.
 
-        A wait begins with the first call after the last one's end.
+        The first call after a wait has ended starts the next wait.
         """
         if (run := self._live.run) is None:
             return ""
@@ -123,18 +132,22 @@ class Watch(ABC):
         return outcome
 
     def is_late(self, now_ns: int) -> bool:
-        """Whether a fast run has missed a fast bound, and the faults have to stay as they are until the user's own."""
+        """Returns True if the cluster has missed a deadline for shortened timeouts, but not yet the normal deadline.
+
+        The faults must then stay as they are, so that the normal deadline can be checked.
+        """
         live, run = self._live, self._live.run
         if run is None or run.fast_deadlines is None or live.is_malformed:
             return False
         if self._has_waited_too_long(run, live.step_at, now_ns):
             return False
         return any(
-            has_missed(group, duty._replace(deadline_ns=fast_ns), now_ns) and clock_runs(group, duty, now_ns)
+            has_missed(group, duty._replace(deadline_ns=fast_ns), now_ns) and has_time_left(group, duty, now_ns)
             for group, duty, fast_ns in self._open_duties(run, now_ns)
         )
 
     def _has_waited_too_long(self, run: RunOp, since_ns: int, now_ns: int) -> bool:
+        """Returns True if a wait that began at `since_ns` has exceeded its maximum length plus the DNS allowance."""
         if (over_ns := now_ns - since_ns - self._longest_wait_ns(run)) <= 0:
             return False
         return over_ns > dns.allowances(self._live.table, frozenset(run.ensemble)).within(since_ns, now_ns).length_ns
@@ -145,19 +158,19 @@ class Watch(ABC):
 
     @abstractmethod
     def _answer(self, run: RunOp, now_ns: int) -> str:
-        """The `outcome`, by the rules."""
+        """Applies the subclass's rules, and returns `CONVERGED`, `DEADLINE_PASSED`, or "" to keep waiting."""
 
     @abstractmethod
     def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
-        """The claimed duties that are not met now, each with its table, and its fast bound."""
+        """Returns (table, duty, shortened deadline in ns) for each enforced duty that is not met right now."""
 
     @abstractmethod
     def _longest_wait_ns(self, run: RunOp) -> float:
-        """How long a wait may last, whatever the rules say."""
+        """Returns the maximum length of a wait, after which it ends whatever `_answer` would say."""
 
 
 class ConvergenceWatch(Watch):
-    """The rules for servers that elect a leader among themselves.
+    """Waits for servers that elect a leader among themselves to recover. The module docstring has the rules.
 
     Args:
         detect_s: How long the system takes to notice that a peer is gone.
@@ -169,19 +182,21 @@ class ConvergenceWatch(Watch):
         self._detect_ns = round(detect_s * 1e9)
         self._lag_ns = round(lag_s * 1e9)
         self._stayed_leaderless = False
-        """Whether a wait for a leader has run to the bound."""
+        """Whether any wait for a leader has lasted past the failover deadline."""
         self._missed_reconnect_deadline = False
-        """Whether a wait for the application's client has."""
+        """Whether the application's client has missed its deadline. Later waits then ignore that client."""
 
     def describe_deadline(self) -> str:
-        """The verdict has the details."""
+        """Returns a generic message that the cluster did not recover. The verdict gives the details later."""
         return "the cluster did not recover in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
+        """Returns the maximum length of a wait, with extra time if the application's client must reconnect."""
         more_ns = PAST_DEADLINE * application.deadline_ns(run) if self._live.application_write else 0
         return longest_wait_ns(run) + more_ns
 
     def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
+        """Returns (table, duty, shortened deadline in ns) for each unmet duty to elect, step down or accept writes."""
         live = self._live
         is_trying = now_ns - max(live.tried_at.values(), default=-FOREVER) <= 2 * run.client_timeout_ns
         duties = [(group, *pair) for group in live.table.groups.values() for pair in _duties(group)]
@@ -190,23 +205,28 @@ class ConvergenceWatch(Watch):
         return duties
 
     def _is_too_early(self, run: RunOp, now_ns: int) -> bool:
-        """Whether the wait goes on whatever the table says, so that none has to be made."""
-        live = self._live
-        may_give_up = now_ns - live.step_at >= min(
-            UNENFORCED_WAIT * self._detect_ns, run.at_fast_deadlines().convergence_ns
-        )
-        if "convergence" not in run.unchecked:
-            may_give_up = now_ns - live.step_at >= run.convergence_ns
-        return now_ns - live.step_at < self._lag_ns or not (may_give_up or self._is_calm(now_ns))
+        """Returns True if the wait cannot be over yet whatever the facts are, which saves rebuilding the table."""
+        since_step_ns = now_ns - self._live.step_at
+        if "convergence" in run.unchecked:
+            give_up_after_ns = min(UNENFORCED_WAIT * self._detect_ns, run.at_fast_deadlines().convergence_ns)
+        else:
+            give_up_after_ns = run.convergence_ns
+        if since_step_ns < self._lag_ns:
+            return True
+        return since_step_ns < give_up_after_ns and not self._is_calm(now_ns)
 
     def _is_calm(self, now_ns: int) -> bool:
-        """Rules 1 and 2."""
+        """Returns True if enough time has passed since the last nemesis step and the last change of role.
+
+        The time is longer if the failure detector may not have noticed the latest fault yet, and in full recovery.
+        """
         live = self._live
         is_unnoticed = live.elected_at < live.fault_started_at
         share = DETECTED if is_unnoticed or live.phase == "everyone" else STABLE
         return now_ns - max(live.step_at, live.joined_at) >= share * self._detect_ns
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
+        """Returns `CONVERGED` if all groups are stable, `DEADLINE_PASSED` if time is up, or "" to keep waiting."""
         if self._is_too_early(run, now_ns):
             return ""
         live, table = self._live, self._live.table
@@ -218,11 +238,17 @@ class ConvergenceWatch(Watch):
             duties.append((table.written, duty))
         boots = [boot.after(round(PAST_DEADLINE * run.boot_deadline_ns)) for group in groups for boot in _boots(group)]
         is_joining = now_ns < max([_replicas_settle_at(table), *boots])
-        if is_joining or any(clock_runs(group, duty, now_ns) for group, duty in duties):
+        if is_joining or any(has_time_left(group, duty, now_ns) for group, duty in duties):
             return ""
         if self._has_stayed_stable(groups, now_ns):
-            awaits_reconnect = not duties and self._awaits_application(run, now_ns)
-            return "" if awaits_reconnect else DEADLINE_PASSED if duties or boots or is_changing else CONVERGED
+            if not duties and self._awaits_application(run, now_ns):
+                return ""
+            return DEADLINE_PASSED if duties or boots or is_changing else CONVERGED
+        return self._outcome_while_unstable(run, groups, now_ns)
+
+    def _outcome_while_unstable(self, run: RunOp, groups: list[Table], now_ns: int) -> str:
+        """Returns `DEADLINE_PASSED` if a cluster that is not stable has had enough time, or "" to keep waiting."""
+        live, table = self._live, self._live.table
         is_enforced = "convergence" not in run.unchecked
         quiet_ns = now_ns - max([live.step_at, *map(_booted_at, groups)])
         deadlines = run if is_enforced else run.at_fast_deadlines()
@@ -238,6 +264,7 @@ class ConvergenceWatch(Watch):
         return DEADLINE_PASSED if may_rest else ""
 
     def _has_stayed_stable(self, groups: list[Table], now_ns: int) -> bool:
+        """Returns True if every group has been stable for long enough, and a write has succeeded or had time to."""
         live = self._live
         if not self._is_calm(now_ns) or not all(_is_stable(group) and not _is_assumed(group) for group in groups):
             return False
@@ -247,7 +274,10 @@ class ConvergenceWatch(Watch):
         return not is_unwritten or now_ns - max(live.step_at, live.joined_at) >= WRITE_WAIT_NS
 
     def _awaits_application(self, run: RunOp, now_ns: int) -> bool:
-        """Rule 6."""
+        """Returns True if the application's client has not written since the last change, and still has time.
+
+        If its deadline has passed, this records that, so that later waits ignore the client.
+        """
         last, table = self._live.application_write, self._live.table.written
         if (
             last is None
@@ -258,20 +288,24 @@ class ConvergenceWatch(Watch):
             return False
         for duty in application.certain_duties(table, str(last.via)):
             if duty.until == FOREVER:
-                self._missed_reconnect_deadline = not clock_runs(
+                self._missed_reconnect_deadline = not has_time_left(
                     table, duty._replace(since=max(duty.since, last.time)), now_ns
                 )
                 return not self._missed_reconnect_deadline
         return False
 
     def _changed_at(self) -> int:
-        """From when a write shows that the cluster serves as it is now.  One that was in flight at a step does not."""
+        """Returns the time from which an acknowledged write proves that the cluster works in its current state.
+
+        A write that was already in flight at the last nemesis step proves nothing.
+        """
         return max(self._live.elected_at, self._live.step_at + IN_FLIGHT_NS)
 
     def _may_rest_leaderless(self, table: Table) -> bool:
-        """Whether a brief wait will do.  Some systems promise no leader, and elect one only for a failover.
+        """Returns True if a short wait for a leader is enough, for a system that does not guarantee a leader.
 
-        That holds between faults.  Without clients, it holds everywhere once the report has one full wait to show.
+        Some systems elect a leader only for a failover. A short wait is enough between faults. In a run without
+        clients, it is always enough once there has been one full wait for the report to show.
         """
         if any(map(_is_assumed, table.groups.values())):
             return False
@@ -279,13 +313,21 @@ class ConvergenceWatch(Watch):
         return is_between_faults or (self._stayed_leaderless and not self._live.tried_at)
 
     def _duty_to_write(self) -> Duty | None:
-        """The duty of a majority that has a leader.  The table may lack the latest writes."""
+        """Returns the current duty of a majority with a leader to acknowledge a write, or None if there is none.
+
+        The duty's `met` is taken from the latest write, which the cached table may not contain.
+        """
         live = self._live
         if not live.tried_at or (duty := _duty_to_serve(live.table.written)) is None:
             return None
         return duty._replace(met=Intervals([(-FOREVER, live.written_at)]))
 
     def _owes_write(self, run: RunOp, duty: Duty, now_ns: int) -> bool:
+        """Returns True if the wait must continue until the cluster acknowledges another write.
+
+        In a recovery phase, a recent write is required. Otherwise one write since the duty began is enough, and it is
+        only required if a client has tried a server that must serve.
+        """
         live = self._live
         if run.workload and max(live.tried_at.values()) <= live.written_at:  # it may not write again for long
             return False
@@ -300,31 +342,34 @@ class ConvergenceWatch(Watch):
 # ---- what the table says about the present ---------------------------------------------------------------------------
 
 
-def _open_waits(table: Table, duty: Duty, now_ns: int) -> Iterator[Wait]:
-    """The mild waits since the duty was last met."""
+def _open_waits(table: Table, duty: Duty, now_ns: int) -> Iterator[DutyWait]:
+    """Yields the best-case waits since the duty was last met, or nothing if it is met now."""
     for since, until in duty.met.gaps(duty.since, duty.until)[-1:]:
         if until == FOREVER:
-            yield from mild_waits(table, duty._replace(since=since), now_ns)
+            yield from best_case_waits(table, duty._replace(since=since), now_ns)
 
 
 def has_missed(table: Table, duty: Duty, now_ns: int) -> bool:
-    """Whether a duty that is not met now has exceeded its bound."""
+    """Returns True if a duty is not met now, and its deadline passed before `now_ns`."""
     return any(wait.overdue_at < now_ns for wait in _open_waits(table, duty, now_ns))
 
 
-def clock_runs(table: Table, duty: Duty, now_ns: int) -> bool:
-    """Whether the hosts still have time for a duty that is not met now."""
+def has_time_left(table: Table, duty: Duty, now_ns: int) -> bool:
+    """Returns True unless a duty that is not met now has exceeded 4/3 of its deadline by `now_ns`."""
     return not has_missed(table, duty._replace(deadline_ns=round(PAST_DEADLINE * duty.deadline_ns)), now_ns)
 
 
 @derived
 def _duties(table: Table) -> list[tuple[Duty, int]]:
-    """The claimed duties that are not met now, each with its fast bound.  No witness prolongs one."""
+    """Returns each enforced duty to elect or step down that is not met now, with its shortened deadline in ns.
+
+    The duties' own uncertainties are dropped, so that evidence against the servers' logs cannot prolong a wait.
+    """
     run, fast, duties = table.run, table.run.at_fast_deadlines(), []
     if "convergence" not in run.unchecked:
-        duties += [(duty, fast.convergence_ns) for duty in convergence.mild_duties(table)]
+        duties += [(duty, fast.convergence_ns) for duty in convergence.best_case_duties(table)]
     if "stepping-down" not in run.unchecked:
-        duties += [(duty, fast.stepping_down_ns) for duty in stepping_down.mild_duties(table)]
+        duties += [(duty, fast.stepping_down_ns) for duty in stepping_down.best_case_duties(table)]
     return [
         (duty._replace(uncertainties=()), ns) for duty, ns in duties if duty.until == FOREVER and LAST not in duty.met
     ]
@@ -332,6 +377,7 @@ def _duties(table: Table) -> list[tuple[Duty, int]]:
 
 @derived
 def _duty_to_serve(table: Table) -> Duty | None:
+    """Returns the group's ongoing duty to acknowledge writes, or None if it has no leader or no such duty."""
     if "availability" in table.run.unchecked or not _has_leader(table):
         return None
     return next((duty for _, duty in availability.certain_duties(table) if duty.until == FOREVER), None)
@@ -339,9 +385,10 @@ def _duty_to_serve(table: Table) -> Duty | None:
 
 @derived
 def _unfinished(table: Table) -> tuple[bool, bool]:
-    """Whether the nemesis awaits an answer, and whether members are changing.
+    """Returns (whether a nemesis step is unanswered, whether a membership change is in progress).
 
-    A procedure may be waiting for the end of the very fault that is held, so it gets no more time than a change.
+    An unanswered fault that changes the membership counts only as the latter. It may be waiting for the end of a fault
+    that itself lasts until this wait ends, so it must not block the wait forever.
     """
     unanswered = {fault.name for fault in table.faults if fault.steps[-1].answer is None}
     procedures = {op.value.fault for op in table.ops("reconfigure")}
@@ -350,7 +397,10 @@ def _unfinished(table: Table) -> tuple[bool, bool]:
 
 @derived
 def _boots(table: Table) -> list[Intervals]:
-    """For each server that boots, or has yet to rejoin with changed data while no fault is active: since when."""
+    """Returns the time spent so far by each server that is still booting, or still rejoining with changed data.
+
+    For a rejoining server, only the time without an active fault counts.
+    """
     if "convergence" in table.run.unchecked:
         return []
     hosts = [host for host in table.hosts("booting", LAST) if table.group is None or host in table.run.voters]
@@ -364,7 +414,10 @@ def _boots(table: Table) -> list[Intervals]:
 
 @derived
 def _replicas_settle_at(table: Table) -> int:
-    """Applies rule 5.  A member gets one bound without a fault to show that it has not diverged."""
+    """Returns when the replicas will have had enough time to become eligible for promotion, in ns, or 0.
+
+    A member that may have diverged gets one failover deadline without faults to rejoin.
+    """
     caught_up = [since for _, extent in table.rows("caught-up") for since, _ in extent.may.overlapping(LAST, FOREVER)]
     spans = (Intervals(extent.may.overlapping(LAST, FOREVER)) for _, extent in table.rows("diverged"))
     free = [times - table.when(*EFFECTS).may for times in spans]
@@ -373,28 +426,30 @@ def _replicas_settle_at(table: Table) -> int:
 
 @derived
 def _booted_at(table: Table) -> int:
+    """Returns when a server last finished booting or recovering its data, in ns, or 0 if none has."""
     ends = (until for _, extent in table.rows("booting", "recovering") for _, until in extent.recorded)
     return max((until for until in ends if until < FOREVER), default=0)
 
 
 def _has_leader(table: Table) -> bool:
+    """Returns True if some server may currently be the leader of a quorum."""
     return bool(conditions(table, "sure").at(LAST).leaders(parties(table, "may").at(LAST)))
 
 
 def _may_elect_slowly(table: Table) -> bool:
-    """Whether the group has no leader, and would have a healthy majority with better links."""
+    """Returns True if the group has no leader, but would have a healthy majority if no link were degraded."""
     now = conditions(table, "sure").at(LAST)
     return bool(now.without(fact for fact in now.facts if fact.kind == "degraded").majority) and not _has_leader(table)
 
 
 def _is_assumed(table: Table) -> bool:
-    """Whether a healthy voter has stopped showing its state."""
+    """Returns True if a healthy voter has stopped reporting its state, so that its state is only assumed."""
     return not conditions(table, "may").at(LAST).healthy.isdisjoint(table.hosts("assumed", LAST))
 
 
 @derived
 def _is_stable(table: Table) -> bool:
-    """Whether the group has a leader now, or needs none."""
+    """Returns True if the group now has the leader that it is required to have, or needs none."""
     majority, phase = certain_majority(table).at(LAST), table.phases.at(LAST)
     if "convergence" in table.run.unchecked or (majority and majority.gray):
         return _has_leader(table)

@@ -1,6 +1,6 @@
-"""What a promise makes its sentences from: `Phrases` for the damage of a run, and `GuaranteeSummary` for its summary.
+"""Provides the inputs for a guarantee's sentences: `Phrases` for impact, and `GuaranteeSummary` for the summary.
 
->>> forgot = Violation("votes", "", [], ["n2"], [], 16, code="vote-forgotten", numbers={"epoch": 4})
+>>> forgot = ViolationRecord("votes", "", [], ["n2"], [], 16, code="vote-forgotten", numbers={"epoch": 4})
 >>> phrases = Phrases([forgot], Result("votes", False, [forgot]), Vocabulary(epoch="term"))
 >>> f"{phrases.servers} forgot a vote{phrases.in_epochs}"
 'n2 forgot a vote in term 4'
@@ -12,23 +12,23 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Result, Valid, Violation
+from onethrone.checker.results import Result, Valid, ViolationRecord
 from onethrone.checker.vocabulary import Vocabulary
 
 NAMED_MAX = 3
-"""Maximum number of servers, or of epochs, that a sentence names.  Above that, it counts them."""
+"""Maximum number of servers, or of epochs, that a sentence names. Above that, it counts them."""
 
 
 class Phrases(NamedTuple):
     """The violations of one type in one run, and phrases about them in the system's own `words`."""
 
-    violations: Sequence[Violation]
-    """At least one, worst first."""
+    violations: Sequence[ViolationRecord]
+    """The violations, worst first. There is at least one."""
     result: Result
     words: Vocabulary
 
     @property
-    def worst(self) -> Violation:
+    def worst(self) -> ViolationRecord:
         """The worst of the violations."""
         return self.violations[0]
 
@@ -44,46 +44,48 @@ class Phrases(NamedTuple):
 
     @property
     def servers(self) -> str:
-        """The servers of all the violations: "n1 and n2", or "4 servers"."""
+        """A phrase for the servers of all the violations, such as "n1 and n2" or "4 servers"."""
         return name_servers(self.hosts)
 
     @property
     def each(self) -> str:
-        """The word that follows several `servers`, with its space: " each"."""
+        """The word " each" if the violations involve several servers, or else ""."""
         return " each" if len(self.hosts) > 1 else ""
 
     @property
     def worst_servers(self) -> str:
-        """The servers of the worst violation."""
+        """A phrase for the servers of the worst violation, such as "n1 and n2"."""
         return name_servers(self.worst.servers)
 
     @property
     def duration(self) -> str:
-        """The number `duration_s` of the worst violation: "4.2 s", or "31 s"."""
+        """The formatted duration of the worst violation, such as "4.2 s" or "31 s"."""
         duration_s = self.worst.numbers.get("duration_s", 0)
         return f"{duration_s:,.0f} s" if round(duration_s, 1) >= 10 else f"{duration_s:.1f} s"
 
     @property
     def at_least(self) -> str:
-        """The words before a count, with their space, if some violations are not listed: "at least "."""
+        """The prefix "at least " for a count if some violations are not listed, or else ""."""
         return "at least " if self.result.more_violations else ""
 
     @property
     def in_epochs(self) -> str:
-        """The number `epoch` of each violation, after a space: " in terms 3 and 4".  Empty if they have none."""
+        """A phrase for the violations' epochs, such as " in terms 3 and 4", or "" if they have none."""
         epochs, word = self._epochs, self.words.epoch
+        if not epochs:
+            return ""
         if len(epochs) > NAMED_MAX:
             return f" in each of {self.at_least}{plural(len(epochs), word)}"
-        return f" in {word}{'s' if len(epochs) > 1 else ''} {join_with_and(list(map(str, epochs)))}" if epochs else ""
+        return f" in {word}{'s' if len(epochs) > 1 else ''} {join_with_and(list(map(str, epochs)))}"
 
     @property
     def in_one_epoch(self) -> str:
-        """For what happened twice in an epoch, after a space: " in term 3", or " in the same term"."""
+        """A phrase for something that happened twice in one epoch: " in term 3" or " in the same term"."""
         return self.in_epochs if len(self._epochs) == 1 else f" in the same {self.words.epoch}"
 
     @property
     def _epochs(self) -> list[int]:
-        """None if several groups are involved, since each counts its own."""
+        """The violations' epochs, sorted. Empty if several groups are involved, because each has its own epochs."""
         epochs = {int(violation.numbers["epoch"]) for violation in self.violations if "epoch" in violation.numbers}
         return sorted(epochs) if len(self.groups) < 2 else []
 
@@ -99,17 +101,17 @@ def name_servers(names: Iterable[str]) -> str:
 
 
 class GuaranteeSummary(NamedTuple):
-    """One promise's `result`, with as much of the verdict as its sentences may depend on."""
+    """One guarantee's `result`, with the parts of the verdict that its summary sentences may use."""
 
     result: Result
     words: Vocabulary
     valid: Valid
     """The verdict on the run."""
     results: Mapping[str, Result]
-    """The results of all promises, by name."""
-    limits: Sequence[Violation]
+    """The results of all guarantees, by name."""
+    limits: Sequence[ViolationRecord]
     """The overlaps that no lease could have prevented."""
 
     def is_violated(self, guarantee: str) -> bool:
-        """Whether another promise is invalid in this run."""
+        """Returns True if the named guarantee is enforced and failed in this run."""
         return guarantee in self.results and self.results[guarantee].status == "failed"

@@ -1,10 +1,11 @@
-"""The controller, and its errors: bad input, or a harness that could not do its job.
+"""The controller's package. This module defines its errors, for bad input and for failures of Onethrone itself.
 
-An error says what is wrong, where, and what to do about it, so that nobody needs a traceback.  A violated promise is
-never an error: it is a verdict, with exit code 1.  Plug-ins import the errors as `onethrone.errors`.
+An error says what is wrong, where, and what to do about it, so that nobody needs a traceback. A violated guarantee is
+never an error: it is a verdict, with exit code 1. Plug-ins import the errors as `onethrone.errors`.
 
-An error holds each option that it names as a field.  It spells them as flags, until an edge such as the Python API asks
-for its own spelling.  The text around them, which may quote a server or a user, is never searched.
+An error stores the options that it mentions as `Option` objects, separately from its text. They are written as
+command-line flags, unless a front end such as the Python API asks for its own spelling. This avoids a search and
+replace in the text, which may quote a server or a user.
 
 >>> error = UsageError("no hosts are given", remedy=Message("Give ", Option("hosts", "lab:5"), "."))
 >>> error.remedy
@@ -30,7 +31,10 @@ HEAD = 400
 
 
 def _printable(text: str) -> str:
-    """Mask secrets, replace surrogates (of paths that are not UTF-8), and shorten lines, which may quote megabytes."""
+    """Returns the text with secrets masked, surrogates replaced, and very long lines shortened.
+
+    Surrogates come from paths that are not UTF-8. A line can be very long because it quotes a file or a server.
+    """
     lines = re.sub("[\ud800-\udfff]", "\ufffd", masked(text)).split("\n")
     return "\n".join(line if len(line) <= LINE_MAX else f"{line[:HEAD]} ... {line[-HEAD:]}" for line in lines)
 
@@ -59,7 +63,7 @@ _IRREGULAR_FLAGS = {"settings": "--set", "guarantees": "--guarantee"}
 
 @dataclass(frozen=True)
 class Option:
-    """An option that a message names.  As a string, it is its flag.
+    """An option that a message mentions. `str()` gives its command-line flag.
 
     Attributes:
         keyword: Its name in the Python API, such as "time_limit_s".
@@ -75,27 +79,35 @@ class Option:
 
 
 Spelling = Callable[[Option, bool], str]
-"""How an edge writes an option.  The second argument says whether it stands alone, and not in a sentence."""
+"""A function that formats an option for a front end. Its second argument is True if the option is the whole text."""
 
 
 def as_flag(option: Option, is_alone: bool) -> str:
-    """The spelling of the command line."""
+    """Formats an option for the command line, as in `--hosts lab:5`."""
     return str(option)
 
 
 def as_keyword(option: Option, is_alone: bool) -> str:
-    """The spelling of the Python API, and of the pytest marker."""
+    """Formats an option for the Python API and the pytest marker, as in `hosts="lab:5"`.
+
+    An option without a value gets backticks, unless it is the whole text (`is_alone`).
+    """
     if option.value is False:
         return option.keyword if is_alone else f"`{option.keyword}`"
     return f"{option.keyword}=True" if option.value is True else f'{option.keyword}="{option.value}"'
 
 
 class Message:
-    """Text and options, in a row.  As a string, it names flags."""
+    """A text made of strings and `Option`s. `str()` writes the options as command-line flags."""
 
     def __init__(self, *parts: str | Option | Message) -> None:
-        rows = (part.parts if isinstance(part, Message) else [part] for part in parts)
-        self.parts: tuple[str | Option, ...] = tuple(part for row in rows for part in row if part)
+        flattened: list[str | Option] = []
+        for part in parts:
+            if isinstance(part, Message):
+                flattened.extend(part.parts)
+            elif part:
+                flattened.append(part)
+        self.parts: tuple[str | Option, ...] = tuple(flattened)
 
     def __bool__(self) -> bool:
         return bool(self.parts)
@@ -107,7 +119,7 @@ class Message:
         return hash(self.parts)
 
     def spelled(self, spelling: Spelling) -> str:
-        """The text, with each option in this spelling."""
+        """Returns the message as a string, with each option formatted by `spelling`."""
         is_alone = len(self.parts) == 1
         return "".join(spelling(part, is_alone) if isinstance(part, Option) else str(part) for part in self.parts)
 
@@ -119,12 +131,20 @@ Text = str | Option | Message
 
 
 def joined(separator: str, texts: Iterable[Text]) -> Message:
-    """`str.join` for texts that may name options.  It leaves out empty ones."""
-    return Message(*[part for text in texts if text for part in (separator, text)][1:])
+    """Joins texts that may mention options, like `str.join`, but skips empty texts."""
+    parts: list[Text] = []
+    for text in filter(None, texts):
+        if parts:
+            parts.append(separator)
+        parts.append(text)
+    return Message(*parts)
 
 
 class _Error(Exception):
-    """An error whose texts may name options.  `texts` has them with their fields, and the attributes as strings."""
+    """The base class of errors whose texts may mention options.
+
+    Each keyword argument becomes a string attribute of that name. `texts` keeps the same texts as `Message`s.
+    """
 
     message: str
     remedy: str
@@ -134,13 +154,13 @@ class _Error(Exception):
         self.spell(as_flag)
 
     def spell(self, spelling: Spelling) -> None:
-        """Write the options in this spelling from now on."""
+        """Rewrites the error's string attributes, with each option formatted by `spelling`."""
         for name, text in self.texts.items():
             setattr(self, name, _printable(text.spelled(spelling)))
         self.args = (self.message,)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A copy is made without `__init__`, whose parameters differ among the subclasses."""
+        """Pickles the error without calling `__init__`, whose parameters differ among the subclasses."""
         return Exception.__new__, (type(self), *self.args), vars(self)
 
 

@@ -1,11 +1,12 @@
-r"""Keeps secrets out of what this process shows and saves, as a CI service does: each one becomes asterisks.
+r"""Replaces secrets with asterisks in everything that this process prints and saves, as a CI service does.
 
-Whoever learns a secret calls `hide`.  Lines and files from hosts, the history, logs and errors go through `masked`.
+Code that learns a secret calls `hide`. Output and files from hosts, the history, logs and errors go through `masked`.
 
-1.  A secret is found as it is, and as JSON, XML, a URL or a shell would write it.  So is each of its long lines.
-    A long one is also found in hex, and anywhere in a text in Base64, such as the header of HTTP's basic login.
-2.  The text keeps its length in bytes, so offsets into a log stay right.
-3.  A short secret counts only as a whole word, and one of under `CHARS_MIN` characters is too common to hide.
+1.  A secret is found literally, and also when it is escaped for JSON, XML, a URL or a shell. In a multi-line secret,
+    each long line is searched for separately. A long secret is also found in hex, and inside Base64 text such as an
+    HTTP basic authentication header.
+2.  The text keeps its length in bytes, so offsets into a log stay valid.
+3.  A short secret matches only as a whole word. A secret of under `CHARS_MIN` characters is too common to hide.
 
 >>> Mask(["a/b&c-d", "admin"]).text("admin: dial tcp://me:a%2Fb%26c-d@db: ask an administrator")
 '*****: dial tcp://me:***********@db: ask an administrator'
@@ -28,11 +29,12 @@ from urllib.parse import quote, quote_plus
 CHARS_MIN = 4
 WORD_CHARS_MAX = 7
 """Maximum length of a secret that counts only as a whole word."""
-_OWN_WORD = re.compile(r"[a-z_-]*")
+_LOWERCASE_WORD = re.compile(r"[a-z_-]*")
+"""Matches lowercase words such as `kill`, which ops use as identifiers."""
 
 
 class Mask:
-    """Finds a fixed set of secrets."""
+    """Finds and masks a fixed set of secrets."""
 
     def __init__(self, secrets: Iterable[str]) -> None:
         self.secrets = frozenset(secrets)
@@ -46,13 +48,15 @@ class Mask:
         self._pattern = re.compile(b"|".join(branches) or b"(?!)")
 
     def is_in(self, content: bytes) -> bool:
+        """Returns True if `content` contains any of the secrets."""
         return self._pattern.search(content) is not None
 
     def text(self, text: str) -> str:
+        """Returns the text with every byte of each secret replaced by an asterisk."""
         return self._pattern.sub(lambda match: b"*" * len(match[0]), _encode(text)).decode(errors="surrogatepass")
 
     def file(self, path: Path) -> None:
-        """Overwrite the secrets in a file.  Raises OSError."""
+        """Overwrites the secrets in a file with asterisks, in place. Raises OSError."""
         if path.stat().st_size:
             with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as content:
                 for start, end in [match.span() for match in self._pattern.finditer(content)]:
@@ -60,15 +64,18 @@ class Mask:
 
 
 def _encode(text: str) -> bytes:
+    """Encodes the text as UTF-8, allowing lone surrogates."""
     return text.encode(errors="surrogatepass")
 
 
 def _after_first_byte(form: bytes) -> bytes:
+    """Returns the regex for an encoded secret without its first byte. A short secret must match as a whole word."""
     rest = re.escape(form[1:])
     return rest if len(form) > WORD_CHARS_MAX else rb"(?<![A-Za-z0-9].)%s(?![A-Za-z0-9])" % rest
 
 
 def _forms(secret: str) -> Iterator[str]:
+    """Yields the ways in which a secret may appear in a text: literal, escaped, URL-encoded, in hex and in Base64."""
     lines = secret.strip().splitlines()
     for part in (line.strip() for line in lines if len(lines) == 1 or len(line.strip()) > WORD_CHARS_MAX):
         escaped = json.dumps(part, ensure_ascii=False)[1:-1]
@@ -84,7 +91,11 @@ def _forms(secret: str) -> Iterator[str]:
 
 
 def _in_base64(data: bytes) -> Iterator[str]:
-    """At each of the three offsets that it can have, without the characters that its neighbors share."""
+    """Yields the strings by which `data` can be recognized inside a longer Base64 text.
+
+    Base64 encodes groups of three bytes, so there are three alignments. Characters that also depend on the neighboring
+    bytes are left out.
+    """
     for encode, (offset, shared) in itertools.product(
         (base64.b64encode, base64.urlsafe_b64encode), enumerate((0, 2, 3))
     ):
@@ -93,36 +104,43 @@ def _in_base64(data: bytes) -> Iterator[str]:
 
 
 _masks = [Mask(())]
+"""Holds the process-wide mask as its only element, which `hide` replaces."""
 
 
 def hide(secrets: Iterable[str]) -> None:
-    """Mask these texts from now on, until the process ends."""
+    """Registers secrets, so that they are masked from now until the process ends."""
     if new := set(secrets) - _masks[0].secrets:
         _masks[0] = Mask(new | _masks[0].secrets)
 
 
 def masked(text: str) -> str:
-    """The text without the secrets."""
+    """Returns the text with all registered secrets replaced by asterisks."""
     return _masks[0].text(text) if _masks[0].secrets else text
 
 
 def has_secret(content: bytes) -> bool:
+    """Returns True if `content` contains a secret that was registered with `hide`."""
     return bool(_masks[0].secrets) and _masks[0].is_in(content)
 
 
 def masked_value(value: Any) -> Any:
-    """The value of an op without the secrets.  Its keys stay, and so do single words: `kill` may be a password."""
+    """Returns an op's value with the registered secrets masked in its strings, at any depth.
+
+    Keys and single lowercase words are kept, because a password such as `kill` must not corrupt the history.
+    """
     if not _masks[0].secrets:
         return value
     if isinstance(value, dict):
         return {key: masked_value(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
         return type(value)(map(masked_value, value)) if type(value) in (list, tuple) else value
-    return masked(value) if isinstance(value, str) and not _OWN_WORD.fullmatch(value) else value
+    return masked(value) if isinstance(value, str) and not _LOWERCASE_WORD.fullmatch(value) else value
 
 
 def mask_files(paths: Iterable[Path]) -> None:
-    """Overwrite the secrets in those of the paths that are files.  Raises OSError."""
-    for path in paths if _masks[0].secrets else ():
+    """Overwrites the registered secrets in these files. Skips symlinks and folders. Raises OSError."""
+    if not _masks[0].secrets:
+        return
+    for path in paths:
         if path.is_file() and not path.is_symlink():
             _masks[0].file(path)

@@ -1,4 +1,4 @@
-"""What goes wrong: faults as data, schedules of faults, and the injector that applies them on a host."""
+"""Fault injection: fault types, schedules of faults, and the injector that applies faults on a host."""
 
 SEED_MAX = 2**31 - 1
-"""Maximum of every seed: a run's, a plan's, a simulation's."""
+"""The largest seed that a run, a plan or a simulation accepts."""

@@ -1,37 +1,37 @@
-"""Faults as data: what goes wrong, to whom, from when to when.
+"""The registry of fault types, and the code that validates a fault and resolves it to hosts and links.
 
-The model.  A `Fault` is a line of a schedule.  It names a kind of the registry (`FAULT_TYPES`), its targets
-symbolically (`nemesis.targets`), for faults of the network a shape (`nemesis.grudges`), when it starts, how long it
-lasts, and the kind's own parameters.  `resolve` makes a `ResolvedFault` of it when it is due.
+A `FaultSpec` is one line of a schedule. It has a type from `FAULT_TYPES`, symbolic targets (`nemesis.targets`), a shape
+if it is a network fault (`nemesis.grudges`), a start time, a duration, and parameters. When the fault is due, `resolve`
+turns it into a `ResolvedFault`.
 
-A `ResolvedFault` says exactly which servers and links it touches.  It goes into the history before anything is sent.
-The injectors execute its `requests`, the simulator applies the same fault (`harness.simulator.fault_models`),
-and its `effects` tell a checker, without knowledge of the kind, what the fault takes from whom:
+A `ResolvedFault` says exactly which servers and links are affected, and is recorded in the history before anything is
+sent. The injectors execute its `requests`, or the simulator applies it (`harness.simulator.fault_models`). Its
+`effects` tell the checker what happened to whom, so the checker does not need to know the fault types:
 
-    {"down": [hosts]}           the server does not run
-    {"paused": [hosts]}         it runs, but executes nothing
-    {"program": [hosts]}        one of its programs is paused or dead, and the others go on
-    {"drops": {a: [b]}}         a drops whatever comes from b
-    {"degraded": {a: [b]}}      what comes to a from b may be lost, late, doubled, reordered or damaged
-    {"clock": [hosts]}          its clock does not run at the rate of true time, or leapt
-    {"cpu": [hosts]}            it runs for only a share of its time
-    {"disk": [hosts]}           its disk takes no writes, or is slow
-    {"data": [hosts]}           it may lose what it had stored
-    {"names": {a: [b]}}         a gets no answer, a late one or a wrong one when it looks up b, which may be itself
+    {"down": [hosts]}           the server is not running
+    {"paused": [hosts]}         the server exists, but executes nothing
+    {"program": [hosts]}        one of the server's programs is paused or dead, and the others keep running
+    {"drops": {a: [b]}}         a drops all packets from b
+    {"degraded": {a: [b]}}      packets from b to a may be lost, delayed, duplicated, reordered or corrupted
+    {"clock": [hosts]}          the server's clock runs at the wrong rate, or has jumped
+    {"cpu": [hosts]}            the server runs for only part of the time
+    {"disk": [hosts]}           the server's disk rejects writes, or is slow
+    {"data": [hosts]}           the server may lose data that it had stored
+    {"names": {a: [b]}}         a's DNS lookups of b (which may be a itself) fail, are slow, or get a wrong answer
 
 The rules:
 
-1.  A fault that is `for_s` None is permanent: it lasts until full recovery begins.
-2.  A kind may need one of its `backends` on the hosts.  A schedule with a fault that a host cannot do is refused
-    before the run, with the reason; it is never recorded as done.
-3.  Two faults may hold the same server or link.  It is released when the last of them is over.
-4.  Everything that depends on the kind is in the kind's own file (`nemesis.fault_types`).
-5.  A fault may wait for an event instead of a time (`when`).  `nemesis.scheduler` says what happens then.
-6.  A fault may wait for the cluster before it starts (`after`) or stops (`until`).  See `nemesis.timeline`.
+1.  A fault whose `for_s` is None is permanent: it lasts until full recovery begins.
+2.  A fault type may need one of its `backends` on the hosts. If a host cannot inject one of a schedule's faults, the
+    schedule is rejected before the run, with the reason.
+3.  Two faults may affect the same server or link, which recovers when the last of them ends.
+4.  Everything that depends on the fault type is in that type's module (`nemesis.fault_types`).
+5.  A fault may wait for an event instead of a time (`when`). See `nemesis.scheduler`.
+6.  A fault may wait for the cluster before it starts (`after`) or stops (`until`). See `nemesis.schedule_cursor`.
 
-Example: at 12.5 s, for 3 s, the leader of that moment is cut off:
+Example: at 12.5 s, the current leader is isolated for 3 s:
 
-    >>> fault = Fault(id="f3", type="partition", shape="isolate", targets="leader", at_s=12.5, for_s=3.0)
+    >>> fault = FaultSpec(id="f3", type="partition", shape="isolate", targets="leader", at_s=12.5, for_s=3.0)
     >>> resolve(fault, ClusterView(servers=("n1", "n2", "n3"), leader="n2"), seed=7).grudge
     {'n1': ['n2'], 'n2': ['n1', 'n3'], 'n3': ['n2']}
 """
@@ -54,11 +54,11 @@ from onethrone.nemesis.fault_types import backends
 from onethrone.nemesis.fault_types.backends import Backend
 from onethrone.nemesis.fault_types.interface import (
     CONVERGED,
-    Change,
     DefaultUse,
     Effects,
-    Fault,
+    FaultChange,
     FaultError,
+    FaultSpec,
     FaultType,
     Param,
     Request,
@@ -66,31 +66,34 @@ from onethrone.nemesis.fault_types.interface import (
 )
 from onethrone.nemesis.targets import ClusterView
 
-_ID = re.compile(r"[A-Za-z0-9_]{1,64}")  # it names things in the kernel's tables
+_ID = re.compile(r"[A-Za-z0-9_]{1,64}")  # ids become part of names in the kernel's tables
 
-WHEN_BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60)}
-"""The checkers put ops in order that are up to two minutes late, and an event may be received that late."""
+WHEN_RANGES = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60)}
+"""The valid range of each number in `When`. The checker only reorders ops that are up to two minutes late."""
 
 FAULT_TYPES: dict[str, FaultType] = {}
-"""Every kind of `nemesis.fault_types`, by its name, the simplest first."""
+"""Every fault type by name, the simplest first."""
 BACKENDS: dict[str, Backend] = {}
-"""The back ends of all kinds, by their names."""
+"""The backends of all fault types, by name."""
 
 
 class DeclarationError(TypeError):
-    """The declaration of a kind is incomplete or wrong.  The message names the class and every problem."""
+    """A fault type's class is incomplete or wrong. The message names the class and every problem."""
 
 
 def register(fault_type: FaultType) -> None:
-    """Add a kind.  Raises DeclarationError."""
-    if problems := list(fault_type.declaration_problems()) or list(dict.fromkeys(_registration_problems(fault_type))):
+    """Adds a fault type and its backends to the registries. Raises DeclarationError if its class is invalid."""
+    problems = list(fault_type.declaration_problems())
+    if not problems:  # the remaining checks need a complete declaration
+        problems = list(dict.fromkeys(_registration_problems(fault_type)))
+    if problems:
         raise DeclarationError(f"{type(fault_type).__module__}.{type(fault_type).__name__}: {'; '.join(problems)}")
     FAULT_TYPES[fault_type.name] = fault_type
     BACKENDS.update((backend.name, backend) for backend in fault_type.backends)
 
 
 def _registration_problems(fault_type: FaultType) -> Iterator[str]:
-    """What clashes with other kinds, and why a storm would draw invalid faults of this one."""
+    """Yields the fault type's clashes with registered types, and the errors in faults from its templates."""
     if fault_type.name in FAULT_TYPES:
         yield f"a fault type named {fault_type.name!r} is already registered"
     for backend in fault_type.backends:
@@ -103,14 +106,14 @@ def _registration_problems(fault_type: FaultType) -> Iterator[str]:
         if template.type != fault_type.name:
             yield f"one of its templates has a different fault type, {template.type!r}"
         aim = template.targets or ("leader" if template in fault_type.permanent else "")
-        fault = Fault(
+        fault = FaultSpec(
             "f1", fault_type.name, 1.0, 1.0, aim, template.shape, fault_type.pick_params(rng, template.variant)
         )
         yield from (f"it generates an invalid fault: {error}" for error in _mistakes(fault, fault_type))
 
 
 def fault_types_in(module: ModuleType) -> list[FaultType]:
-    """The kinds that a module defines.  A class without a name is only a base, if others derive from it."""
+    """Returns an instance of each fault type that a module defines, skipping base classes without a `name`."""
     classes = [value for value in vars(module).values() if isinstance(value, type) and issubclass(value, FaultType)]
     defined = [cls for cls in classes if cls.__module__ == module.__name__]
     return [cls() for cls in defined if "name" in vars(cls) or not cls.__subclasses__()]
@@ -121,6 +124,7 @@ _SORTED_AS = {"isolate_clients": "cut_clients", "partition_port": "cut_port"}
 
 
 def _register_all() -> None:
+    """Imports every module of `nemesis.fault_types`, and registers their fault types, the simplest first."""
     names = [info.name for info in pkgutil.iter_modules(fault_types.__path__)]
     names.sort(key=lambda name: _SORTED_AS.get(name, name))
     modules = [importlib.import_module(f"{fault_types.__name__}.{name}") for name in names]
@@ -130,7 +134,7 @@ def _register_all() -> None:
 
 
 def check_actions() -> None:
-    """Check that hosts know the requests of every kind.  Raises DeclarationError."""
+    """Raises DeclarationError if a fault type's request names an action that the injector does not have."""
     from onethrone.nemesis.injector.actions import ACTIONS  # slow to import, and only runs on hosts need it
 
     for fault_type in FAULT_TYPES.values():
@@ -141,17 +145,17 @@ def check_actions() -> None:
 
 
 def fault_type_noun(name: str) -> str:
-    """What a sentence calls a kind of fault, such as "packet loss".  A kind that is not registered keeps its name."""
+    """Returns the name of a fault type for use in sentences, such as "packet loss", or else `name` itself."""
     return (FAULT_TYPES[name].noun if name in FAULT_TYPES else "") or name
 
 
 def describe_changes(fault_type: str, evidence: Mapping[str, Any]) -> str:
-    """What a fault changed, from its evidence by host: "n2: 3 files deleted".  Empty if its name says it all."""
+    """Describes what a fault changed, such as "n2: 3 files deleted", from each host's evidence. May return ""."""
     return _by_host(evidence, FAULT_TYPES[fault_type].describe_evidence) if fault_type in FAULT_TYPES else ""
 
 
 def describe_measurements(fault_type: str, evidence: Mapping[str, Any]) -> str:
-    """What the hosts measured while a fault held, from the evidence of its end.  Empty if they measured nothing."""
+    """Describes what the hosts measured during a fault, from the evidence of its stop. May return ""."""
     return (
         _by_host(dict(sorted(evidence.items())), FAULT_TYPES[fault_type].describe_measurement)
         if fault_type in FAULT_TYPES
@@ -160,6 +164,7 @@ def describe_measurements(fault_type: str, evidence: Mapping[str, Any]) -> str:
 
 
 def _by_host(evidence: Mapping[str, Any], describe: Callable[[Any], str]) -> str:
+    """Joins the descriptions of each host's evidence, with host names if there are several. "" if malformed."""
     try:
         changes = {host: describe(own) for host, own in evidence.items()}
     except (AttributeError, KeyError, TypeError, ValueError):  # a history may hold anything
@@ -168,22 +173,22 @@ def _by_host(evidence: Mapping[str, Any], describe: Callable[[Any], str]) -> str
 
 
 def is_refusal(name: str) -> bool:
-    """Whether the links of this kind of fault refuse connections, instead of falling silent."""
+    """Returns True if the named fault type resets connections instead of silently dropping packets."""
     return name in FAULT_TYPES and FAULT_TYPES[name].refuses
 
 
 def fault_type_hint(word: str) -> str:
-    """The end of a sentence that refuses `word` as a kind.  It guesses only at a typo, and never a loss of data.
+    """Returns a hint to append to the error about an unknown fault type. It never suggests a data fault.
 
-    >>> fault_type_hint("kil"), fault_type_hint("restart"), fault_type_hint("new-ip") == fault_type_hint("swipe")
-    (' (did you mean kill?)', ' (did you mean stop?)', True)
+    >>> fault_type_hint("kil"), fault_type_hint("restart"), "wipe" in fault_type_hint("swipe")
+    (' (did you mean kill?)', ' (did you mean stop?)', False)
     """
     if word == "disk-lying":
         return " (it was removed after version 0.4; use `restore` to roll a server back to earlier data)"
     harmless = {
         name: fault_type.name
         for fault_type in FAULT_TYPES.values()
-        if not fault_type.alone
+        if not fault_type.permanent_damage
         for name in (fault_type.name, *fault_type.synonyms)
     }
     if close := difflib.get_close_matches(word[:50], harmless, n=1, cutoff=0.75):
@@ -192,12 +197,12 @@ def fault_type_hint(word: str) -> str:
 
 
 def default_fault_types(where: DefaultUse = DefaultUse.SERVERS) -> list[str]:
-    """The kinds that are drawn in any of these places when none are asked for."""
+    """Returns the names of the fault types that are generated by default in any of the given situations."""
     return [name for name, fault_type in FAULT_TYPES.items() if fault_type.default_use & where]
 
 
 def conflicts(names: Collection[str]) -> list[str]:
-    """Why faults of these kinds cannot be in one run; empty if they can."""
+    """Returns an error message for each pair of the named fault types that cannot be used in the same run."""
     return [
         f"{name} and {other} cannot be used in the same run: {reason}"
         for name in names
@@ -208,13 +213,17 @@ def conflicts(names: Collection[str]) -> list[str]:
 
 
 class ResolvedFault(msgspec.Struct, frozen=True):
-    """A fault that is due: the servers and links are known.
+    """A fault whose targets and shape have been resolved to hosts and links.
 
-    `hosts` are those that are hit, in the order of their sids; `targets` those that the fault was aimed at, and
-    `reason` how the target resolved to these; `grudge` is the links that are cut or degraded.
+    Attributes:
+        fault: The fault from the schedule.
+        hosts: The affected hosts. For a network fault, these are the receivers of the affected links.
+        targets: The hosts that the fault's targets resolved to.
+        reason: How the targets were resolved, including any fallback.
+        grudge: For each host, the hosts whose packets it drops or receives degraded.
     """
 
-    fault: Fault
+    fault: FaultSpec
     hosts: tuple[str, ...]
     targets: tuple[str, ...]
     reason: str
@@ -222,30 +231,31 @@ class ResolvedFault(msgspec.Struct, frozen=True):
 
     @property
     def fault_type(self) -> FaultType:
+        """The fault's `FaultType`."""
         return FAULT_TYPES[self.fault.type]
 
     @property
     def acting(self) -> tuple[str, ...]:
-        """The hosts on which something is done: a slow link is made at its sender."""
+        """The hosts that get a request. They can differ from `hosts`: a link is slowed down at its sender."""
         return tuple(self.fault_type.acting(self.hosts, self.grudge))
 
     @property
     def effects(self) -> Effects:
-        """What it takes from whom, as the module's docstring lists it."""
+        """How the fault affects which servers and links, such as `[{"down": ["n1"]}]`."""
         return self.fault_type.effects(self.hosts, self.grudge, self.fault.params)
 
     @property
-    def change(self) -> Change | None:
-        """Its step between start and stop, if it has one."""
+    def change(self) -> FaultChange | None:
+        """The fault's intermediate step between start and stop, or None."""
         return self.fault_type.change(self.fault, self.hosts, self.grudge)
 
     @property
     def limited_effects(self) -> Effects:
-        """What counts against the limits (`nemesis.limits`)."""
+        """The effects that count against `max_down`. A server that its clients cannot reach counts as down."""
         return self.effects or ([{"down": list(self.hosts)}] if self.fault_type.hides_server else [])
 
     def value(self, step: str) -> dict[str, Any]:
-        """The value of the history op for `step`: "start", "change" or "stop"."""
+        """Returns the value of the fault's history op for `step`, which is "start", "change" or "stop"."""
         fault = self.fault
         value: dict[str, Any] = {"fault": fault.id, "step": step, "hosts": list(self.hosts)}
         if fault.targets:
@@ -254,7 +264,8 @@ class ResolvedFault(msgspec.Struct, frozen=True):
             value["scenario"] = fault.scenario
         if fault.shape:
             value["shape"] = fault.shape
-        if self.grudge and not any("names" in effect for effect in self.effects):  # readers take it for cut links
+        # A DNS fault's grudge is left out, because readers of the history would take it for a partition.
+        if self.grudge and not any("names" in effect for effect in self.effects):
             value["grudge"] = self.grudge
         if self.fault_type.moves:
             value["moved"] = list(self.hosts)
@@ -262,21 +273,27 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         value |= self.fault_type.history_fields(fault.params)
         if (size := self.fault_type.size(fault.params)) is not None and step == "start":
             value["size"] = {name: round(amount, 9) for name, amount in size.items()}
-        change = self.change if step == "change" else None
-        value["effects"] = self.effects if step == "start" else change.effects if change else []
+        if step == "start":
+            value["effects"] = self.effects
+        elif step == "change" and (change := self.change):
+            value["effects"] = change.effects
+        else:
+            value["effects"] = []
         return value
 
     def requests(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
-        """One request for each host that has to act.  `addresses` has all IP addresses of each host, as literals.
+        """Returns the request that starts the fault on each acting host, given all IP addresses of each host.
 
-        Where there is a choice of back ends, each request lists their names as `backends`.
+        If the fault type has several backends, each request lists their names as `backends`.
         """
         requests = self.fault_type.requests(self.fault, self.hosts, self.grudge, addresses)
         names = [backend.name for backend in self.fault_type.backends]
-        return {host: request | {"backends": names} for host, request in requests.items()} if names[1:] else requests
+        if len(names) <= 1:
+            return requests
+        return {host: request | {"backends": names} for host, request in requests.items()}
 
     def undo(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
-        """The requests that undo the fault, addressed like those that started it."""
+        """Returns the requests that undo the fault, one for each host that was asked to start it."""
         undo: Request = {"do": "undo", "fault": self.fault.id}
         return {
             host: undo | {key: request[key] for key in ("by", "backends") if "by" in request and key in request}
@@ -284,18 +301,19 @@ class ResolvedFault(msgspec.Struct, frozen=True):
         }
 
 
-def check(fault: Fault) -> None:
-    """Validate a fault.  Raises FaultError, which names the wrong field and the valid values."""
+def check(fault: FaultSpec) -> None:
+    """Validates a fault. Raises FaultError, which names the wrong field and the valid values."""
     for error in mistakes(fault):
         raise error
 
 
-def mistakes(fault: Fault) -> list[FaultError]:
-    """Everything that is wrong with a fault, but for mistakes that only show once the others are corrected."""
+def mistakes(fault: FaultSpec) -> list[FaultError]:
+    """Returns the validation errors of a fault. Some errors only appear once the others are corrected."""
     return _mistakes(fault, FAULT_TYPES.get(fault.type))
 
 
-def _mistakes(fault: Fault, fault_type: FaultType | None) -> list[FaultError]:
+def _mistakes(fault: FaultSpec, fault_type: FaultType | None) -> list[FaultError]:
+    """Returns the validation errors of a fault of the given type. `fault_type` is None if the type is unknown."""
     errors = []
     if fault_type is None:
         errors.append(FaultError("type", f"unknown fault type {fault.type!r:.50}{fault_type_hint(fault.type)}"))
@@ -311,7 +329,7 @@ def _mistakes(fault: Fault, fault_type: FaultType | None) -> list[FaultError]:
                 "for_s", f"{fault.for_s:g} is not a valid duration; omit the duration to make the fault permanent"
             )
         )
-    if problem := targets.problem(fault.targets):
+    if problem := targets.syntax_problem(fault.targets):
         errors.append(FaultError("targets", problem))
     if fault_type is None:
         return errors
@@ -320,12 +338,13 @@ def _mistakes(fault: Fault, fault_type: FaultType | None) -> list[FaultError]:
             rule(fault, fault_type)
         except FaultError as error:
             errors.append(error)
-            if rule is _check_params:  # its conditions depend on its parts, and those on its parameters
+            if rule is _check_params:  # `_check_conditions` calls `parts`, which needs valid parameters
                 return errors
     return errors
 
 
-def _check_event(fault: Fault, fault_type: FaultType) -> None:
+def _check_event(fault: FaultSpec, fault_type: FaultType) -> None:
+    """Raises FaultError if the fault's `when` is invalid, or if it targets `reporter` without a `when`."""
     if fault.when is not None:
         _check_when(fault.when)
     elif fault.targets == targets.REPORTER:
@@ -334,7 +353,8 @@ def _check_event(fault: Fault, fault_type: FaultType) -> None:
         )
 
 
-def _check_conditions(fault: Fault, fault_type: FaultType) -> None:
+def _check_conditions(fault: FaultSpec, fault_type: FaultType) -> None:
+    """Raises FaultError if `after`, `until` or `when` is unknown or cannot be used with this fault."""
     for field, condition in (("after", fault.after), ("until", fault.until)):
         if condition not in ("", CONVERGED):
             raise FaultError(field, f"unknown condition {condition!r}; use {CONVERGED!r}")
@@ -350,7 +370,8 @@ def _check_conditions(fault: Fault, fault_type: FaultType) -> None:
         raise FaultError("until", f"{fault.type} is a sequence of several faults, so it cannot use `until`")
 
 
-def _check_shape(fault: Fault, fault_type: FaultType) -> None:
+def _check_shape(fault: FaultSpec, fault_type: FaultType) -> None:
+    """Raises FaultError if the fault lacks a shape or target that it needs, or has a shape that it cannot use."""
     if fault_type.shaped and fault.shape not in grudges.SHAPES:
         raise FaultError("shape", f"{fault.type} needs one of these shapes: {', '.join(grudges.SHAPES)}")
     if fault_type.shaped and not fault.targets and fault.shape in grudges.AIMED:
@@ -362,20 +383,21 @@ def _check_shape(fault: Fault, fault_type: FaultType) -> None:
 
 
 def _check_when(when: When) -> None:
-    """Which events there are depends on the system under test."""
+    """Raises FaultError if a trigger is invalid. Event names depend on the system, so they are not checked here."""
     watchable = [target for target in targets.TARGETS if target != targets.REPORTER]
     if not when.event:
         raise FaultError("when.event", "must name an event that the system under test reports")
-    if when.server == targets.REPORTER or targets.problem(when.server):
+    if when.server == targets.REPORTER or targets.syntax_problem(when.server):
         raise FaultError(
             "when.server", f"{when.server!r} is not a valid target here; valid targets: {', '.join(watchable)}"
         )
-    for name, (low, high) in WHEN_BOUNDS.items():
+    for name, (low, high) in WHEN_RANGES.items():
         if not low <= getattr(when, name) <= high:
             raise FaultError(f"when.{name}", f"must be between {low:g} and {high:g}, not {getattr(when, name):g}")
 
 
-def _check_params(fault: Fault, fault_type: FaultType) -> None:
+def _check_params(fault: FaultSpec, fault_type: FaultType) -> None:
+    """Raises FaultError if a parameter is unknown, missing or invalid."""
     takes = ", ".join(fault_type.params) or "none"
     for name, value in fault.params.items():
         param = fault_type.params.get(name)
@@ -389,22 +411,30 @@ def _check_params(fault: Fault, fault_type: FaultType) -> None:
     fault_type.check_params(fault)
 
 
-def _value_problem(param: Param, value: Any) -> str:
+def _value_problem(param: Param, value: Any) -> str | None:
+    """Returns why a value is invalid for a parameter, as a phrase such as "is not ...", or None if it is valid."""
     if param.choices:
-        return "" if value in param.choices else f"is not one of: {', '.join(param.choices)}"
+        return None if value in param.choices else f"is not one of: {', '.join(param.choices)}"
     if param.target:
-        problem = targets.problem(value) if isinstance(value, str) and value else "expected a string, such as followers"
-        return problem and f"is not a valid target: {problem}"
+        problem = (
+            targets.syntax_problem(value)
+            if isinstance(value, str) and value
+            else "expected a string, such as followers"
+        )
+        return f"is not a valid target: {problem}" if problem else None
     if param.text:
-        return "" if isinstance(value, str) and re.fullmatch(param.text, value) else f"is not {param.doc}"
+        return None if isinstance(value, str) and re.fullmatch(param.text, value) else f"is not {param.doc}"
     is_number = isinstance(value, int) or (isinstance(value, float) and not param.whole)
     if is_number and not isinstance(value, bool) and param.low <= value <= param.high:
-        return ""
+        return None
     return f"is not a {'whole ' if param.whole else ''}number between {param.low:g} and {param.high:g}"
 
 
-def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
-    """Resolve a fault's targets and shape to servers and links.  A function of its arguments."""
+def resolve(fault: FaultSpec, view: ClusterView, seed: int) -> ResolvedFault:
+    """Resolves a fault's targets and shape to hosts and links. The same arguments always give the same result.
+
+    If no server matches the targets, the result has no hosts, and its `reason` says why.
+    """
     rng = targets.rng_of(seed, fault.id)
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not FAULT_TYPES[fault.type].shaped:
@@ -431,8 +461,8 @@ def resolve(fault: Fault, view: ClusterView, seed: int) -> ResolvedFault:
     return ResolvedFault(fault, tuple(server for server in view.hosts if server in links), hosts, reason, links)
 
 
-def _resolve_change(fault: Fault, chosen: targets.Targets, view: ClusterView, rng: random.Random) -> ResolvedFault:
-    """The parameter that says which server is asked becomes that server's host."""
+def _resolve_change(fault: FaultSpec, chosen: targets.Targets, view: ClusterView, rng: random.Random) -> ResolvedFault:
+    """Resolves a membership change. Its `via` parameter, if any, is replaced by the host that `via` selects."""
     fault_type = FAULT_TYPES[fault.type]
     if target := fault.params.get(fault_type.target_param):
         if not (asked := _others(target, view, rng)):
@@ -443,12 +473,12 @@ def _resolve_change(fault: Fault, chosen: targets.Targets, view: ClusterView, rn
 
 
 def _others(target: str, view: ClusterView, rng: random.Random) -> Sequence[str]:
-    """The servers that a parameter names.  Nothing is done on their hosts, so they may be broken or protected."""
+    """Returns the hosts that a parameter's target selects. They may be broken or protected, as nothing hits them."""
     return targets.pick(target, msgspec.structs.replace(view, broken=frozenset(), protected=frozenset()), rng).hosts
 
 
 def _one_half(view: ClusterView, rng: random.Random) -> tuple[str, ...]:
-    """The smaller half of the members, with either half of the deciders.  All other hosts are with the other half."""
+    """Picks the smaller half of the members, plus half of any separate coordinators, as one side of a partition."""
     half = rng.sample(view.servers, len(view.servers) // 2)
     if apart := [host for host in view.coordinators if host not in view.servers]:
         half += rng.sample(apart, (len(apart) + rng.randrange(2)) // 2)
@@ -456,10 +486,11 @@ def _one_half(view: ClusterView, rng: random.Random) -> tuple[str, ...]:
 
 
 def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tuple[str, ...]:
-    """The servers whose links a shape may hit.  With a lease, the links that matter are those to the store.
+    """Returns the hosts among which a shape builds its links, given the `chosen` targets.
 
-    A server that is cut off is cut off from spares and removed servers, too.  Else one that joins would bridge the cut.
-    Where deciders replace a primary, it is cut off from them, and from every other service.
+    With a lease, the links that matter are those to the lock service. An isolated server is also isolated from spare
+    hosts and removed servers, because otherwise a joining server would bridge the partition. In a system with
+    coordinators, it is isolated from them and from every other service as well.
     """
     stores = view.coordinators or tuple(server for server in view.servers if server not in view.candidates)
     members = tuple(server for server in view.hosts if server in view.servers or server in chosen)

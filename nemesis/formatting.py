@@ -1,4 +1,4 @@
-"""Hosts, links and triggers as text, for messages and reports."""
+"""Formats hosts, links, triggers and measurements as text for messages and reports."""
 
 from __future__ import annotations
 
@@ -7,17 +7,21 @@ from typing import Any
 
 
 def join_names(names: list[str]) -> str:
-    """n1, n2 and n3."""
-    return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}" if names else "nobody"
+    """Joins names as in "n1, n2 and n3". Returns "nobody" for an empty list."""
+    if not names:
+        return "nobody"
+    if len(names) == 1:
+        return names[0]
+    return f"{', '.join(names[:-1])} and {names[-1]}"
 
 
 def count(number: int, noun: str) -> str:
-    """1 file, 1,200 files."""
+    """Returns a number with its noun, such as "1 file" or "1,200 files"."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def describe_syncs(evidence: Mapping[str, Any], verb: str) -> str:
-    """What the supervisor of a server's syncs has measured.  Raises KeyError for other evidence.
+    """Describes how many disk syncs a fault delayed or failed. Raises KeyError for another fault's evidence.
 
     >>> describe_syncs({"syncs": 12, "mean_ms": 201.3, "longest_ms": 204.0}, "delayed")
     '12 syncs delayed for 201 ms on average, 204 ms at most'
@@ -40,14 +44,14 @@ def describe_syncs(evidence: Mapping[str, Any], verb: str) -> str:
 
 
 def describe_trigger(trigger: Mapping[str, Any], hosts: list[str], late_ms: object) -> str:
-    """Which event a fault of these hosts waited for: 'when it reports "elected" (2.1 ms later)'."""
+    """Describes the event that triggered a fault on `hosts`, as in 'when it reports "elected" (2.1 ms later)'."""
     subject = "it" if hosts == [trigger.get("server")] else trigger.get("server")
     late = f" ({late_ms:.1f} ms later)" if isinstance(late_ms, int | float) and late_ms else ""
     return f'when {subject} reports "{trigger.get("event")}"{late}'
 
 
 def describe_links(grudge: Mapping[str, Any]) -> str:
-    """The links of a grudge, with the verb: by the one server that all of them share, if there is one."""
+    """Returns the start of a sentence about a grudge's links, such as "the links between n1 and n2 are"."""
     edges = {(a, str(b)) for a, others in grudge.items() for b in others}
     names = sorted({name for edge in edges for name in edge})
     for hub in names:
@@ -64,7 +68,7 @@ def describe_links(grudge: Mapping[str, Any]) -> str:
 
 
 def describe_packets(evidence: Mapping[str, Any]) -> str:
-    """What a delay line has measured; empty for other evidence.
+    """Describes how a fault delayed, reordered, corrupted or lost packets. Returns "" for other evidence.
 
     >>> describe_packets({"packets": 9, "lost": 0, "released": 1, "delay_ms": {"min": 31.0, "mean": 50.2, "max": 69.5}})
     'packets were delayed by 50.2 ms (31 to 69.5 ms), 1 held until the end'

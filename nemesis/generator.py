@@ -1,22 +1,22 @@
-"""Draws a schedule from a seed: a warm-up, a storm of scenarios (`nemesis.scenarios`), and two recovery phases.
+"""Generates a schedule from a seed: a warm-up, a fault phase of scenarios, and two recovery phases.
 
-The model.  A storm is a series of *rounds*, each of which begins when the cluster has converged after the last.
-A round is one scenario, or two that overlap:
+The fault phase is a series of *rounds*. Each round begins when the cluster has converged after the previous round, and
+consists of one scenario (`nemesis.scenarios`), or two that overlap:
 
     random-faults | failover | uncommitted-tail | random-faults | stale-voter + split-vote | ...
 
 The rules:
 
-1.  A schedule is a function of its arguments.  Its times are minimums, so it has more rounds than a run has time for;
-    `nemesis.timeline` leaves out the last ones.
-2.  Every scenario comes once before any comes twice, and the `BASIC` ones first.  Every third round has random faults,
-    so that all kinds get their turn.  Of the scenarios that last long, each pass has one, if the run has the time.
-3.  What the user asks for comes most.  A storm of chosen scenarios has just those, and random faults of a few kinds:
-    swarm testing (Groce et al., 2012).  Scenarios that introduce a chosen kind get every second round.
-4.  During majority recovery a minority is down, paused or cut off.  The leader is cut off if partitions are allowed,
+1.  The same arguments always give the same schedule. Its times are minimums, so it has more rounds than a run has time
+    for, and `nemesis.schedule_cursor` leaves out the last rounds.
+2.  Every scenario runs once before any runs twice, starting with `BASIC`. Every third round has random faults, so that
+    all fault types get their turn. Each pass includes one long scenario, if the run has enough time.
+3.  What the user asks for runs most often. If the user chose scenarios, the schedule has only those, plus random faults
+    of a few types: swarm testing (Groce et al., 2012). Scenarios for a chosen fault type get every second round.
+4.  During majority recovery, a minority is down, paused or isolated. The leader is isolated if partitions are allowed,
     so that every run tests `stepping-down`.
-5.  A primary's rounds are long, so few fit.  Its storm begins with the `PRIMARY_BASIC` ones, a failover first, and
-    only the primary is out during majority recovery.
+5.  With a primary and replicas, rounds are long, so few fit. The fault phase begins with `PRIMARY_BASIC`, and only the
+    primary is out during majority recovery.
 
 Example: `generate(7, Context(5, ("kill", "partition")), 60.0)` is a minute for five servers.
 """
@@ -34,19 +34,19 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.nemesis import scenarios, templates
-from onethrone.nemesis.fault_types.interface import CONVERGED, Fault, FaultTemplate
+from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.member_rounds import REMOVE
 from onethrone.nemesis.membership_validation import VOTERS_MIN
 from onethrone.nemesis.scenarios import SCENARIOS, Scenario
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
-from onethrone.nemesis.script import DETECTED, GAP, Context, Impossible, Script
+from onethrone.nemesis.script import DETECTED, GAP, Context, Impossible, ScenarioScript
 
 MIN_DURATION_S = 20.0
 WARM_UP_S = 1.0
 PERMANENT_APART_S = 0.1
 ISOLATE = FaultTemplate("partition", "", "isolate")
-"""What cuts the leader off during majority recovery."""
+"""The template that isolates the leader during majority recovery."""
 BASIC = (scenarios.failover, scenarios.uncommitted_tail, scenarios.stale_voter, scenarios.power_cut_in_sync)
 """The scenarios that find the most common bugs."""
 PRIMARY_BASIC = (
@@ -56,23 +56,23 @@ PRIMARY_BASIC = (
     scenarios.frozen_agent,
     scenarios.failover_without_coordinator,
 )
-"""Those that show whether a primary is replaced, what is lost, and whether there can be two."""
+"""The scenarios that show whether a primary is replaced, which writes are lost, and if there is split brain."""
 PRIMARY_TIMEOUTS, PRIMARY_EXTRA_S = 12, 90
-"""About how long those and the recovery phases take: in timeouts, and in seconds for restarts."""
+"""About how long those scenarios and the recovery phases take: in timeouts, plus seconds for restarts."""
 OPENING = 3 * len(BASIC) // 2
-"""Number of rounds until each of those has had its turn.  Nothing overlaps them."""
+"""The number of rounds until every `BASIC` scenario has run. These rounds never overlap."""
 OVERLAP = 0.15
-"""The probability that a scenario begins before the last one is over.  It spoils their aim, and finds other bugs."""
+"""The probability that a scenario begins before the previous one ends. That is less precise, but finds other bugs."""
 SWARM = 4
-"""Number of kinds of the random faults in a storm of chosen scenarios."""
+"""The number of fault types used for random faults when the user has chosen scenarios."""
 LONG_SHARE = 1 / 3
-"""The greatest share of a run that a scenario may take, unless it was chosen."""
+"""The largest fraction of a run that a long scenario may take, unless the user chose it."""
 
 
-class Round(NamedTuple):
-    """Faults that belong together, timed from its beginning, and the least time from their end to the next round."""
+class FaultRound(NamedTuple):
+    """Faults that run together, timed from the round's start, and the minimum gap before the next round."""
 
-    faults: list[Fault]
+    faults: list[FaultSpec]
     gap_s: float
 
 
@@ -86,24 +86,24 @@ def generate(
     tolerated_failures: int | None = None,
     isolate_leader: bool | None = None,
 ) -> Schedule:
-    """Draw a schedule.
+    """Generates a random schedule.
 
     Args:
-        seed: The source of all choices.
-        context: The cluster, and the kinds of fault.
+        seed: The seed of all random choices.
+        context: The cluster, and the available fault types.
         duration_s: The time limit of the whole schedule.
-        chosen: The names of the scenarios to draw.  Default: all.  Those that are impossible are left out.
-        chosen_fault_types: The kinds that the user has named.
-        tolerated_failures: How many voters, whichever they are, may fail and leave a quorum.  Default: a minority.
-        isolate_leader: Whether the leader is cut off in majority recovery.  Default: if partitions are among the kinds.
+        chosen: The names of the scenarios to use. Default: all. Impossible scenarios are left out.
+        chosen_fault_types: The fault types that the user asked for by name.
+        tolerated_failures: How many arbitrary voters can fail without losing the quorum. Default: a minority.
+        isolate_leader: Whether to isolate the leader during majority recovery. Default: if partitions are available.
 
     Raises:
-        ScheduleError: There are too few servers, the time is too short, or nothing that was chosen is possible.
+        ScheduleError: There are too few servers, the time is too short, or no chosen scenario is possible.
     """
     _check_size(context, duration_s)
-    rng = random.Random(f"storm {seed} {context.servers}")
+    rng = random.Random(f"storm {seed} {context.servers}")  # changing this string would change every schedule
     fault_types = [fault_type for fault_type in context.independent_fault_types if FAULT_TYPES[fault_type].others]
-    script = Script(
+    script = ScenarioScript(
         rng, context, rng.sample(fault_types, min(SWARM, len(fault_types))) if chosen and not chosen_fault_types else ()
     )
     _check_changes(script)
@@ -114,7 +114,7 @@ def generate(
     possible = _possible(context, chosen)
     order = _chosen_order(rng, possible) if chosen else _usual_order(rng, possible)
     if stressed := [each for each in possible if set(each.introduces).intersection(chosen_fault_types)]:
-        order = _interleaved(order, templates.shuffles(rng, stressed))
+        order = _interleaved(order, templates.endless_shuffle(rng, stressed))
     rounds = _rounds(script, order, math.inf if chosen else LONG_SHARE * duration_s)
     faults, fault_phase_end_s = place(rounds, duration_s - rest_s)
     majority_at_s = round(fault_phase_end_s + PERMANENT_APART_S * len(last), 3)
@@ -131,12 +131,13 @@ def generate(
     )
 
 
-def primary_s(detect_s: float) -> float:
-    """The time limit in which a primary's basic scenarios fit, rounded up to half a minute."""
+def default_primary_limit_s(detect_s: float) -> float:
+    """Returns a time limit that fits the `PRIMARY_BASIC` scenarios, in seconds, rounded up to half a minute."""
     return 30.0 * math.ceil((PRIMARY_TIMEOUTS * detect_s + PRIMARY_EXTRA_S) / 30)
 
 
 def _possible(context: Context, chosen: Sequence[str]) -> list[Scenario]:
+    """Returns the chosen scenarios (default: all) that can run here. Raises ScheduleError if no chosen one can."""
     lacks = {name: SCENARIOS[name].why_not(context) for name in chosen or SCENARIOS}
     if chosen and all(lacks.values()):
         raise ScheduleError("; ".join(f"the scenario {name} needs {lack}" for name, lack in lacks.items()))
@@ -144,9 +145,12 @@ def _possible(context: Context, chosen: Sequence[str]) -> list[Scenario]:
 
 
 def _usual_order(rng: random.Random, possible: Sequence[Scenario]) -> Iterator[Scenario]:
-    """The order of rule 2.  A long scenario comes early in its pass, since the storm ends at one that does not fit."""
+    """Yields scenarios endlessly in the default order: basic scenarios first, and random faults every third round.
+
+    A long scenario comes early in its pass, because the fault phase ends at the first round that does not fit.
+    """
     basic = [each for each in BASIC if each in possible]
-    long = templates.shuffles(rng, [each for each in possible if each.lasts_long])
+    long = templates.endless_shuffle(rng, [each for each in possible if each.lasts_long])
     rest = [each for each in possible if not (each in basic or each.lasts_long or each is scenarios.random_faults)]
     opening = [each for each in PRIMARY_BASIC if each in possible]
     yield from opening
@@ -158,57 +162,76 @@ def _usual_order(rng: random.Random, possible: Sequence[Scenario]) -> Iterator[S
 
 
 def _chosen_order(rng: random.Random, chosen: Sequence[Scenario]) -> Iterator[Scenario]:
-    """Those that last long come once, and first: the first round always runs."""
+    """Returns an endless order of the user's scenarios, mixed with random faults.
+
+    Long scenarios come only once, and first, because the first round always runs.
+    """
     short = dict.fromkeys([*(each for each in chosen if not each.lasts_long), scenarios.random_faults])
-    return itertools.chain((each for each in chosen if each.lasts_long), short, templates.shuffles(rng, list(short)))
+    return itertools.chain(
+        (each for each in chosen if each.lasts_long), short, templates.endless_shuffle(rng, list(short))
+    )
 
 
 def _interleaved(first: Iterator[Scenario], second: Iterator[Scenario]) -> Iterator[Scenario]:
+    """Returns an iterator that alternates between two endless streams of scenarios."""
     return itertools.chain.from_iterable(zip(first, second, strict=True))
 
 
-def _rounds(script: Script, order: Iterator[Scenario], longest_s: float) -> Iterator[Round]:
-    """Rounds, until no scenario is possible any more.  Each fault names its scenario, and the number of that draw."""
+def _rounds(script: ScenarioScript, order: Iterator[Scenario], longest_s: float) -> Iterator[FaultRound]:
+    """Yields rounds for the scenarios in `order`, sometimes overlapping two, until none is possible any more.
+
+    Long scenarios that exceed `longest_s` are skipped. Each fault is labeled with its scenario and position.
+    """
     gap_s, misses, is_open = GAP * script.context.detect_s, 0, False
-    current: list[Fault] = []
+    current: list[FaultSpec] = []
     for number, scenario in enumerate(order, 1):
-        faults = [replace(fault, scenario=f"{scenario.name}.{number}") for fault in _written(script, scenario)]
+        faults = [replace(fault, scenario=f"{scenario.name}.{number}") for fault in _scenario_faults(script, scenario)]
         may_overlap = not (scenario.lasts_long or scenario.introduces)
         if not faults or (scenario.lasts_long and _end_s(faults) > longest_s):
-            if (misses := misses + 1) > 2 * len(SCENARIOS):
+            misses += 1
+            if misses > 2 * len(SCENARIOS):
                 break
         elif is_open and may_overlap and not _blocks(faults) and script.rng.random() < OVERLAP:
             current, is_open = current + _later(script.rng.uniform(0.6, 1) * _end_s(current), faults), False
         else:
             if current:
-                yield Round(current, gap_s)
+                yield FaultRound(current, gap_s)
             current, misses, is_open = faults, 0, may_overlap and number > OPENING
-    yield Round(current, gap_s)
+    yield FaultRound(current, gap_s)
 
 
-def _written(script: Script, scenario: Scenario) -> list[Fault]:
-    """Its faults; none if it has become impossible, as a change of members does when the spare hosts run out."""
+def _scenario_faults(script: ScenarioScript, scenario: Scenario) -> list[FaultSpec]:
+    """Generates a scenario's faults. Returns [] if it is impossible, for example because no spare host is left."""
     with suppress(Impossible):
         return scenario.generate(script)
     return []
 
 
-def _blocks(faults: Iterable[Fault]) -> bool:
-    """A wait for an event would prolong the faults of the scenario before, and those may be what prevents the event."""
+def _blocks(faults: Iterable[FaultSpec]) -> bool:
+    """Returns True if any of the faults makes the schedule wait for an event.
+
+    Such a scenario must not overlap the previous one: the wait would prolong faults that may be preventing the event.
+    """
     return any(fault.when and fault.when.blocks for fault in faults)
 
 
-def _end_s(faults: Iterable[Fault]) -> float:
+def _end_s(faults: Iterable[FaultSpec]) -> float:
+    """Returns the latest time at which any of the faults can end. A permanent fault counts as instantaneous."""
     return max((fault.latest_s + (fault.for_s or 0) for fault in faults), default=0)
 
 
-def _later(by_s: float, faults: Iterable[Fault]) -> list[Fault]:
+def _later(by_s: float, faults: Iterable[FaultSpec]) -> list[FaultSpec]:
+    """Returns copies of the faults that start `by_s` seconds later."""
     return [replace(fault, at_s=round(by_s + fault.at_s, 3)) for fault in faults]
 
 
-def place(rounds: Iterable[Round], until_s: float, at_s: float = WARM_UP_S) -> tuple[list[Fault], float]:
-    """The faults of the rounds that fit from the warm-up to this time, at least one; and the end of the last gap."""
-    placed: list[Fault] = []
+def place(rounds: Iterable[FaultRound], until_s: float, at_s: float = WARM_UP_S) -> tuple[list[FaultSpec], float]:
+    """Lays out consecutive rounds from `at_s`, as many as fit before `until_s`, but at least one.
+
+    Returns:
+        The faults of those rounds, and the time at which the gap after the last round ends.
+    """
+    placed: list[FaultSpec] = []
     for round_ in rounds:
         length_s = _end_s(round_.faults) + round_.gap_s
         if placed and at_s + length_s > until_s:
@@ -218,30 +241,35 @@ def place(rounds: Iterable[Round], until_s: float, at_s: float = WARM_UP_S) -> t
     return placed, at_s
 
 
-def starting_at(at_s: float, faults: Iterable[Fault]) -> list[Fault]:
-    """The faults in the order of their starts, later by this much.  The first waits for the cluster."""
+def starting_at(at_s: float, faults: Iterable[FaultSpec]) -> list[FaultSpec]:
+    """Returns the faults delayed by `at_s` and sorted by start. The first waits for the cluster to converge."""
     moved = sorted(_later(at_s, faults), key=lambda fault: fault.at_s)
     return [replace(fault, after=CONVERGED) for fault in moved[:1]] + moved[1:]
 
 
-def numbered(faults: Iterable[Fault], prefix: str = "f", damaged: str = "") -> tuple[Fault, ...]:
-    """The faults with the ids f1, f2 and so on, also in their references.
+def numbered(faults: Iterable[FaultSpec], prefix: str = "f", damaged: str = "") -> tuple[FaultSpec, ...]:
+    """Returns the faults with the ids f1, f2 and so on, and with their references updated to match.
 
-    All that change data are aimed at one server, since nothing shows when a server has recovered what it lost.
-    `damaged` is the id of an earlier fault that changed data, if there is one.
+    All data faults are aimed at the same server, because there is no way to tell when a server has recovered lost data.
+    `damaged` is the id of an earlier data fault, if there is one.
     """
     renamed = []
     ids: dict[str, str] = {}
     for index, old in enumerate(faults, 1):
         fault = replace(_with_references(old, ids), id=f"{prefix}{index}")
-        if FAULT_TYPES[fault.type].alone:
-            fault, damaged = (replace(fault, targets=f"@{damaged}"), damaged) if damaged else (fault, fault.id)
+        if FAULT_TYPES[fault.type].permanent_damage:
+            if damaged:
+                fault = replace(fault, targets=f"@{damaged}")
+            else:
+                damaged = fault.id
         ids[old.id] = fault.id
         renamed.append(fault)
     return tuple(renamed)
 
 
-def _with_references(fault: Fault, ids: Mapping[str, str]) -> Fault:
+def _with_references(fault: FaultSpec, ids: Mapping[str, str]) -> FaultSpec:
+    """Returns the fault with every `@id` reference renamed according to `ids`, which maps old ids to new ids."""
+
     def renamed(targets: str) -> str:
         return re.sub(r"(?<=@)\w+", lambda old: ids.get(old[0], old[0]), targets)
 
@@ -253,18 +281,24 @@ def _with_references(fault: Fault, ids: Mapping[str, str]) -> Fault:
     )
 
 
-def _permanent(script: Script, tolerated: int | None, isolate_leader: bool | None) -> list[Fault]:
-    """The faults of rule 4.  A cluster that may have shrunk loses only its leader."""
+def _permanent(script: ScenarioScript, tolerated: int | None, isolate_leader: bool | None) -> list[FaultSpec]:
+    """Generates the permanent faults that take out the leader and some followers during majority recovery.
+
+    Only the leader is hit if members may have been removed, or if the system has a primary with replicas.
+    """
     fault_types = script.context.fault_types
     tolerated = min(script.minority if tolerated is None else tolerated, 1 if REMOVE in fault_types else 4)
-    tolerated = 1 if script.context.primary else tolerated
+    if script.context.primary:
+        tolerated = 1
     if not tolerated:
         return []
     pool = templates.pool(script.rng, templates.permanent(), fault_types)
     chosen = list(itertools.islice(pool, script.rng.randint(max(1, tolerated - 1), tolerated)))
-    if ISOLATE.type in fault_types if isolate_leader is None else isolate_leader:
+    if isolate_leader is None:
+        isolate_leader = ISOLATE.type in fault_types
+    if isolate_leader:
         chosen[:1] = [ISOLATE]
-    faults = (templates.fault_of(script.rng, template, script.context.detect_s) for template in chosen)
+    faults = (templates.generate_fault(script.rng, template, script.context.detect_s) for template in chosen)
     return [
         replace(fault, at_s=PERMANENT_APART_S * index, targets="follower" if index else "leader")
         for index, fault in enumerate(faults)
@@ -272,12 +306,13 @@ def _permanent(script: Script, tolerated: int | None, isolate_leader: bool | Non
 
 
 def _check_size(context: Context, duration_s: float) -> None:
-    """A recovery phase ends with convergence, so it rarely takes longer than a round, however long the bounds are."""
+    """Raises ScheduleError if the cluster has too few servers, or TooShort if `duration_s` is too short."""
     if context.servers < VOTERS_MIN and not context.primary:
         raise ScheduleError(
             f"a cluster of {context.servers} loses its quorum when any server fails; "
             f"random faults need at least {VOTERS_MIN} servers"
         )
+    # A recovery phase ends at convergence, so it rarely takes longer than a round, however long the deadlines are.
     round_s = DETECTED * context.detect_s + 1.4 + context.settle_s
     least_s = max(MIN_DURATION_S, math.ceil(WARM_UP_S + round_s + 2 * min(round_s, context.recovery_s)))
     if duration_s < least_s:
@@ -286,7 +321,8 @@ def _check_size(context: Context, duration_s: float) -> None:
         )
 
 
-def _check_changes(script: Script) -> None:
+def _check_changes(script: ScenarioScript) -> None:
+    """Raises ScheduleError if membership faults are selected, but no membership change is possible."""
     if script.members.fault_types and not script.members.is_possible:
         raise ScheduleError(
             f"cannot generate {' or '.join(script.members.fault_types)} faults: "
@@ -296,7 +332,7 @@ def _check_changes(script: Script) -> None:
 
 
 def check_fault_types(fault_types: Collection[str], capabilities: Collection[str]) -> None:
-    """Raises ScheduleError for a kind that is unknown, or that needs another capability."""
+    """Raises ScheduleError if a fault type is unknown, or needs a capability that is not in `capabilities`."""
     for fault_type in fault_types:
         if fault_type not in FAULT_TYPES:
             raise ScheduleError(f"unknown fault type {fault_type!r}; valid fault types: {', '.join(FAULT_TYPES)}")

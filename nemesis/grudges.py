@@ -1,17 +1,17 @@
-"""Partitions as directed graphs: who drops whose packets.
+"""Partitions as directed graphs that say which host drops packets from which other host.
 
-The model.  A *grudge* is a directed graph over the servers.  An edge a -> b says that a drops what comes from b: b's
-packets leave b, and die at a.  The other direction is independent, so a one-way cut is one edge, a whole cut is
-two, and a grudge with edges both ways between two halves is the partition everybody thinks of.
+A *grudge* is a directed graph over the servers. An edge a -> b means that a drops the packets that it receives from b.
+The two directions are independent: a one-way partition is one edge, and a fully blocked link is two. The classic
+partition has edges in both directions between two halves of the cluster.
 
 The rules:
 
-1.  A grudge has every server as a node, also those that drop nothing.
+1.  A grudge has every server as a node, even servers that drop nothing.
 2.  No server drops its own packets.
-3.  A shape is a function `(servers, chosen, rng) -> grudge`.  `chosen` are the servers that the fault is aimed at
-    (`nemesis.targets` picks them); a shape that needs no aim ignores them.  The same arguments give the same grudge.
+3.  A shape is a function `(servers, chosen, rng) -> grudge`. `chosen` are the fault's targets (`nemesis.targets` picks
+    them), which some shapes ignore. The same arguments give the same grudge.
 
-Example: n1 is cut off from two others, in both directions:
+Example: n1 is isolated from two other servers, in both directions:
 
     >>> to_dict(isolate(["n1", "n2", "n3"], ["n1"], random.Random(0)))
     {'n1': ['n2', 'n3'], 'n2': ['n1'], 'n3': ['n1']}
@@ -39,7 +39,7 @@ Shape = Callable[[Sequence[str], Sequence[str], random.Random], Grudge]
 
 
 def grudge(servers: Iterable[str], drops: Iterable[tuple[str, str]] = ()) -> Grudge:
-    """The grudge in which `a` drops what comes from `b`, for each (a, b) of `drops`."""
+    """Returns the grudge in which `a` drops packets from `b`, for each (a, b) in `drops`. Raises ValueError."""
     import networkx as nx
 
     graph: Grudge = nx.DiGraph()
@@ -55,24 +55,24 @@ def grudge(servers: Iterable[str], drops: Iterable[tuple[str, str]] = ()) -> Gru
 
 
 def complete(servers: Iterable[str], parts: Iterable[Iterable[str]]) -> Grudge:
-    """Packets pass within each part, and not between parts.  The parts are disjoint."""
+    """Returns the grudge that blocks all traffic between different `parts`, which must be disjoint."""
     sides = [list(part) for part in parts]
     pairs = ((a, b) for side in sides for other in sides if side is not other for a in side for b in other)
     return grudge(servers, pairs)
 
 
 def invert(graph: Grudge) -> Grudge:
-    """Drops exactly what was let through."""
+    """Returns the grudge that blocks exactly the links that `graph` leaves open."""
     return grudge(graph, ((a, b) for a in graph for b in graph if a != b and not graph.has_edge(a, b)))
 
 
 def reverse(graph: Grudge) -> Grudge:
-    """The same links in the other direction: b drops what comes from a where a dropped what came from b."""
+    """Returns the grudge that blocks the same links as `graph`, in the opposite direction."""
     return grudge(graph, ((b, a) for a, b in graph.edges))
 
 
 def to_dict(graph: Grudge) -> dict[str, list[str]]:
-    """As plain data, without those who drop nothing, in the order of the servers."""
+    """Maps each server that drops packets to the servers whose packets it drops, in the order of the servers."""
     order = {server: index for index, server in enumerate(graph)}
     return {a: sorted(drops, key=order.__getitem__) for a, drops in graph.adjacency() if drops}
 
@@ -112,14 +112,14 @@ def bridge(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) ->
 def majorities_ring(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
     """Each server can hear from a majority, but no two servers hear from the same majority.
 
-    The servers stand on a ring, and each receives from its nearest on either side.  Where a majority would need an odd
-    number of others, one more is kept on the far side, so that links stay mutual; of three servers, where that would
-    leave nothing cut, each receives from its next one only.
+    The servers form a ring, and each receives from its nearest neighbors on both sides. If a majority needs an odd
+    number of other servers, one more neighbor is kept so that links stay symmetric. With three servers that would block
+    nothing, so each receives only from the next server.
     """
     ring = list(servers)
     rng.shuffle(ring)
     count = len(ring)
-    others = count // 2  # beside itself, to make a majority
+    others = count // 2  # how many other servers each server needs for a majority
     near = others // 2
     open_links: list[tuple[str, str]] = []
     for index, server in enumerate(ring):
@@ -193,11 +193,11 @@ SHAPES: dict[str, Shape] = {
 }
 
 AIMED = ("isolate", "split", "deaf", "mute", FROM_STORE, FROM_PEERS)
-"""Shapes that mean nothing without targets; the others draw what they need."""
+"""The shapes that need targets. The other shapes pick servers at random if they need any."""
 
 
 def links(shape: str, servers: tuple[str, ...], chosen: tuple[str, ...], rng: random.Random) -> dict[str, list[str]]:
-    """The grudge of the shape with this name, as plain data."""
+    """Builds the named shape among `servers` for the `chosen` targets. Maps each receiver to its blocked senders."""
     if shape in AIMED or shape == "shatter":
         return {server: [*drops] for server, drops in _cached_links(shape, servers, chosen).items()}
     return to_dict(SHAPES[shape](servers, chosen, rng))
@@ -205,11 +205,11 @@ def links(shape: str, servers: tuple[str, ...], chosen: tuple[str, ...], rng: ra
 
 @lru_cache(256)
 def _cached_links(shape: str, servers: tuple[str, ...], chosen: tuple[str, ...]) -> dict[str, list[str]]:
-    """The links of a shape without randomness.  Simulated runs ask for the same few again and again, and graphs are
-    slow."""
+    """Returns the links of a non-random shape. Cached, because graphs are slow and simulations repeat shapes."""
     return to_dict(SHAPES[shape](servers, chosen, random.Random(0)))
 
 
 def _pair(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> tuple[str, str]:
+    """Returns the first chosen server (or a random server if none is chosen), and a random other server."""
     server = chosen[0] if chosen else rng.choice(list(servers))
     return server, rng.choice([other for other in servers if other != server])

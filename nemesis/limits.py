@@ -1,28 +1,27 @@
-"""Limits on what faults may hit: hosts that are never touched, and how many servers may be broken at once.
+"""Limits on faults: which hosts must never be touched, and how many servers may be broken at the same time.
 
-The model.  A schedule names its targets symbolically, so nobody knows before a run whom it will hit.  So limits hold
-twice:
+A schedule's targets are symbolic, so it is not known before a run which hosts will be hit. The limits are therefore
+enforced twice:
 
-    within(schedule, ...)     before the run: which faults cannot keep to the limits, whoever leads
-    Limits.refuse(...)        when a fault is due and its servers are known (`nemesis.scheduler`)
+    within(schedule, ...)     before the run: removes the faults that could exceed the limits, whoever is leader
+    Limits.refuse(...)        when a fault is due and its hosts are known (`nemesis.scheduler`)
 
 The rules:
 
-1.  On a host that is `never` to be hit, nothing is done at all: no signal, and no rule of the network either.  Where
-    another server is to be cut off in both directions, its peers drop its packets, so that takes all of them.
-2.  A server is *broken* while a fault takes anything from it: it is down, paused, or cut off, its clock is skewed, its
-    disk is full, its links are poor.  Of links, the fewest servers count that have a part in all of them, or a few
-    more: the count is greedy.
-3.  A server that does not serve counts as well (`ClusterView.absent`): one that has not rejoined after a fault, and
-    one that failed by itself.  During an election that an active fault has caused, those that served until then do
-    not count.
-4.  Limits from several sources combine to the stricter of each.
-5.  Where there is a lease, `max_down` holds for its candidates and for the servers of its store separately.  A link
-    between the two counts against the candidate, unless fewer servers of the store account for the links.
-    The same goes for members and the services beside them.
-6.  Spares and removed servers do not count against `max_down`.  A server that joins counts until it serves.
+1.  Nothing at all is done on a host listed in `never`: no signal, and no firewall rule. Isolating another server in
+    both directions makes its peers drop its packets, so that needs all of the peers.
+2.  A server is *broken* while any fault affects it: it is down, paused or isolated, its clock is skewed, its disk is
+    full, or its links are degraded. For links, we count a small set of servers that covers all affected links. The set
+    is found greedily, so it may not be the smallest.
+3.  A server that is not serving also counts (`ClusterView.absent`), whether it has not rejoined after a fault or has
+    failed by itself. During an election that an active fault caused, servers that were serving until then do not count.
+4.  When limits from several sources are combined, the stricter limit applies.
+5.  With a lease, `max_down` applies separately to the candidates and to the servers of the lock service. A link between
+    the two counts against the candidate, unless fewer servers of the lock service cover the links. The same applies to
+    members and their supporting services.
+6.  Spare hosts and removed servers do not count against `max_down`. A joining server counts until it is serving.
 
-Example: two servers may not be broken at once, and n1 is paused already:
+Example: only one server may be broken at a time, and n1 is already paused:
 
     >>> Limits(max_down=1).refuse(("n2",), [{"down": ["n2"]}], down={"n1"})
     'n1 and n2 would be down or degraded at the same time, but max_down is 1'
@@ -38,14 +37,14 @@ import msgspec
 
 from onethrone.nemesis import target_lists
 from onethrone.nemesis.fault_types.interface import Effects
-from onethrone.nemesis.faults import FAULT_TYPES, Fault, resolve
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, resolve
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import NO_MEMBERS, ClusterView, pick, rng_of
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """What faults may hit.  The defaults mean no limit."""
+    """Limits on which hosts faults may affect. The defaults mean no limit."""
 
     max_down: int | None = None
     """Maximum number of servers that are broken, or have not rejoined, at the same time."""
@@ -53,25 +52,29 @@ class Limits(msgspec.Struct, frozen=True):
     """Hosts on which nothing is done."""
 
     def combined(self, other: Limits) -> Limits:
-        """The limits that keep both: the lower maximum, and every host that either protects."""
+        """Returns the stricter of both limits: the lower `max_down`, and every host that either protects."""
         maxima = [maximum for maximum in (self.max_down, other.max_down) if maximum is not None]
         return Limits(min(maxima) if maxima else None, tuple(dict.fromkeys([*self.never, *other.never])))
 
     def refuse(
         self, hosts: Collection[str], effects: Effects, down: Collection[str] = (), candidates: Collection[str] = ()
-    ) -> str:
-        """Why a fault that needs these hosts and has these effects may not begin; empty if it may.
+    ) -> str | None:
+        """Returns why starting a fault would exceed the limits, or None if it may start.
 
-        `down` are the servers that count against `max_down` already.  `candidates` are `ClusterView.dependents`.
+        Args:
+            hosts: The hosts that would get a request.
+            effects: The fault's effects.
+            down: The servers that already count against `max_down`.
+            candidates: The hosts that are counted separately from the others (`ClusterView.dependents`).
         """
         if protected := [host for host in hosts if host in self.never]:
             return f"`never` protects {join_names(protected)} from faults"
         if self.max_down is None or not (hit := broken(effects, candidates)):
-            return ""
+            return None
         by_role = zip(_by_role(hit, candidates), _by_role(hit.union(down), candidates), strict=True)
         all_broken = max((sorted(of_role) for newly_hit, of_role in by_role if newly_hit), key=len)
         if len(all_broken) <= self.max_down:
-            return ""
+            return None
         return f"{join_names(all_broken)} would be down or degraded at the same time, but max_down is {self.max_down}"
 
 
@@ -79,11 +82,15 @@ NO_LIMITS = Limits()
 
 
 def _by_role(servers: set[str], candidates: Collection[str]) -> tuple[set[str], set[str]]:
+    """Splits servers into two sets: those that are not in `candidates`, and those that are."""
     return servers.difference(candidates), servers.intersection(candidates)
 
 
 def broken(effects: Effects, candidates: Collection[str] = ()) -> set[str]:
-    """The servers from which these effects take anything.  Of two that share the links, a candidate for a lease."""
+    """Returns the servers that these effects count as broken.
+
+    For affected links, this greedily picks servers until every link has a picked end. On a tie, it picks a candidate.
+    """
     hit: set[str] = set()
     links: set[frozenset[str]] = set()
     for effect in effects:
@@ -99,7 +106,7 @@ def broken(effects: Effects, candidates: Collection[str] = ()) -> set[str]:
 
 
 def on_members(effects: Effects, view: ClusterView) -> Effects:
-    """The effects, less those on spare hosts and removed servers, and on their links."""
+    """Returns the effects without those on spare hosts, removed servers, and their links."""
     others = {*view.spares, *view.removed}
 
     def kept(hosts: Collection[str]) -> list[str]:
@@ -115,7 +122,7 @@ def on_members(effects: Effects, view: ClusterView) -> Effects:
 
 
 class _LimitedPart(NamedTuple):
-    """What one part of a fault does, as far as the schedule alone can tell."""
+    """The time span, hosts and effects of one part of a fault, as far as they are known before the run."""
 
     begin_s: float
     end_s: float
@@ -124,7 +131,7 @@ class _LimitedPart(NamedTuple):
     origin: str
     """The id of the fault that chose its servers: its own, unless its targets are a reference."""
     is_about_others: bool
-    """Whether it is aimed at a spare or a removed server, which only the run can find."""
+    """Whether the part may target a spare host or a removed server, which is only known during the run."""
 
 
 def within(
@@ -135,10 +142,10 @@ def within(
     spares: Sequence[str] = (),
     **beside: tuple[str, ...],
 ) -> tuple[Schedule, dict[str, str]]:
-    """The schedule without the faults that might exceed the limits, whoever leads; and the reasons, by fault id.
+    """Returns the schedule without the faults that might exceed the limits, and the reasons by fault id.
 
-    Permanent faults get priority: without one, majority recovery shows nothing.  `beside` are the `services` and the
-    `coordinators` of a `ClusterView`.
+    Permanent faults get priority, because without one, majority recovery tests nothing. `beside` takes the `services`
+    and `coordinators` of a `ClusterView`.
     """
     free = [server for server in servers if server not in limits.never]
     aimed: dict[str, tuple[str, ...]] = {}
@@ -161,7 +168,7 @@ def within(
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):
         parts = [_resolve_part(part, schedule, view) for part in FAULT_TYPES[fault.type].parts(fault, len(servers))]
-        reason = next(filter(None, (_refusal(part, [*accepted, *parts], limits, view) for part in parts)), "")
+        reason = next(filter(None, (_refusal(part, [*accepted, *parts], limits, view) for part in parts)), None)
         if reason:
             refused[fault.id] = reason
         else:
@@ -170,27 +177,29 @@ def within(
     rest = schedule.only(kept)
     if [fault.targets for fault in rest.faults] == [fault.targets for fault in kept]:
         return rest, refused
-    rest, further = within(
-        rest, limits, servers, candidates, spares, **beside
-    )  # "all except @f1" may have become "all"
+    # Removing a fault can widen other targets: "all except @f1" becomes "all". So check again.
+    rest, further = within(rest, limits, servers, candidates, spares, **beside)
     return rest, refused | further
 
 
-def _resolve_part(part: Fault, schedule: Schedule, view: ClusterView) -> _LimitedPart:
+def _resolve_part(part: FaultSpec, schedule: Schedule, view: ClusterView) -> _LimitedPart:
+    """Resolves one part of a fault against an assumed view of the cluster, to check it against the limits."""
     resolved = resolve(part, view, schedule.seed)
     reference = target_lists.reference_of(part.targets)
     origin = reference.fault if reference else part.id
     is_about_others = resolved.fault_type.changes_members or part.targets in NO_MEMBERS
     effects = resolved.limited_effects
-    if (
-        resolved.fault_type.shaped
-    ):  # a spare that a fault is aimed at may have joined by then, so only its links are left out
+    if resolved.fault_type.shaped:
+        # A targeted spare host may have joined by then, so only the links of the other spare hosts are left out.
         effects = on_members(effects, msgspec.structs.replace(view, spares=tuple({*view.spares} - {*resolved.targets})))
     return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, effects, origin, is_about_others)
 
 
-def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, view: ClusterView) -> str:
-    """Why this part cannot keep to the limits.  Two faults of "the leader" may hit two servers, so each counts."""
+def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, view: ClusterView) -> str | None:
+    """Returns why this part could exceed the limits, alone or with overlapping `others`, or None if it cannot.
+
+    Two faults that target "leader" may hit two different servers, so they count separately.
+    """
     if not part.hosts and not part.is_about_others:
         return "no server is left for the fault to target"
     if reason := limits.refuse(part.hosts, part.effects, candidates=view.dependents):
@@ -204,5 +213,5 @@ def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits,
     ]
     count = max((min(len(role), sum(len(role & servers) for servers in hit.values())) for role in roles), default=0)
     if limits.max_down is None or count <= limits.max_down:
-        return ""
+        return None
     return f"together with overlapping faults, {count} servers could be down or degraded at the same time"

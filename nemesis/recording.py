@@ -1,28 +1,28 @@
-"""Records faults that were asked for one by one as a schedule, which repeats them with any leader.
+"""Records the faults that a test injects as a schedule, which can repeat them whichever server is leader.
 
-The model.  A test names hosts, and waits for leaders.  A schedule can do neither, so `Recording` translates.
+A test names hosts and waits for leaders. `Recording` translates both into terms that also work in another run.
 
-A host becomes the first of these that applies (`nemesis.target_lists` has the syntax):
+A host becomes the first of these targets that applies (`nemesis.target_lists` explains the syntax):
 
-1.  `@f1`, if fault f1 hit it and is still in force;
-2.  `leader`, if it leads; with a lease, `working` or `store-leader`;
-3.  `follower preferring @f1`, if f1 was the last fault to single it out.  That server may lead in a repeat;
-4.  `follower`, except the servers that rules 1 and 3 know.
+1.  `@f1`, if fault f1 targeted the host and is still active.
+2.  `leader`, if the host is leader. With a lease, `working` or `store-leader`.
+3.  `follower preferring @f1`, if f1 was the last fault to single out the host. That server may be leader in a repeat.
+4.  `follower`, except the servers that rules 1 and 3 identify.
 
-With a lease, `waiting` or `voter` takes the place of `follower`.  A host that is no member is `spare` if it is the next
-one to join, `@f1` if fault f1 singled it out, and otherwise keeps its name.
+With a lease, `waiting` or `voter` replaces `follower`. A host that is not a member becomes `spare` if it is the next to
+join, or `@f1` if fault f1 singled it out. Otherwise it keeps its name.
 
-Times are those that the run took, and count as minimums.  A wait becomes the condition of the next step: `after` for a
-start, `until` for a stop.  So the conditions give a slower cluster its time, and `--repeat times` drops them.
+The recorded times count as minimums. A wait becomes the condition of the next step: `after` for a start, and `until`
+for a stop. The conditions give a slower cluster the time it needs, and `--repeat times` drops them.
 
 Example: a test kills the leader, waits for the next one, and later pauses the third server.
 
     >>> recording = Recording(Schedule.fault_phase_only(servers=3, seed=1))
     >>> view = ClusterView(("n1", "n2", "n3"), leader="n2")
-    >>> kill = recording.resolve(Fault("f1", "kill", 0.0, 1.0, "n2"), view)
+    >>> kill = recording.resolve(FaultSpec("f1", "kill", 0.0, 1.0, "n2"), view)
     >>> recording.start(kill.fault, 1.0, kill.targets)
     >>> recording.stop("f1", 3.0, until="converged")
-    >>> pause = recording.resolve(Fault("f2", "pause", 0.0, 1.0, "n3"), replace(view, leader="n1"))
+    >>> pause = recording.resolve(FaultSpec("f2", "pause", 0.0, 1.0, "n3"), replace(view, leader="n1"))
     >>> kill.fault.targets, pause.fault.targets
     ('leader', 'follower except @f1')
 """
@@ -34,33 +34,33 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from onethrone.nemesis import target_lists
-from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, Fault, ResolvedFault, resolve
+from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec, ResolvedFault, resolve
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.target_lists import Reference, Term
+from onethrone.nemesis.target_lists import FaultReference, Term
 from onethrone.nemesis.targets import SPARE, STORE, STORE_LEADER, WAITING, WORKING, ClusterView
 
 STEP_S = 0.001
-"""The least time between two steps, so that a repeat keeps their order."""
+"""The minimum time between two steps, so that a repeat keeps their order."""
 _WHOLE_ROLES = ("all", "candidates", STORE)
 """Targets that mean the same servers with any leader, and so single out none."""
 
 
 class Recording:
-    """Not thread-safe.  Times are seconds since the schedule's beginning."""
+    """Builds a repeatable schedule from injected faults. Not thread-safe. Times are seconds since the start."""
 
     def __init__(self, empty: Schedule) -> None:
-        """`empty` has the seed, the number of servers and the lease."""
+        """Starts from `empty`, a schedule without faults that has the seed, the number of servers and the lease."""
         self._empty = empty
-        self._faults: dict[str, Fault] = {}
+        self._faults: dict[str, FaultSpec] = {}
         self._in_force: dict[str, tuple[str, ...]] = {}
-        """By fault that has not stopped: the servers by which a later fault can refer to it."""
-        self._known: dict[str, Reference] = {}
-        """By server: the fault that singled it out."""
+        """For each active fault, the servers that a later fault can select by referring to it."""
+        self._known: dict[str, FaultReference] = {}
+        """For each server, a reference to the fault that singled it out."""
         self._last_step_s = 0.0
         self._phases_s: dict[str, float] = {}
 
-    def resolve(self, request: Fault, view: ClusterView) -> ResolvedFault:
-        """Resolve a fault now.  The result's own fault has targets that mean the same servers in another run."""
+    def resolve(self, request: FaultSpec, view: ClusterView) -> ResolvedFault:
+        """Resolves a fault now, and rewrites its targets so that they select equivalent servers in another run."""
         resolved = resolve(request, view, self._empty.seed)
         if request.targets and not resolved.targets:
             return ResolvedFault(request, (), (), resolved.reason)
@@ -76,8 +76,8 @@ class Recording:
         targets = self._word_for_all(hosts, view) or target_lists.join(terms[host] for host in hosts)
         return replace(resolved, fault=replace(request, targets=targets, shape=shape), targets=hosts, reason=targets)
 
-    def start(self, fault: Fault, at_s: float, hosts: Sequence[str] = ()) -> None:
-        """A fault has started.  `hosts` are the targets that `resolve` gave it, if it comes from there."""
+    def start(self, fault: FaultSpec, at_s: float, hosts: Sequence[str] = ()) -> None:
+        """Records that a fault has started. `hosts` are its targets from `resolve`, if it was resolved there."""
         self._faults[fault.id] = replace(fault, at_s=self._step(at_s), until="")
         self._phases_s.clear()
         self._in_force[fault.id] = () if fault.targets in _WHOLE_ROLES else tuple(hosts)
@@ -90,7 +90,7 @@ class Recording:
                     self._known[host] = _reference(fault.id, hosts, host)
 
     def stop(self, fault_id: str, at_s: float, until: str = "", least_s: float = 0.0) -> None:
-        """A fault, or a part of it, has stopped.  It is recorded as lasting at least `least_s`."""
+        """Records that a fault, or one of its parts, has stopped, with a duration of at least `least_s`."""
         fault = self._faults[fault_id]
         self._faults[fault_id] = replace(
             fault, for_s=round(max(least_s, self._step(at_s) - fault.at_s), 3), until=until
@@ -98,11 +98,11 @@ class Recording:
         self._in_force.pop(fault_id, None)
 
     def phase(self, name: str, at_s: float) -> None:
-        """A phase has begun.  Only those after the last fault count."""
+        """Records that a phase has begun. The next fault that starts discards the recorded phases."""
         self._phases_s[name] = at_s
 
     def schedule(self, now_s: float) -> Schedule:
-        """What has happened so far.  Faults that are in force end now, and the recovery phases follow."""
+        """Returns the schedule recorded so far. Active faults end at `now_s`, and the recovery phases follow."""
         now_s = max(now_s, self._last_step_s + STEP_S)
         faults = tuple(
             replace(fault, for_s=round(now_s - fault.at_s, 3)) if fault.id in self._in_force else fault
@@ -125,16 +125,18 @@ class Recording:
         )
 
     def _step(self, at_s: float) -> float:
+        """Returns and saves the time of the next step: `at_s`, or just after the previous step if that is later."""
         self._last_step_s = round(max(at_s, self._last_step_s + STEP_S), 3)
         return self._last_step_s
 
     def _word_for_all(self, hosts: Sequence[str], view: ClusterView) -> str:
-        """One word for these servers, if no earlier fault tells one of them from another; otherwise ""."""
+        """Returns one target, such as "followers", for these hosts. "" if none fits or earlier faults split them."""
         word = _group(set(hosts), view) if len(hosts) > 1 else ""
         are_alike = not any(self._in_force.values()) and self._known.keys().isdisjoint(hosts)
         return word if word in _WHOLE_ROLES or are_alike else ""
 
     def _terms(self, hosts: Sequence[str], view: ClusterView) -> list[Term]:
+        """Returns, for each host, a symbolic target term that selects the equivalent server in another run."""
         held = {
             host: str(_reference(fault_id, servers, host))
             for fault_id, servers in reversed(self._in_force.items())
@@ -147,12 +149,13 @@ class Recording:
         return [Term(names[host]) if host in names else _other(host, held, earlier, view) for host in hosts]
 
 
-def _reference(fault_id: str, hosts: Sequence[str], host: str) -> Reference:
-    return Reference(fault_id, hosts.index(host) + 1 if len(hosts) > 1 else 0)
+def _reference(fault_id: str, hosts: Sequence[str], host: str) -> FaultReference:
+    """Returns the reference to `host` among a fault's `hosts`: `@f1` if it is the only host, or else `@f1.2`."""
+    return FaultReference(fault_id, hosts.index(host) + 1 if len(hosts) > 1 else 0)
 
 
 def _group(hosts: set[str], view: ClusterView) -> str:
-    """The word for exactly these servers; "" if there is none."""
+    """Returns the target word, such as "all", that selects exactly these hosts, or "" if there is none."""
     servers, candidates = set(view.servers), set(view.candidates)
     followers = candidates - {view.holder} if candidates else servers - {view.leader}
     stores = set(view.coordinators) or servers - candidates
@@ -161,16 +164,17 @@ def _group(hosts: set[str], view: ClusterView) -> str:
 
 
 def _other(host: str, held: dict[str, str], earlier: dict[str, str], view: ClusterView) -> Term:
-    """Rules 3 and 4, given the references to the servers that are under a fault, and to those that were."""
+    """Returns the term for a host that has no special role, such as "follower preferring @f1 except @f2".
+
+    `held` has references to the servers under active faults, and `earlier` to the servers of earlier faults.
+    """
     if host in view.candidates:
         word, peers = WAITING, set(view.candidates)
     elif host in view.observers:
         word, peers = "observer", set(view.observers)
     else:
-        word, peers = (
-            "voter" if view.candidates else "follower",
-            set(view.servers if view.coordinators else view.voters),
-        )
+        word = "voter" if view.candidates else "follower"
+        peers = set(view.servers if view.coordinators else view.voters)
     excluded = [STORE_LEADER] if word == "voter" and view.leader else []
     others = held if host in earlier else earlier | held
     excluded += sorted(name for peer, name in others.items() if peer in peers)
@@ -178,12 +182,12 @@ def _other(host: str, held: dict[str, str], earlier: dict[str, str], view: Clust
 
 
 def _without_chance(resolved: ResolvedFault, view: ClusterView) -> tuple[str, tuple[str, ...]]:
-    """A shape and its targets that give the fault's links again.  Some shapes draw servers, and may draw the leader."""
+    """Returns a shape and targets that reproduce the fault's links, replacing the shape's random choices."""
     shape, grudge, targets = resolved.fault.shape, resolved.grudge, resolved.targets
     if shape == "bridge" and grudge:
-        return shape, tuple(
-            host for host in dict.fromkeys((*targets, *view.servers, *view.coordinators)) if host not in grudge
-        )[:1]
+        hosts = (*targets, *view.servers, *view.coordinators)
+        bridges = tuple(host for host in hosts if host not in grudge)  # the bridge drops no packets
+        return shape, bridges[:1]
     if shape == "halves" and grudge:
         return "split", tuple(sorted(grudge.values(), key=len)[0])
     if shape in ("link", "one-way") and grudge:

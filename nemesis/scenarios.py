@@ -1,20 +1,20 @@
-"""Scenarios: the short sequences of faults, waits and load that break consensus (docs/scenarios.md).
+"""Scenarios: short sequences of faults, waits and load that expose consensus bugs (docs/scenarios.md).
 
-The model.  A bug in consensus needs three or four events in the right order, on the right servers.  Faults at random
-times rarely give that, so each known shape is a function here.  It draws its own details, and so differs each time.
-`nemesis.script` has the language, and `nemesis.generator` makes a schedule of many scenarios.
+A consensus bug typically needs three or four events in the right order, on the right servers. Faults at random times
+rarely produce that, so each known pattern is a function here. It picks its details at random, and so differs each time.
+`nemesis.script` defines the language, and `nemesis.generator` builds a schedule from many scenarios.
 
 The rules:
 
-1.  A scenario knows roles, timeouts and events, and no system.
-2.  A correct system keeps its promises in every scenario.
-3.  A scenario may miss.  It is *reached* only if the history has the signs that it `shows`.
-4.  A scenario is for servers that vote, for a primary that deciders replace, or for both.
+1.  A scenario uses only roles, timeouts and events. It knows nothing about any particular system.
+2.  A correct system keeps its guarantees in every scenario.
+3.  A scenario may miss its target situation. It counts as a hit only if the history has the signs listed in `shows`.
+4.  A scenario is for servers that vote, for a primary that coordinators replace, or for both.
 
 Example: this is all that a new scenario takes.  Its name is `restart-of-all`.
 
     @scenario(Sign.CONTESTED)
-    def restart_of_all(script: Script) -> None:
+    def restart_of_all(script: ScenarioScript) -> None:
         "All servers crash at once."
         script.hit(CRASH, "all", 0.5)
 """
@@ -31,9 +31,9 @@ from msgspec.structs import replace
 
 from onethrone.nemesis import templates
 from onethrone.nemesis.dns_rounds import DNS_FAULT_TYPES
-from onethrone.nemesis.fault_types.interface import Fault, FaultTemplate, When, log_uniform
+from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate, When, log_uniform
 from onethrone.nemesis.fault_types.members import VIA
-from onethrone.nemesis.faults import FAULT_TYPES, WHEN_BOUNDS
+from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.member_rounds import ADD, MEMBERSHIP_FAULT_TYPES, REMOVE
@@ -51,7 +51,7 @@ from onethrone.nemesis.script import (
     VOTED,
     Context,
     Impossible,
-    Script,
+    ScenarioScript,
     all_but,
     several,
 )
@@ -62,25 +62,25 @@ WRITERS = 15
 WRITES_PER_S, BUSY_WRITES_PER_S = 500, 100
 """About how many writes a second such a burst commits: at best, and on a busy machine or a cold JVM."""
 BRIEF = 0.15
-"""The timeouts for which a server is down that restarts at once."""
+"""The downtime of a quick restart, in election timeouts."""
 REACTION_S = 0.04
 """About how long a fault takes to follow its event on a busy machine."""
 TRIP_MAX_S = 0.2
-"""The longest delay under which servers must connect.  Their handshakes have deadlines that need not scale."""
+"""The longest network delay with which servers must connect. Their handshake timeouts may not scale."""
 STEP_DOWN = ("step-down",)
 SILENT_PARTITION = ("partition", "refuse")
-"""A refusal would end a request at once."""
+"""Prefers dropping packets, so that requests hang. `refuse` would fail them at once."""
 PARTITION_SETUP_S = 0.2
-"""Seconds after which a cut is in force on busy hosts."""
+"""How long busy hosts take to put a partition into effect."""
 ATTEMPTS_MAX = 5
-"""Maximum number of draws of a scenario's details, until it keeps to `max_down`."""
+"""How many times to generate a scenario before giving up on staying within `max_down`."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_PARTITION_S = (27.0, 33.0)
-"""TCP retransmits 25 s into a cut, and then not for another 26 s.  Cuts of this length leave the longest silence."""
+"""TCP retransmits 25 s into a partition, and then not for 26 s. These durations leave the longest silence."""
 
 
 class Sign(enum.Enum):
-    """What a history shows between the first fault of a scenario and the next scenario."""
+    """Evidence that a scenario hit its target situation, found in the history before the next scenario starts."""
 
     FAILOVER = "another server took over from the leader"
     LEADERS_IN_A_ROW = "two consecutive leaders were isolated with unacknowledged writes"
@@ -106,7 +106,7 @@ class Sign(enum.Enum):
 
     @property
     def key(self) -> str:
-        """Its name in a history, and in `checker.signs`."""
+        """The sign's name in a history, and in `checker.scenario_evidence`."""
         return _KEYS_IN_HISTORY.get(self, self.name.lower().replace("_", "-"))
 
 
@@ -120,7 +120,7 @@ _KEYS_IN_HISTORY = {
 
 
 class Among(enum.Flag):
-    """The clusters in which a scenario makes sense."""
+    """The types of cluster in which a scenario makes sense: voting servers, or a primary with replicas."""
 
     VOTERS = enum.auto()
     REPLICAS = enum.auto()
@@ -128,22 +128,22 @@ class Among(enum.Flag):
 
 
 class Scenario(NamedTuple):
-    """A named function that writes to a `Script`.
+    """A named function that writes a sequence of faults to a `ScenarioScript`.
 
     Attributes:
-        name: Its name in plans, schedules and reports.
-        doc: One sentence: what happens.
-        write: The function.  It raises `Impossible` if the run lacks what it needs.
-        shows: The signs by which it is reached, beside a verified fault.
-        introduces: The kinds of fault that it exists for, and that are not drawn at random.
-        lasts_long: Whether it takes tens of seconds, also in a fast run.
-        is_race: Whether a fault has to land within a small part of a timeout, which is rare in a fast run.
-        among: The clusters for which it is.
+        name: The name in plans, schedules and reports.
+        doc: One sentence that says what happens.
+        write: The function. It raises `Impossible` if the run lacks something that it needs.
+        shows: The signs that show, together with a verified fault, that the scenario hit its target situation.
+        introduces: The fault types that the scenario exists for, which are not picked at random.
+        lasts_long: Whether it takes tens of seconds, even with shortened timeouts.
+        is_race: Whether a fault must land within a small part of a timeout, which is rare with shortened timeouts.
+        among: The types of cluster that it is for.
     """
 
     name: str
     doc: str
-    write: Callable[[Script], None]
+    write: Callable[[ScenarioScript], None]
     shows: tuple[Sign, ...]
     introduces: tuple[str, ...]
     lasts_long: bool
@@ -151,13 +151,13 @@ class Scenario(NamedTuple):
     among: Among
 
     def suits(self, context: Context) -> bool:
-        """Whether it is for this kind of cluster."""
+        """Returns True if the scenario is for this type of cluster (voting servers, or a primary with replicas)."""
         return (Among.VOTERS if context.primary is None else Among.REPLICAS) in self.among
 
-    def generate(self, script: Script) -> list[Fault]:
-        """Its faults, timed from its beginning.  Raises Impossible.
+    def generate(self, script: ScenarioScript) -> list[FaultSpec]:
+        """Generates the scenario's faults, timed from its start. Raises Impossible if it cannot run here.
 
-        A sequence is pointless without some of its steps, so it has to keep to `max_down` as a whole.
+        A sequence is pointless with some steps missing, so the scenario must stay within `max_down` as a whole.
         """
         if not self.suits(script.context):
             raise Impossible(
@@ -172,15 +172,16 @@ class Scenario(NamedTuple):
         raise Impossible(needs="a higher max_down")
 
     def why_not(self, context: Context) -> Impossible | None:
-        """What it lacks in this cluster; None if it can be drawn."""
+        """Returns an `Impossible` that says what the scenario lacks in this cluster, or None if it can run."""
         try:
-            self.generate(Script(random.Random(0), context))
+            self.generate(ScenarioScript(random.Random(0), context))
         except Impossible as lack:
             return lack
         return None
 
 
-def _keeps_to_limit(faults: list[Fault], context: Context) -> bool:
+def _keeps_to_limit(faults: list[FaultSpec], context: Context) -> bool:
+    """Returns True if the faults stay within the context's `max_down`, whichever server is leader."""
     if context.max_down is None:
         return True
     end_s = max(fault.latest_s + (fault.for_s or 0) for fault in faults)
@@ -192,6 +193,7 @@ def _keeps_to_limit(faults: list[Fault], context: Context) -> bool:
 
 
 def _coordinators(context: Context) -> int:
+    """Returns the number of coordinators on their own hosts, which is 0 if the servers vote."""
     return context.primary.apart if context.primary else 0
 
 
@@ -205,10 +207,10 @@ def scenario(
     lasts_long: bool = False,
     is_race: bool = False,
     among: Among = Among.VOTERS,
-) -> Callable[[Callable[[Script], None]], Scenario]:
-    """Makes a `Scenario` of a function, with the function's name and the first line of its docstring."""
+) -> Callable[[Callable[[ScenarioScript], None]], Scenario]:
+    """Returns a decorator that registers a function as a `Scenario`, with its name and its docstring's first line."""
 
-    def register(write: Callable[[Script], None]) -> Scenario:
+    def register(write: Callable[[ScenarioScript], None]) -> Scenario:
         name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
         SCENARIOS[name] = Scenario(name, doc, write, shows, introduces, lasts_long, is_race, among)
         return SCENARIOS[name]
@@ -216,11 +218,11 @@ def scenario(
     return register
 
 
-# ---- any kind of fault -----------------------------------------------------------------------------------------------
+# ---- any fault type --------------------------------------------------------------------------------------------------
 
 
 @scenario(among=Among.ANY)
-def random_faults(script: Script) -> None:
+def random_faults(script: ScenarioScript) -> None:
     """A fault forces a leader change, and a few random faults overlap with the election."""
     rng, timeout_s = script.rng, script.context.timeout_s
     if not (first := next(script.deposing, None) or next(script.others, None)):
@@ -237,7 +239,7 @@ def random_faults(script: Script) -> None:
 
 
 @scenario(Sign.FAILOVER, among=Among.ANY)
-def failover(script: Script) -> None:
+def failover(script: ScenarioScript) -> None:
     """The leader is down, paused or isolated until a new leader takes over. This happens twice in a row."""
     separating = list(itertools.islice(script.separating, 2))
     if not separating:
@@ -253,7 +255,7 @@ def failover(script: Script) -> None:
 
 
 @scenario(Sign.RESTART_IN_ELECTION, is_race=True)
-def restart_in_election(script: Script) -> None:
+def restart_in_election(script: ScenarioScript) -> None:
     """Servers restart right after voting. Then a rival candidate that missed that term asks for their votes."""
     trip = _trip(script)
     _slow_links(script, trip)
@@ -268,7 +270,7 @@ def restart_in_election(script: Script) -> None:
 
 
 @scenario(Sign.STALE_VOTER)
-def stale_voter(script: Script) -> None:
+def stale_voter(script: ScenarioScript) -> None:
     """A minority misses a term and its writes, then returns just as the leader dies and the other servers restart."""
     stale = script.start(CRASH, several(script.minority, "follower"))
     script.hit(CRASH, all_but(stale), BRIEF)
@@ -285,7 +287,7 @@ def stale_voter(script: Script) -> None:
 
 
 @scenario(Sign.CONTESTED)
-def split_vote(script: Script) -> None:
+def split_vote(script: ScenarioScript) -> None:
     """All servers restart together on a slow network, three times, so that several become candidates at once."""
     script.start(DELAY, shape="shatter", delay_ms=script.ms(script.rng.uniform(0.06, 0.14)))
     winner = ""
@@ -297,7 +299,7 @@ def split_vote(script: Script) -> None:
 
 
 @scenario(Sign.CONTESTED)
-def slow_election(script: Script) -> None:
+def slow_election(script: ScenarioScript) -> None:
     """Network latency is close to the election timeout, so votes arrive after the candidate has moved on."""
     script.start(DELAY, shape="shatter", delay_ms=script.ms(script.rng.uniform(0.3, 0.5)))
     script.hit(("pause", *PARTITION, *CRASH), "leader", 1.5)
@@ -305,7 +307,7 @@ def slow_election(script: Script) -> None:
 
 
 @scenario(Sign.CONTESTED, is_race=True)
-def late_votes(script: Script) -> None:
+def late_votes(script: ScenarioScript) -> None:
     """The votes for one candidate are delayed until the other servers have elected a different leader."""
     script.start(DELAY, shape="shatter", delay_ms=script.ms(_trip(script)))
     for _ in range(3):
@@ -324,7 +326,7 @@ def late_votes(script: Script) -> None:
 
 
 @scenario(Sign.HANDOVER)
-def interrupted_handover(script: Script) -> None:
+def interrupted_handover(script: ScenarioScript) -> None:
     """Leadership transfers stall on an isolated follower, the leader is replaced, and then each server leads again."""
     lagging = script.start(SILENT_PARTITION, several(script.minority, "follower"))
     _write(script, "leader", 0.3, writers=2)
@@ -343,13 +345,13 @@ def interrupted_handover(script: Script) -> None:
 
 
 @scenario(Sign.TAIL, Sign.FAILOVER)
-def uncommitted_tail(script: Script) -> None:
+def uncommitted_tail(script: ScenarioScript) -> None:
     """An isolated leader piles up uncommitted writes, and returns after its successor, with a shorter log, has died."""
     quiet = script.maybe(QUIET, "followers")
     old = script.start(PARTITION, "leader")
     load = script.maybe(LOAD, old, writers=WRITERS)
     successor = script.on(ELECTED, CRASH + PARTITION, after=0.3)
-    others = script.maybe(("pause",), all_but(old, successor))  # so that the old leader stands first
+    others = script.maybe(("pause",), all_but(old, successor))  # so the old leader is the first candidate
     script.stop(load, old)
     script.sleep(script.rng.uniform(0.3, 1))
     script.stop(others, quiet)
@@ -357,7 +359,7 @@ def uncommitted_tail(script: Script) -> None:
 
 
 @scenario(Sign.LEADERS_IN_A_ROW, is_race=True)
-def leaders_in_a_row(script: Script) -> None:
+def leaders_in_a_row(script: ScenarioScript) -> None:
     """Two leaders alternate, and each is isolated before it has replicated its log (Figure 8 of the Raft paper)."""
     trip = _trip(script)
     if script.minority > 1:  # with a bare majority, no leader can do without the server that returns
@@ -372,16 +374,15 @@ def leaders_in_a_row(script: Script) -> None:
         leader = successor
     script.converge()
     script.stop(slow)
-    script.start(
-        CRASH + PARTITION, f"follower except {leader}"
-    )  # no write commits until the loser has dropped its tail
+    # With one more follower out, no write commits until the deposed leader has dropped its uncommitted tail.
+    script.start(CRASH + PARTITION, f"follower except {leader}")
     script.stop(leader)
     script.sleep(1)
     script.converge()
 
 
 @scenario(Sign.ABSENTEE_LED)
-def lagging_leader(script: Script) -> None:
+def lagging_leader(script: ScenarioScript) -> None:
     """A follower falls behind, and must become leader as soon as it has caught up."""
     lagging = script.start([*script.any_of("kill", "pause", "refuse"), *PARTITION, *CRASH], "follower")
     _write(script, "leader", 0.4)
@@ -391,7 +392,7 @@ def lagging_leader(script: Script) -> None:
 
 
 @scenario(Sign.TAIL, Sign.ABSENTEE_LED)
-def leads_again(script: Script) -> None:
+def leads_again(script: ScenarioScript) -> None:
     """A leader replicates writes to a minority, loses them, and is reelected while the log is still shorter."""
     old = script.start(PARTITION, _leader_and(script.minority - 1, "follower"), "split")
     _write(script, f"{old}.1", BRIEF)
@@ -403,7 +404,7 @@ def leads_again(script: Script) -> None:
 
 
 @scenario(Sign.SNAPSHOT)
-def snapshot(script: Script) -> None:
+def snapshot(script: ScenarioScript) -> None:
     """A follower misses so many writes that it needs a snapshot, and then crashes or must become leader."""
     writes = max(100, round(1.2 * script.context.snapshot_writes) or 200)
     if writes > 20 * WRITES_PER_S:
@@ -423,18 +424,18 @@ def snapshot(script: Script) -> None:
     _make_leader(script, behind)
 
 
-# ---- a primary and its deciders --------------------------------------------------------------------------------------
+# ---- a primary and its coordinators ----------------------------------------------------------------------------------
 
 
 @scenario(Sign.FAILOVER, among=Among.REPLICAS)
-def dead_primary(script: Script) -> None:
+def dead_primary(script: ScenarioScript) -> None:
     """The primary is down until a replica has replaced it, and then has to rejoin."""
     script.start(CRASH, "leader")
     script.converge()
 
 
 @scenario(Sign.COORDINATORS_OUT, among=Among.REPLICAS)
-def primary_loses_coordinators(script: Script) -> None:
+def primary_loses_coordinators(script: ScenarioScript) -> None:
     """The primary is partitioned from the DCS or the Sentinels, but can still reach its replicas and clients."""
     _require_coordinators(script, 1)
     script.start(SILENT_PARTITION, "leader", FROM_STORE)
@@ -442,14 +443,14 @@ def primary_loses_coordinators(script: Script) -> None:
 
 
 @scenario(Sign.COORDINATORS_OUT, among=Among.REPLICAS)
-def coordinators_down(script: Script) -> None:
+def coordinators_down(script: ScenarioScript) -> None:
     """A majority of the DCS servers or Sentinels is down or paused for longer than the failure detection timeout."""
     _require_coordinators(script, 1)
     script.hit([*script.any_of("kill", "pause"), *CRASH], "majority", DETECTED)
 
 
 @scenario(Sign.FAILOVER, among=Among.REPLICAS)
-def frozen_agent(script: Script) -> None:
+def frozen_agent(script: ScenarioScript) -> None:
     """The primary's agent, such as Patroni, is paused until a replica is promoted, while its database keeps running."""
     if not (agent := script.context.primary and script.context.primary.agent):
         raise Impossible(needs="an agent, such as Patroni, on each server (`agent` under [replication])")
@@ -458,7 +459,7 @@ def frozen_agent(script: Script) -> None:
 
 
 @scenario(Sign.COORDINATOR_LOST, among=Among.REPLICAS)
-def failover_without_coordinator(script: Script) -> None:
+def failover_without_coordinator(script: ScenarioScript) -> None:
     """The primary dies while a minority of the DCS servers or Sentinels is down or isolated."""
     _require_coordinators(script, 3)
     script.start([*script.any_of("kill", "pause", "partition"), *CRASH], "minority")
@@ -468,7 +469,7 @@ def failover_without_coordinator(script: Script) -> None:
 
 
 @scenario(Sign.COORDINATOR_WITH_PRIMARY, among=Among.REPLICAS)
-def coordinator_beside_primary(script: Script) -> None:
+def coordinator_beside_primary(script: ScenarioScript) -> None:
     """A partition leaves the primary with a minority of the DCS servers or Sentinels, which still see it as healthy."""
     _require_coordinators(script, 3)
     script.start(SILENT_PARTITION, "leader, minority", "split")
@@ -476,7 +477,7 @@ def coordinator_beside_primary(script: Script) -> None:
 
 
 @scenario(Sign.LAGGING_REPLICA, among=Among.REPLICAS)
-def lagging_replica(script: Script) -> None:
+def lagging_replica(script: ScenarioScript) -> None:
     """Replication stops while the primary accepts writes, and then the primary's host crashes."""
     partition = script.start(PARTITION, script.rng.choice(("follower", "followers")), FROM_PEERS)
     script.maybe(LOAD, "leader", writers=1, writes=200)
@@ -484,12 +485,13 @@ def lagging_replica(script: Script) -> None:
     script.start(("host-kill", *CRASH), "leader")  # its kernel would deliver what a killed server has left to send
     script.sleep(seconds=PARTITION_SETUP_S)
     script.stop(partition)
-    script.sleep(DETECTED)  # no failover may be due, so the wait would end before the deciders have missed the primary
+    # If no failover is required, the wait below would end before the coordinators have noticed the crash.
+    script.sleep(DETECTED)
     script.converge()
 
 
 @scenario(Sign.FAILOVER, among=Among.REPLICAS)
-def returning_primary(script: Script) -> None:
+def returning_primary(script: ScenarioScript) -> None:
     """A primary is paused or isolated until it is replaced, and returns just as its successor dies."""
     old = script.start([*script.any_of("pause", "partition"), *PARTITION], "leader")
     script.converge()
@@ -500,13 +502,14 @@ def returning_primary(script: Script) -> None:
     script.sleep(DETECTED)
 
 
-def _require_coordinators(script: Script, count: int) -> None:
+def _require_coordinators(script: ScenarioScript, count: int) -> None:
+    """Raises Impossible unless at least `count` coordinators run on their own hosts."""
     if _coordinators(script.context) < count:
         raise Impossible(needs=f"{count} or more coordinators (DCS servers or Sentinels) on separate hosts")
 
 
-def _outlast_failover(script: Script) -> None:
-    """Waits for a successor if one is due, and then gives the clients time to write to both primaries."""
+def _outlast_failover(script: ScenarioScript) -> None:
+    """Waits for a failover if one is required, and then gives the clients time to write to both primaries."""
     script.sleep(DETECTED - GAP)
     script.converge()
     script.maybe(LOAD, "all", writers=1, writes=30)
@@ -517,7 +520,7 @@ def _outlast_failover(script: Script) -> None:
 
 
 @scenario(Sign.HELD_SYNC, among=Among.ANY)
-def power_cut_in_sync(script: Script) -> None:
+def power_cut_in_sync(script: ScenarioScript) -> None:
     """All hosts lose power during slow disk syncs, and the servers with the slow disks restart first."""
     slow = script.rng.choice(("followers", "followers", "leader" if script.context.primary else "majority-with-leader"))
     sync = script.rng.uniform(0.15, 0.3)
@@ -533,7 +536,7 @@ def power_cut_in_sync(script: Script) -> None:
 
 
 @scenario(Sign.RECOVERING, among=Among.ANY)
-def crash_in_recovery(script: Script) -> None:
+def crash_in_recovery(script: ScenarioScript) -> None:
     """A server crashes repeatedly while it recovers, and finally the leader crashes too."""
     victim = crash = script.start(_hard_crash(script), script.rng.choice(("leader", "follower")))
     script.converge()
@@ -551,7 +554,7 @@ def crash_in_recovery(script: Script) -> None:
 
 
 @scenario(Sign.LONG_PARTITION, lasts_long=True, among=Among.ANY)
-def long_partition(script: Script) -> None:
+def long_partition(script: ScenarioScript) -> None:
     """A partition lasts until TCP and the servers' retries have backed off, even with shortened timeouts."""
     targets, shape = script.rng.choice((("leader", "isolate"), ("follower", "isolate"), ("", "shatter")))
     script.start(("partition",), targets, shape)
@@ -559,7 +562,7 @@ def long_partition(script: Script) -> None:
 
 
 @scenario(Sign.WHOLE_DEADLINE, lasts_long=True, among=Among.ANY)
-def gray_failure(script: Script) -> None:
+def gray_failure(script: ScenarioScript) -> None:
     """One server or link is degraded for longer than the failover deadline, while a majority stays healthy."""
     gray = [template for template in templates.others() if _is_gray(template)]
     if not (template := next(templates.pool(script.rng, gray, script.context.independent_fault_types), None)):
@@ -569,20 +572,20 @@ def gray_failure(script: Script) -> None:
     script.converge()
 
 
-# ---- names, members and data -----------------------------------------------------------------------------------------
+# ---- DNS, membership and data ----------------------------------------------------------------------------------------
 
 
 @scenario(Sign.DNS_FAULT, introduces=DNS_FAULT_TYPES, among=Among.ANY)
-def dns_fault(script: Script) -> None:
+def dns_fault(script: ScenarioScript) -> None:
     """DNS lookups fail or a server changes its address, just when servers need to reconnect."""
     if not (faults := script.names.next()):
         raise Impossible(DNS_FAULT_TYPES)
     for fault in faults:
-        script.add(templates.sized(fault, script.context.detect_s))
+        script.add(templates.scale_to_timeout(fault, script.context.detect_s))
 
 
 @scenario(Sign.MEMBER_CHANGE, introduces=MEMBERSHIP_FAULT_TYPES)
-def member_change(script: Script) -> None:
+def member_change(script: ScenarioScript) -> None:
     """A server joins or leaves during a fault. If that leaves an even number of voters, they are split in half."""
     if not (faults := script.members.next()):
         raise Impossible(MEMBERSHIP_FAULT_TYPES)
@@ -597,7 +600,7 @@ def member_change(script: Script) -> None:
 
 
 @scenario(Sign.CHANGE_AT_DEPOSED, introduces=MEMBERSHIP_FAULT_TYPES)
-def change_at_deposed_leader(script: Script) -> None:
+def change_at_deposed_leader(script: ScenarioScript) -> None:
     """An isolated leader receives a membership change, during or after the election of its successor."""
     old = _isolate_leader(script)
     script.sleep(script.rng.choice((0, script.rng.uniform(0, DETECTED))))
@@ -608,7 +611,7 @@ def change_at_deposed_leader(script: Script) -> None:
 
 
 @scenario(Sign.OVERLAPPING_CHANGES, introduces=MEMBERSHIP_FAULT_TYPES)
-def overlapping_changes(script: Script) -> None:
+def overlapping_changes(script: ScenarioScript) -> None:
     """An isolated leader is asked to remove two members at once, which would give its side a majority."""
     changes, left = script.context.changes, script.members.voters - 2
     old = _isolate_leader(script)
@@ -623,8 +626,10 @@ def overlapping_changes(script: Script) -> None:
         raise Impossible(needs="two spare hosts")
 
 
-@scenario(introduces=tuple(name for name, fault_type in FAULT_TYPES.items() if fault_type.alone), among=Among.ANY)
-def damaged_data(script: Script) -> None:
+@scenario(
+    introduces=tuple(name for name, fault_type in FAULT_TYPES.items() if fault_type.permanent_damage), among=Among.ANY
+)
+def damaged_data(script: ScenarioScript) -> None:
     """One server's data is lost or corrupted. It is always the same server, so a quorum keeps intact data."""
     if not (template := next(script.damaging, None)):
         raise Impossible(SCENARIOS["damaged-data"].introduces)
@@ -634,9 +639,12 @@ def damaged_data(script: Script) -> None:
 # ---- steps that scenarios share --------------------------------------------------------------------------------------
 
 
-def _make_leader(script: Script, server: str) -> None:
-    """Leaves a bare majority in which only this server has the latest writes, and does not know that they committed."""
-    # Servers that are cut off would raise their terms, and then spoil one election after another.
+def _make_leader(script: ScenarioScript, server: str) -> None:
+    """Forces `server` to become leader.
+
+    This leaves a bare majority in which only that server has the latest writes, without knowing that they committed.
+    """
+    # Prefer a crash: isolated servers would raise their terms, and then disrupt one election after another.
     behind = script.start(CRASH + PARTITION, several(script.minority, f"follower except {server}"), "split")
     slow = _slow_links(script, _trip(script))
     load = script.maybe(LOAD, "leader", writers=1)
@@ -650,25 +658,30 @@ def _make_leader(script: Script, server: str) -> None:
     script.converge()
 
 
-def _hand_over(script: Script, times: int) -> None:
+def _hand_over(script: ScenarioScript, times: int) -> None:
+    """Asks the leader to step down this many times, waiting for the cluster to converge each time."""
     for _ in range(times):
         request = script.start(STEP_DOWN, "leader")
         script.converge()
         script.stop(request)
 
 
-def _isolate_leader(script: Script) -> str:
-    """Cuts the leader off with the largest minority of the current voters, once the system accepts changes again."""
+def _isolate_leader(script: ScenarioScript) -> str:
+    """Partitions the leader together with the largest possible minority, and returns the partition's reference.
+
+    It first waits until the system accepts membership changes again.
+    """
     script.sleep(seconds=script.context.changes.settle_s)
     side = script.start(SILENT_PARTITION, _leader_and((script.members.voters - 3) // 2, "follower"), "split")
     script.sleep(seconds=PARTITION_SETUP_S)
     return side
 
 
-def _isolate_winner(script: Script, trip: float, trips: float) -> str:
-    """Lets the next leader be heard for only so many trips of a message, and returns the reference of its cut.
+def _isolate_winner(script: ScenarioScript, trip: float, trips: float) -> str:
+    """Isolates the next election's winner after `trips` message delays, and returns that fault's reference.
 
-    A cut needs every host, and may come too late.  So the voters crash first, which their own hosts can time exactly.
+    `trip` is one message delay, in timeouts. A partition involves every host and may come too late. So, where possible,
+    the voters crash first, which their own hosts can time exactly.
     """
     if VOTED in script.context.events and script.available(CRASH) and script.available(DELAY):
         voters = script.on(VOTED, CRASH, after=(trips + 1) * trip)
@@ -681,47 +694,52 @@ def _isolate_winner(script: Script, trip: float, trips: float) -> str:
     return winner
 
 
-def _write(script: Script, targets: str, timeouts: float, writers: int = WRITERS) -> None:
+def _write(script: ScenarioScript, targets: str, timeouts: float, writers: int = WRITERS) -> None:
+    """Sends a burst of writes to the targets for this many timeouts. Only sleeps if the run has no `load`."""
     load = script.maybe(LOAD, targets, writers=writers)
     script.sleep(timeouts)
     script.stop(load)
 
 
-def _trip(script: Script) -> float:
-    """A delay in timeouts: longer than a fault takes to follow its event, if elections can still succeed with that."""
+def _trip(script: ScenarioScript) -> float:
+    """Picks a one-way message delay, in timeouts: enough for a trigger to react, if elections can still succeed."""
     detect_s = script.context.detect_s
     return min(0.17, TRIP_MAX_S / detect_s, max(script.rng.uniform(0.04, 0.08), REACTION_S / detect_s))
 
 
-def _slow_links(script: Script, timeouts: float) -> str:
-    """Stretches an election from milliseconds to a time in which a fault can strike."""
+def _slow_links(script: ScenarioScript, timeouts: float) -> str:
+    """Delays all links, so that an election lasts long enough to hit. Returns the reference, or "" if unavailable."""
     delay = script.maybe(DELAY, shape="shatter", delay_ms=script.ms(timeouts))
     script.sleep(timeouts)
     return delay
 
 
-def _hard_crash(script: Script) -> list[str]:
-    """Half of the time, the server also loses what it had not synced."""
+def _hard_crash(script: ScenarioScript) -> list[str]:
+    """Returns fault types for a crash, ordered so that half of the time the server also loses unsynced data."""
     return [*script.any_of("power-cut", "kill"), *CRASH]
 
 
 def _leader_and(count: int, target: str) -> str:
+    """Returns a target list that selects the leader and `count` different servers of `target`."""
     return ", ".join(["leader", *[target] * count])
 
 
-def _pick_fault(script: Script, template: FaultTemplate, for_s: float | None = None) -> Fault:
-    return templates.fault_of(script.rng, template, script.context.detect_s, for_s)
+def _pick_fault(script: ScenarioScript, template: FaultTemplate, for_s: float | None = None) -> FaultSpec:
+    """Generates a fault from a template, with random parameters scaled to the cluster's timeout."""
+    return templates.generate_fault(script.rng, template, script.context.detect_s, for_s)
 
 
-def _any_event(script: Script, within_s: float) -> When:
+def _any_event(script: ScenarioScript, within_s: float) -> When:
+    """Returns a trigger for a random event of the system, which must occur within `within_s` seconds."""
     rng = script.rng
     after_ms = float(rng.choice((0, 0, log_uniform(rng, 1, 200))))
-    within_s = round(min(within_s, WHEN_BOUNDS["within_s"][1]), 3)
+    within_s = round(min(within_s, WHEN_RANGES["within_s"][1]), 3)
     whose = ("",) if script.context.primary else ("", "voter")
     return When(rng.choice(script.context.events), rng.choice(whose), after_ms=after_ms, within_s=within_s)
 
 
 def _is_gray(template: FaultTemplate) -> bool:
+    """Returns True if the template is a gray failure: one server is degraded or partially partitioned."""
     effect = FAULT_TYPES[template.type].effect
     is_partial_partition = effect == "drops" and template.shape != "isolate"
     return template.targets in ONE_SERVER and (is_partial_partition or effect in ("degraded", "disk", "cpu"))

@@ -1,20 +1,20 @@
-"""A schedule: the faults of a run, with their times, as a file that can be run again.
+"""A schedule: the faults of a run with their times, which can be saved to a file and run again.
 
-The model.  A run's time is cut into four phases:
+A run has four phases:
 
     0 ----- warm_up_s ---------------- majority_at_s --------- full_recovery_at_s ---------- duration_s
-       warm-up          storm              majority recovery          full recovery
+       warm-up        fault phase          majority recovery          full recovery
 
-Nothing happens during the warm-up.  The storm is a series of overlapping faults.  At its end some servers get a
-permanent fault (one whose `for_s` is None).  Everything else is healed at `majority_at_s`, and the remaining majority
-must converge.  At `full_recovery_at_s` the rest is healed, and all servers must converge.
+Nothing happens during the warm-up. The fault phase is a series of overlapping faults. At its end, some servers get a
+permanent fault (one whose `for_s` is None). Everything else is healed at `majority_at_s`, and the remaining majority
+must converge. At `full_recovery_at_s` the rest is healed, and all servers must converge.
 
 The rules of every schedule:
 
-1.  A permanent fault is over at `full_recovery_at_s`; every other fault by `majority_at_s`.
-2.  Ids are unique.  Faults stand in the order of their starts.
-3.  A schedule that names no hosts fits any ensemble, on hosts or simulated.  Drawn and recorded ones name none.
-4.  A *condition* makes the run wait for the cluster, and delays everything after it (`nemesis.timeline`).  In a
+1.  A permanent fault ends at `full_recovery_at_s`. Every other fault ends by `majority_at_s`.
+2.  Ids are unique, and faults are listed in the order of their starts.
+3.  A schedule without host names fits any cluster, real or simulated. Generated and recorded schedules have none.
+4.  A *condition* makes the run wait for the cluster, and delays everything after it (`nemesis.schedule_cursor`). In a
     schedule with conditions, all times are therefore minimums.
 
 People write a schedule in a shorter form (`harness.plan.written_schedule`).  A saved file is JSON, one fault a line:
@@ -28,7 +28,7 @@ Files call `warm_up_s` `calm_s`, and `full_recovery_at_s` `everyone_at_s`.
 A schedule with conditions is written as schema 3, so that earlier releases refuse it by name.
 Files of schema 1 (release 0.1) are read too: there the two times are called `core_at_s` and `all_at_s`.
 
-How a storm is drawn is in `nemesis.generator`, and for a lease in `nemesis.lease_generator`.
+`nemesis.generator` generates random schedules, and `nemesis.lease_generator` does so for lock tests.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ from onethrone.nemesis.fault_types.data import COPY_AT
 from onethrone.nemesis.fault_types.interface import ENDLESS_S
 from onethrone.nemesis.fault_types.members import ReplaceMember, spares_needed
 from onethrone.nemesis.fault_types.new_address import LATE_S
-from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, WHEN_BOUNDS, Fault
+from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, WHEN_RANGES, FaultSpec
 from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.targets import LEASE_TARGETS, STORE, STORE_LEADER, STORE_TARGETS, ClusterView, hosts_of, role_of
@@ -64,29 +64,29 @@ BYTES_MAX = 16 << 20
 
 SERVERS_MIN, SERVERS_MAX = 3, 99
 NO_QUORUM_MIN = 2
-"""Candidates for a lease need no quorum, and neither does a primary with its replicas, so two hosts will do."""
+"""The minimum number of hosts where no quorum is needed: candidates for a lease, or a primary with replicas."""
 DURATION_MAX_S = ENDLESS_S
 """Maximum of a schedule's `duration_s` and of a plan's `limit_s`."""
 
 
 class ScheduleError(ValueError):
-    """A schedule, or what is asked of one, is wrong; the message names the file, the fault and the field."""
+    """A schedule is invalid or cannot be generated. The message names the file, the fault and the field."""
 
 
 class TooShort(ScheduleError):
-    """The requested length leaves no room for a storm and the two recovery phases."""
+    """The requested duration is too short for the fault phase and the two recovery phases."""
 
 
-class Step(NamedTuple):
+class ScheduleStep(NamedTuple):
     """A fault starts or stops, `at_s` seconds after the schedule's beginning."""
 
     at_s: float
     step: str
-    fault: Fault
+    fault: FaultSpec
 
 
 class Mistake(NamedTuple):
-    """What is wrong with a key of a schedule.  `fault` is an id, or "" for a key of the schedule itself."""
+    """A validation error in a schedule. `fault` is a fault's id, or "" if `key` belongs to the schedule itself."""
 
     fault: str
     key: str
@@ -94,7 +94,7 @@ class Mistake(NamedTuple):
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename=FILE_KEYS):
-    """Times are seconds since the schedule's beginning; see the module's docstring."""
+    """The faults and phases of a run. All times are in seconds since the start of the schedule."""
 
     seed: int
     servers: int
@@ -102,21 +102,21 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     warm_up_s: float
     majority_at_s: float
     full_recovery_at_s: float
-    faults: tuple[Fault, ...]
+    faults: tuple[FaultSpec, ...]
     schema: int = SCHEMA
     until: str = ""
-    """With "converged", each recovery phase goes on until the cluster has converged, or the bound has passed."""
+    """With "converged", each recovery phase continues until the cluster converges or the deadline passes."""
     limit_s: float = 0.0
-    """The storm ends early, so that the schedule takes this long with all its waits.  0: every fault runs."""
+    """The total time limit, including waits. The fault phase ends early to meet it. With 0, every fault runs."""
     waited_s: dict[str, float] = {}
     """How long each wait took in the run that saved this schedule, by `TimelineEntry.wait`."""
     lease_time_s: float = 0.0
-    """The lease for which its times were chosen (`for_lease`).  With 1 they count in leases; with 0 they are fixed."""
+    """The lease duration that the times assume (`for_lease`). With 1, times are in leases. With 0, they are fixed."""
 
     @classmethod
     def in_sequence(
         cls,
-        faults: Iterable[Fault],
+        faults: Iterable[FaultSpec],
         *,
         servers: int,
         warm_up_s: float,
@@ -128,7 +128,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         until: str = "",
         lease_time_s: float = 0.0,
     ) -> Schedule:
-        """A schedule in which these faults follow one another.  Its times are rounded to milliseconds.
+        """Builds a schedule in which these faults run one after another. Times are rounded to milliseconds.
 
         Args:
             faults: Each has its length.  Its `at_s` is how much longer than the others it waits for its turn.
@@ -142,7 +142,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             until: Its `until`.
             lease_time_s: Its `lease_time_s`.
 
-        >>> kill, pause = Fault("f1", "kill", 0.0, 1.0, "leader"), Fault("f2", "pause", 0.5, 3.0, "leader")
+        >>> kill, pause = FaultSpec("f1", "kill", 0.0, 1.0, "leader"), FaultSpec("f2", "pause", 0.5, 3.0, "leader")
         >>> schedule = Schedule.in_sequence(
         ...     [kill, pause], servers=3, warm_up_s=2.0, rest_s=1.0, majority_recovery_s=4.0, full_recovery_s=4.0
         ... )
@@ -167,9 +167,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     @classmethod
     def fault_phase_only(
-        cls, faults: Iterable[Fault] = (), *, servers: int, end_s: float = 0.0, seed: int = 0
+        cls, faults: Iterable[FaultSpec] = (), *, servers: int, end_s: float = 0.0, seed: int = 0
     ) -> Schedule:
-        """A schedule without a warm-up and recovery phases: these faults at their own times, and the end at `end_s`."""
+        """Builds a schedule that has these faults and ends at `end_s`, without a warm-up or recovery phases."""
         return cls(
             seed=seed,
             servers=servers,
@@ -182,7 +182,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     @property
     def conditional(self) -> bool:
-        """Whether anything in it waits for the cluster."""
+        """True if any fault or recovery phase makes the schedule wait for convergence or for an event."""
         return bool(self.until) or any(
             fault.after or fault.until or (fault.when and fault.when.blocks) for fault in self.faults
         )
@@ -194,19 +194,19 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     @property
     def expected_s(self) -> float:
-        """About how long it takes: its limit, or else its length with the waits that a run recorded."""
+        """The expected running time: `limit_s` if it is set, or else the duration plus the recorded waits."""
         return self.limit_s or self.duration_s + sum(self.waited_s.values())
 
-    def only(self, faults: Iterable[Fault]) -> Schedule:
-        """The schedule with only these of its faults.
+    def only(self, faults: Iterable[FaultSpec]) -> Schedule:
+        """Returns a copy of the schedule with only the given faults.
 
-        The wait before one that is left out passes to the next, and its targets to the faults that refer to it.
-        Faults that need a change of membership are left out with it (`nemesis.membership_validation`).
+        The wait before a dropped fault moves to the next fault, and faults that refer to a dropped fault inherit its
+        targets. Faults that depend on a dropped membership change are dropped too (`nemesis.membership_validation`).
         """
         ids = self._possible({fault.id for fault in faults})
-        kept: list[Fault] = []
+        kept: list[FaultSpec] = []
         waited_s, after, before_s = dict(self.waited_s), "", 0.0
-        for fault in with_heirs(self.faults, ids):
+        for fault in reassign_references(self.faults, ids):
             after, before_s = after or fault.after, before_s + waited_s.pop(f"{fault.id}.start", 0.0)
             if fault.id not in ids:
                 before_s += waited_s.pop(f"{fault.id}.stop", 0.0) + waited_s.pop(f"{fault.id}.event", 0.0)
@@ -218,11 +218,11 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return msgspec.structs.replace(self, faults=tuple(kept), waited_s=waited_s)
 
     def _possible(self, ids: set[str]) -> set[str]:
-        """Those of these faults that are as possible without the others as with them."""
+        """Returns `ids` without the faults that need a membership change that is not in `ids`."""
         if not any(FAULT_TYPES[fault.type].changes_members for fault in self.faults if fault.id not in ids):
             return ids
         voters = membership_validation.voters_to_keep(self.faults, self.servers)
-        kept = [fault for fault in with_heirs(self.faults, ids) if fault.id in ids]
+        kept = [fault for fault in reassign_references(self.faults, ids) if fault.id in ids]
         lost = membership_validation.lost_with(self.faults, ids) or (
             membership_validation.impossible(kept, self.servers, voters_min=voters).keys()
             - membership_validation.impossible(self.faults, self.servers).keys()
@@ -230,19 +230,19 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return self._possible(ids - lost) if lost else ids
 
     def for_lease(self, lease_s: float) -> Schedule:
-        """The schedule with all its times scaled from `lease_time_s` to this lease.  It stays if either is 0."""
+        """Returns the schedule with its times scaled from `lease_time_s` to `lease_s`. Unchanged if either is 0."""
         if not lease_s or self.lease_time_s in (0, lease_s):
             return self
         return msgspec.structs.replace(self._scaled(lease_s / self.lease_time_s), lease_time_s=lease_s)
 
     def stretched(self, scale: float) -> Schedule:
-        """The schedule for timeouts that are `scale` times as long: its times, and the parameters that are times."""
+        """Returns the schedule with all times and time parameters multiplied by `scale`, for different timeouts."""
         faults = tuple(with_scaled_params(fault, scale) for fault in self.faults)
-        return msgspec.structs.replace(self, faults=faults, lease_time_s=round(self.lease_time_s * scale, 9))._scaled(
-            scale
-        )
+        schedule = msgspec.structs.replace(self, faults=faults, lease_time_s=round(self.lease_time_s * scale, 9))
+        return schedule._scaled(scale)
 
     def _scaled(self, scale: float) -> Schedule:
+        """Returns the schedule with the times of its faults, phases and waits multiplied by `scale`."""
         faults = tuple(_scaled(fault, scale) for fault in self.faults)
         times = ("duration_s", "warm_up_s", "majority_at_s", "full_recovery_at_s", "limit_s")
         return msgspec.structs.replace(
@@ -255,7 +255,11 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     def missing_roles(
         self, stores: int, candidates: int, coordinators: int = 0, are_store: bool = True
     ) -> list[Mistake]:
-        """A mistake for each target or shape that needs a store, candidates or deciders, where there are none."""
+        """Returns a mistake for each target or shape that needs a role that the run does not have.
+
+        The arguments are the numbers of lock service servers, candidates and coordinators. `are_store` is False if the
+        coordinators are Sentinels, which have no leader.
+        """
         found = []
         for fault in self.faults:
             for key, word in (*(("targets", name) for name in _names(fault)), ("shape", fault.shape)):
@@ -278,7 +282,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return found
 
     def unwatched(self, view: ClusterView) -> list[Mistake]:
-        """A mistake for each fault that waits for an event of a service."""
+        """Returns a mistake for each fault that may wait for an event of a supporting service, which reports none."""
         return [
             Mistake(
                 fault.id,
@@ -290,7 +294,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         ]
 
     def unknown_hosts(self, hosts: Collection[str]) -> list[Mistake]:
-        """A mistake for each name in its targets that is none of these hosts."""
+        """Returns a mistake for each host name in the faults' targets that is not among `hosts`."""
         return [
             Mistake(fault.id, "targets", f"unknown host {host!r}; the hosts are: {', '.join(hosts)}")
             for fault in self.faults
@@ -298,23 +302,23 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             if host and host not in hosts
         ]
 
-    def end_s(self, fault: Fault) -> float:
-        """When the fault is over; of one that waits for an event, the latest time."""
+    def end_s(self, fault: FaultSpec) -> float:
+        """Returns the time at which a fault ends. For a fault that waits for an event, this is the latest time."""
         return self.full_recovery_at_s if fault.for_s is None else fault.latest_s + fault.for_s
 
-    def steps(self) -> list[Step]:
-        """Every start and stop of every part, in the order of their times; at one time stops come first."""
+    def steps(self) -> list[ScheduleStep]:
+        """Returns the start and stop of every part of every fault, in time order. At equal times, stops come first."""
         parts = [part for fault in self.faults for part in FAULT_TYPES[fault.type].parts(fault, self.servers)]
-        starts = [Step(part.at_s, "start", part) for part in parts]
-        stops = [Step(self.end_s(part), "stop", part) for part in parts]
+        starts = [ScheduleStep(part.at_s, "start", part) for part in parts]
+        stops = [ScheduleStep(self.end_s(part), "stop", part) for part in parts]
         return sorted(stops + starts, key=lambda step: step.at_s)
 
-    def faults_by_part(self) -> dict[str, Fault]:
-        """For each id that a history of this schedule may name, the fault that it is a part of (`FaultType.parts`)."""
+    def faults_by_part(self) -> dict[str, FaultSpec]:
+        """Maps the id of each fault part (`FaultType.parts`), as it appears in a history, to the whole fault."""
         return {part.id: fault for fault in self.faults for part in FAULT_TYPES[fault.type].parts(fault, self.servers)}
 
     def phases(self) -> list[tuple[float, str]]:
-        """When each phase begins: (seconds, name)."""
+        """Returns the start time of each phase, with the name that the history uses for the phase."""
         return [
             (0.0, "calm"),
             (self.warm_up_s, "storm"),
@@ -324,7 +328,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         ]
 
     def hosts_exposed(self, fault_type: str, view: ClusterView) -> set[str]:
-        """The hosts that its faults of this kind may hit, whoever leads."""
+        """Returns the hosts that the schedule's faults of this type could hit, whichever server is leader."""
         targets = {fault.targets for fault in self.faults if fault.type == fault_type}
         if targets and FAULT_TYPES[fault_type].shaped:
             return set(view.hosts)
@@ -336,10 +340,11 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return {host for target in targets for host in hosts_of(target, view)}
 
     def refusals(self, capabilities: Mapping[str, Mapping[str, str]], view: ClusterView | None = None) -> list[str]:
-        """What the hosts cannot do of it, with the reasons; empty is nothing.
+        """Returns a message for each fault type in the schedule that a host it could hit cannot inject.
 
-        `capabilities` are by host and capability what its injector found: "" where it is able, otherwise the reason.
-        `view` has the roles of these hosts; by default all are members.
+        Args:
+            capabilities: For each host and capability, "" if the host has it, and otherwise the reason why not.
+            view: The roles of the hosts. By default, all are members.
         """
         refusals = []
         for fault_type in dict.fromkeys(fault.type for fault in self.faults):
@@ -355,33 +360,39 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return refusals
 
     def to_json(self) -> str:
-        """The file's text."""
+        """Returns the schedule as the text of a JSON file, with one fault per line."""
         head = {FILE_KEYS.get(name, name): getattr(self, name) for name in ("schema", *self.__struct_fields__[:6])}
         if self.conditional:
             head["schema"] = SCHEMA_WITH_CONDITIONS
             head |= {name: getattr(self, name) for name in ("until", "limit_s") if getattr(self, name)}
-        head |= {"lease_time_s": self.lease_time_s} if self.lease_time_s else {}
+        if self.lease_time_s:
+            head["lease_time_s"] = self.lease_time_s
         waits = f',\n "waited_s": {json.dumps(self.waited_s)}' if self.conditional and self.waited_s else ""
         faults = ",\n".join(f"  {msgspec.json.encode(fault).decode()}" for fault in self.faults)
         return f'{json.dumps(head)[:-1]},\n "faults": [\n{faults}\n ]{waits}}}\n'
 
     def save(self, path: Path) -> None:
+        """Writes the schedule to a JSON file."""
         path.write_text(self.to_json(), encoding="utf-8")
 
 
-def _names(fault: Fault) -> list[str]:
-    """The words, hosts and references by which a fault chooses servers."""
+def _names(fault: FaultSpec) -> list[str]:
+    """Returns every role, host name and reference in a fault's targets, trigger and parameters."""
     lists = (fault.targets, fault.when.server if fault.when else "", *_target_params(fault).values())
     return [name for targets in lists for name in target_lists.names(targets)]
 
 
-def _target_params(fault: Fault) -> dict[str, str]:
+def _target_params(fault: FaultSpec) -> dict[str, str]:
+    """Returns the fault's parameters whose values select servers, such as `via`."""
     name = FAULT_TYPES[fault.type].target_param if fault.type in FAULT_TYPES else ""
     return {name: fault.params[name]} if isinstance(fault.params.get(name), str) else {}
 
 
-def with_heirs(faults: Iterable[Fault], kept: Collection[str]) -> list[Fault]:
-    """The same faults, but those with these ids refer to none of the others (`nemesis.target_lists`, rule 3)."""
+def reassign_references(faults: Iterable[FaultSpec], kept: Collection[str]) -> list[FaultSpec]:
+    """Returns all the faults, with the `kept` faults rewritten so that they refer only to other kept faults.
+
+    The first fault that refers to a dropped fault inherits its targets, and later references point to that first fault.
+    """
     heirs, rewritten = target_lists.Heirs(), []
     for fault in faults:
         if fault.id not in kept:
@@ -395,8 +406,8 @@ def with_heirs(faults: Iterable[Fault], kept: Collection[str]) -> list[Fault]:
     return rewritten
 
 
-def with_scaled_params(fault: Fault, scale: float) -> Fault:
-    """The fault with its parameters in milliseconds multiplied, as far as their ranges allow."""
+def with_scaled_params(fault: FaultSpec, scale: float) -> FaultSpec:
+    """Returns the fault with its millisecond parameters multiplied by `scale`, clamped to their valid ranges."""
     bounds = FAULT_TYPES[fault.type].params
     times_ms = {
         name: round(max(bounds[name].low, min(bounds[name].high, value * scale)))
@@ -406,13 +417,15 @@ def with_scaled_params(fault: Fault, scale: float) -> Fault:
     return msgspec.structs.replace(fault, params=fault.params | times_ms)
 
 
-def _scaled(fault: Fault, scale: float) -> Fault:
+def _scaled(fault: FaultSpec, scale: float) -> FaultSpec:
+    """Returns the fault with its start, duration, trigger times, `copy_at_s` and `late_s` multiplied by `scale`."""
     when = fault.when
     if when is not None:
-        least_s, most_s = WHEN_BOUNDS["within_s"]
+        least_s, most_s = WHEN_RANGES["within_s"]
         within_s = max(least_s, min(most_s, when.within_s * scale))
-        # A step of a sequence keeps its place among the others.  A lone trigger aims at work that no timeout prolongs.
-        after_ms = min(WHEN_BOUNDS["after_ms"][1], when.after_ms * (scale if when.blocks else min(1.0, scale)))
+        # A blocking trigger must keep its place in its sequence, so it scales fully. Any other trigger aims at work
+        # that longer timeouts do not slow down, so its delay never grows.
+        after_ms = min(WHEN_RANGES["after_ms"][1], when.after_ms * (scale if when.blocks else min(1.0, scale)))
         when = msgspec.structs.replace(when, within_s=within_s, after_ms=float(after_ms))
     for_s = fault.for_s and round(fault.for_s * scale, 9)
     times_s = {name: fault.params[name] for name in (COPY_AT, LATE_S) if name in fault.params}
@@ -421,14 +434,14 @@ def _scaled(fault: Fault, scale: float) -> Fault:
 
 
 def load(path: Path) -> Schedule:
-    """The schedule of a file that has every key, as `Schedule.save` writes it.  Raises ScheduleError."""
+    """Reads and validates a complete schedule file, as `Schedule.save` writes it. Raises ScheduleError."""
     return parse(read(path), str(path))
 
 
 def read(path: Path) -> bytes:
-    """The contents of a schedule's file.  Raises ScheduleError."""
+    """Returns the contents of a schedule file. Raises ScheduleError if it is unreadable, special or too large."""
     try:
-        # A pipe is not waited for: it may never begin, or never end.
+        # O_NONBLOCK, because opening a named pipe would otherwise block until it has a writer.
         with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 raise ScheduleError(f"{path}: a schedule must be a regular file")
@@ -441,7 +454,7 @@ def read(path: Path) -> bytes:
 
 
 def decode(text: bytes | str, where: str) -> dict[str, Any]:
-    """The JSON object of a file of any release, with today's keys and without `schema`.  Raises ScheduleError."""
+    """Parses a schedule's JSON into a dict without `schema`, upgrading the keys of schema 1. Raises ScheduleError."""
     try:
         document = json.loads(text)
     except (ValueError, RecursionError) as error:  # RecursionError: thousands of brackets
@@ -457,7 +470,7 @@ def decode(text: bytes | str, where: str) -> dict[str, Any]:
 
 
 def parse(text: bytes | str, where: str = "schedule") -> Schedule:
-    """The schedule of a saved file's text; `where` names it in errors.  Raises ScheduleError at the first mistake."""
+    """Parses and validates a saved schedule. Raises ScheduleError, prefixed with `where`, at the first mistake."""
     try:
         document = decode(text, where)
         _old_files.upgrade(document, "schedule")
@@ -476,7 +489,7 @@ def parse(text: bytes | str, where: str = "schedule") -> Schedule:
 
 
 def mistakes(schedule: Schedule) -> Iterator[Mistake]:
-    """Everything that breaks the rules of a schedule, given that each fault is valid alone."""
+    """Yields the schedule's validation errors, assuming that each fault is valid on its own."""
     ranges = [("seed", schedule.seed, 0, SEED_MAX), ("servers", schedule.servers, NO_QUORUM_MIN, SERVERS_MAX)]
     lengths_s = {key: getattr(schedule, key) for key in ("lease_time_s", "duration_s", "limit_s")}
     lengths_s |= {f"waited_s: {name!r}": waited_s for name, waited_s in schedule.waited_s.items()}
@@ -493,7 +506,7 @@ def mistakes(schedule: Schedule) -> Iterator[Mistake]:
         yield Mistake(
             "", "until", "each recovery phase must last longer than 0 s: majority_at_s < everyone_at_s < duration_s"
         )
-    seen: dict[str, Fault] = {}
+    seen: dict[str, FaultSpec] = {}
     conditional = schedule.conditional
     for fault in schedule.faults:
         if fault.id in seen:
@@ -505,20 +518,21 @@ def mistakes(schedule: Schedule) -> Iterator[Mistake]:
         yield from _late_end(schedule, fault, conditional)
 
 
-def _late_end(schedule: Schedule, fault: Fault, conditional: bool) -> Iterator[Mistake]:
+def _late_end(schedule: Schedule, fault: FaultSpec, conditional: bool) -> Iterator[Mistake]:
+    """Yields a mistake if the fault lasts beyond its phase or, in a `conditional` schedule, has no length."""
     if fault.for_s is None:
         key, end_s, phase, limit_s = "at_s", fault.latest_s, "everyone_at_s", schedule.full_recovery_at_s
     else:
         key, end_s, phase, limit_s = "for_s", schedule.end_s(fault), "majority_at_s", schedule.majority_at_s
     if end_s > limit_s + 1e-6:
         yield Mistake(fault.id, key, f"the fault lasts until {end_s:g} s, but must end by {phase} ({limit_s:g} s)")
-    # What ends at the instant at which it begins would end first (`nemesis.timeline`).
+    # At equal times, stops come before starts, so this fault would stop first (`nemesis.schedule_cursor`).
     elif conditional and not _ascending(fault.at_s, schedule.end_s(fault)):
         yield Mistake(fault.id, "", f"the fault must start before it ends at {schedule.end_s(fault):g} s")
 
 
-def _dangling(reference: target_lists.Reference, earlier: Fault | None) -> str:
-    """Why a reference to this fault means no server; empty if it may mean one."""
+def _dangling(reference: target_lists.FaultReference, earlier: FaultSpec | None) -> str | None:
+    """Returns why a reference to the `earlier` fault (None if missing) selects no server, or None if it may."""
     if earlier is None:
         return f"no earlier fault has the id {reference.fault}"
     if not earlier.targets:
@@ -526,11 +540,13 @@ def _dangling(reference: target_lists.Reference, earlier: Fault | None) -> str:
     if len(FAULT_TYPES[earlier.type].parts(earlier, 3)) > 1:
         return f"{earlier.id} is a sequence of faults on different servers, so it cannot be used as a target"
     terms = target_lists.parse(earlier.targets)
-    terms *= 2 if earlier.type == ReplaceMember.name and ReplaceMember().takes_spare(earlier) else 1
+    if earlier.type == ReplaceMember.name and ReplaceMember().takes_spare(earlier):
+        terms *= 2  # it has two hosts: the host that leaves, and the spare host that joins
     if reference.position > len(terms) and target_lists.one_each(terms) and "@" not in earlier.targets:
         return f"{earlier.id} only targets {earlier.targets}"
-    return ""
+    return None
 
 
 def _ascending(*times_s: float) -> bool:
+    """Returns True if the times are strictly increasing after rounding to microseconds."""
     return all(round(earlier, 6) < round(later, 6) for earlier, later in pairwise(times_s))

@@ -1,21 +1,21 @@
-"""The language in which scenarios are written (`nemesis.scenarios`).
+"""The small language in which scenarios are written (`nemesis.scenarios`).
 
-The model.  A scenario is a function that calls a `Script`: start a fault, sleep, wait, stop the fault.  Nothing happens
-to a server then.  The script only writes down the lines of a schedule, so whatever a scenario finds can be repeated,
-shrunk and packed like any other schedule.
+A scenario is a function that calls a `ScenarioScript` to start faults, sleep, wait, and stop faults. These calls affect
+no server. They only write the lines of a schedule, so whatever a scenario finds can be repeated, shrunk and packed like
+any other schedule.
 
 The rules:
 
-1.  Times count in *timeouts*: multiples of the time in which the cluster notices that its leader is gone.
-2.  A fault is aimed by role.  `start` returns a reference to the servers that it chose, for later targets.
-3.  A step names the kinds that would do, best first.  If the run has none of them, the scenario is `Impossible`.
-4.  A step that waits for an event holds up all later steps.  If the system does not report that event, the step strikes
-    at about the right time.
-5.  What is still in force stops at the end.
+1.  Times are in *timeouts*: multiples of the time that the cluster takes to detect that its leader is gone.
+2.  Faults target roles. `start` returns a reference to the servers that the fault picks, for use in later targets.
+3.  A step lists suitable fault types, best first. If the run has none of them, the scenario is `Impossible`.
+4.  A step that waits for an event delays all later steps. If the system does not report that event, the step runs at
+    about the time when the event would occur.
+5.  Faults that are still active stop at the end of the scenario.
 
-Example: the leader is cut off until it is replaced, and then killed.
+Example: the leader is isolated until it is replaced, and then killed.
 
-    >>> script = Script(random.Random(1), Context(3, ("partition", "kill"), detect_s=2.0))
+    >>> script = ScenarioScript(random.Random(1), Context(3, ("partition", "kill"), detect_s=2.0))
     >>> old = script.start(PARTITION, "leader")
     >>> script.converge()
     >>> script.hit(CRASH, old, 0.5)
@@ -35,39 +35,39 @@ from msgspec.structs import replace
 from onethrone.nemesis import dns_rounds, templates
 from onethrone.nemesis.dns_rounds import DNS_FAULT_TYPES, DnsRounds
 from onethrone.nemesis.fault_types.dns import ANSWERS
-from onethrone.nemesis.fault_types.interface import CONVERGED, Fault, FaultTemplate, When
-from onethrone.nemesis.faults import FAULT_TYPES, WHEN_BOUNDS
-from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES, Changes, MemberRounds
+from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultTemplate, When
+from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
+from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES, MemberRounds, MembershipOptions
 from onethrone.nemesis.schedule import with_scaled_params
 from onethrone.nemesis.targets import REPORTER
 
 CRASH = ("kill", "host-kill", "power-cut", "stop")
 PARTITION = ("refuse", "partition")
-"""A refusal is over the instant that it ends.  After a silent cut, TCP backs off, and then delivers what was lost."""
+"""`refuse` comes first because it heals instantly. After a silent partition, TCP backs off and resends old data."""
 DELAY, LOAD, QUIET = ("delay",), ("load",), ("isolate-clients",)
 SUPPORTING = ("refuse", *LOAD, *QUIET)
-"""The kinds that scenarios use beside the default ones.  They set the scene, and are not drawn at random."""
+"""Fault types that scenarios use in addition to the defaults to set up a situation. Never picked at random."""
 
 LOOKING, VOTED, ELECTED = "looking", "vote granted", "elected"
 _WITHOUT_EVENT = {LOOKING: (0.7, "follower"), ELECTED: (1.2, "elected")}
-"""About how many timeouts after the loss of a leader an event comes, and the target that is most likely its server."""
+"""For each event: about how many timeouts after losing the leader it occurs, and its most likely server."""
 
 GAP, DETECTED = 1 / 3, 1.2
-"""The least calm between two scenarios, and the time by which a failure is surely noticed, in timeouts."""
+"""The minimum gap between two scenarios, and the time by which a failure is certainly detected, in timeouts."""
 EVENT_WITHIN = 3
-"""How many timeouts an event may take, beside the start of a server."""
+"""How many timeouts to wait for an event, in addition to the time that a server takes to start."""
 TIMEOUT_MIN_S = 0.4
-"""The least length of a timeout in a script.  Hosts apply faults no faster when a system's timeouts are divided."""
+"""The minimum length of a timeout in a script. Shortening a system's timeouts does not speed up the hosts."""
 STEP_S = 0.002
 """Seconds between two steps that follow each other at once, which keep them in order."""
 SETTLE_S = 2.0
 
 
 class Primary(NamedTuple):
-    """Who replaces a primary, where the servers do not vote.
+    """Describes how failover works in a system with a primary and replicas, whose servers do not vote.
 
     Attributes:
-        coordinators: The number of the store's servers, or of the Sentinels, that faults can reach.
+        coordinators: The number of DCS servers or Sentinels that faults can reach.
         are_members: Whether they share the members' hosts, so that no fault hits one of them alone.
         agent: The program that promotes and demotes each server, if that is not the server itself.
     """
@@ -78,26 +78,26 @@ class Primary(NamedTuple):
 
     @property
     def apart(self) -> int:
-        """The number of deciders on hosts of their own."""
+        """The number of coordinators that run on their own hosts."""
         return 0 if self.are_members else self.coordinators
 
 
 class Context(NamedTuple):
-    """What a storm knows of its cluster.  Times are in seconds.
+    """What the schedule generator knows about the cluster. Times are in seconds.
 
     Attributes:
         servers: The number of voters, or of a primary and its replicas.
-        fault_types: The kinds of fault to draw from.
-        supporting: Further kinds that scenarios may name.
+        fault_types: The fault types to pick from.
+        supporting: Additional fault types that scenarios may use by name.
         events: The events that the system reports.
-        detect_s: How long the cluster takes to notice that its leader is gone.
-        settle_s: About how long it takes to converge after servers were started.
-        recovery_s: How long an outage has to last to prove that a bound was missed.
-        snapshot_writes: How many writes a follower has to miss to need a snapshot; 0 if unknown.
-        answers: The wrong answers to lookups for which the run has time.
-        changes: Which changes of members are possible.
-        max_down: Maximum number of servers that are broken at once (`nemesis.limits`).
-        primary: None if the servers vote.
+        detect_s: How long the cluster takes to detect that its leader is gone.
+        settle_s: About how long the cluster takes to converge after servers have started.
+        recovery_s: How long an outage must last to prove that a deadline was missed.
+        snapshot_writes: How many writes a follower must miss to need a snapshot, or 0 if unknown.
+        answers: The wrong DNS answers that the run has time for.
+        changes: Which membership changes are possible.
+        max_down: The maximum number of servers that may be broken at once (`nemesis.limits`).
+        primary: How failover works, or None if the servers vote.
     """
 
     servers: int
@@ -109,38 +109,38 @@ class Context(NamedTuple):
     recovery_s: float = 12.0
     snapshot_writes: int = 0
     answers: Collection[str] = ANSWERS
-    changes: Changes = Changes()
+    changes: MembershipOptions = MembershipOptions()
     max_down: int | None = None
     primary: Primary | None = None
 
     @property
     def timeout_s(self) -> float:
-        """The unit of a script's times."""
+        """The length of one timeout in seconds, which is the unit of a script's times."""
         return max(TIMEOUT_MIN_S, self.detect_s)
 
     @property
     def independent_fault_types(self) -> list[str]:
-        """The kinds that need no other fault beside them, and so can be drawn at random."""
+        """The fault types that can be picked at random. DNS and membership faults need a partner fault instead."""
         return [
             fault_type for fault_type in self.fault_types if fault_type not in DNS_FAULT_TYPES + MEMBERSHIP_FAULT_TYPES
         ]
 
 
 class Impossible(Exception):
-    """A scenario cannot be drawn.  Any one of the `fault_types` would make it possible; or else what `needs` says."""
+    """A scenario cannot run here. It needs any one of `fault_types`, or else whatever `needs` describes."""
 
     def __init__(self, fault_types: Sequence[str] = (), needs: str = "") -> None:
         super().__init__(needs or " or ".join(fault_types))
         self.fault_types = fault_types
 
 
-class Script:
-    """Writes down the scenarios of one storm, one after another.
+class ScenarioScript:
+    """Records the steps of scenarios as faults. One script writes all scenarios of a schedule, one at a time.
 
     Args:
-        rng: The source of all choices.
+        rng: The source of all random choices.
         context: The cluster.
-        swarm: The kinds of the faults that hit anybody at random.  Default: all.
+        swarm: The fault types to use for general random faults. Default: all.
     """
 
     def __init__(self, rng: random.Random, context: Context, swarm: Collection[str] = ()) -> None:
@@ -150,7 +150,7 @@ class Script:
         self.deposing = templates.pool(rng, self._suited(templates.deposing()), fault_types)
         self.others = templates.pool(rng, self._suited(templates.others()), swarm or fault_types)
         self.separating = templates.pool(rng, templates.permanent(), fault_types)
-        self.damaging = templates.pool(rng, templates.alone(), fault_types)
+        self.damaging = templates.pool(rng, templates.permanent_damage_templates(), fault_types)
         self.members = MemberRounds(rng, context.fault_types, context.servers, context.changes, detect_s)
         self.names = DnsRounds(
             rng,
@@ -164,21 +164,22 @@ class Script:
         self.begin()
 
     def _suited(self, usual: list[FaultTemplate]) -> list[FaultTemplate]:
+        """Returns the templates, adapted to the coordinators if the system has a primary with replicas."""
         primary = self.context.primary
         return usual if primary is None else templates.with_coordinators(usual, self.context.servers, primary.apart)
 
     def begin(self) -> None:
         """Begins a scenario, at time 0."""
-        self._faults: dict[str, Fault] = {}
+        self._faults: dict[str, FaultSpec] = {}
         self._now_s, self._condition = 0.0, ""
 
-    def finish(self) -> list[Fault]:
-        """Ends a scenario, and returns its faults."""
+    def finish(self) -> list[FaultSpec]:
+        """Stops all active faults, and returns the scenario's faults in the order of their starts."""
         self.stop(*self._faults)
         return sorted(self._faults.values(), key=lambda fault: fault.at_s)
 
     def available(self, fault_types: Iterable[str]) -> list[str]:
-        """Those of these kinds that the run has."""
+        """Returns the given fault types that this run may use, in the same order."""
         return [
             fault_type
             for fault_type in fault_types
@@ -186,35 +187,39 @@ class Script:
         ]
 
     def any_of(self, *fault_types: str) -> list[str]:
-        """These kinds in a random order, for a step that prefers none of them."""
+        """Returns the fault types in random order, for a step that has no preference among them."""
         return self.rng.sample(fault_types, len(fault_types))
 
     def ms(self, timeouts: float) -> int:
-        """A parameter in milliseconds.  It follows the system's real timeout, however short that is."""
+        """Converts timeouts to milliseconds, using the system's real timeout even if it is below `TIMEOUT_MIN_S`."""
         return round(1000 * timeouts * self.context.detect_s)
 
     def start(self, fault_types: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
-        """Starts a fault of the first available kind, and returns its reference.  Raises Impossible."""
+        """Starts a fault of the first available type, and returns a reference such as "@s1". Raises Impossible."""
         if not (available := self.available(fault_types)):
             raise Impossible(fault_types)
         fault_type = FAULT_TYPES[available[0]]
-        fault = Fault("", fault_type.name, 0.0, None, targets, shape if fault_type.shaped else "", params)
+        fault = FaultSpec("", fault_type.name, 0.0, None, targets, shape if fault_type.shaped else "", params)
         return self.add(with_scaled_params(fault, 1))  # keeps its times within their ranges
 
     def maybe(self, fault_types: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
-        """Like `start`, for a fault that the scenario can do without.  Returns "" if the run lacks it."""
+        """Starts an optional fault like `start`, but returns "" if none of the fault types is available."""
         return self.start(fault_types, targets, shape, **params) if self.available(fault_types) else ""
 
     def on(
         self, event: str, fault_types: Sequence[str], shape: str = "isolate", *, of: str = "", after: float = 0
     ) -> str:
-        """Waits for an event `of` these servers, and hits its server `after` so many timeouts, like `start`."""
+        """Waits for an event, and starts a fault on the server that reports it. Returns the fault's reference.
+
+        `of` is the target whose events count (default: any server), and `after` is the delay in timeouts. If the system
+        does not report this event, the fault starts at about the right time, on the most likely server.
+        """
         if event not in self.context.events:
             usually, likely = _WITHOUT_EVENT.get(event, (self.rng.random(), "follower"))
             self.sleep(usually + after)
             return self.start(fault_types, of or likely, shape)
-        within_s = min(WHEN_BOUNDS["within_s"][1], EVENT_WITHIN * self.context.timeout_s + self.context.settle_s)
-        after_ms = float(min(WHEN_BOUNDS["after_ms"][1], self.ms(after)))
+        within_s = min(WHEN_RANGES["within_s"][1], EVENT_WITHIN * self.context.timeout_s + self.context.settle_s)
+        after_ms = float(min(WHEN_RANGES["after_ms"][1], self.ms(after)))
         when = When(event, of, after_ms=after_ms, within_s=round(within_s, 3), blocks=True)
         reference = self.start(fault_types, REPORTER, shape)
         self._faults[reference] = replace(self._faults[reference], when=when)
@@ -223,45 +228,45 @@ class Script:
     def hit(
         self, fault_types: Sequence[str], targets: str, timeouts: float, shape: str = "isolate", **params: Any
     ) -> None:
-        """Starts a fault, sleeps, and stops it."""
+        """Starts a fault, sleeps for this many timeouts, and stops the fault."""
         fault = self.start(fault_types, targets, shape, **params)
         self.sleep(timeouts)
         self.stop(fault)
 
-    def add(self, fault: Fault) -> str:
-        """Adds a fault whose `at_s` counts from now, and returns its reference.  With a length, it stops by itself."""
+    def add(self, fault: FaultSpec) -> str:
+        """Adds a fault whose `at_s` counts from now, and returns its reference. With a duration, it stops by itself."""
         name, at_s = fault.id or next(self._ids), round(self._now_s + fault.at_s, 3)
         self._faults[f"@{name}"] = replace(fault, id=name, at_s=at_s, after=self._step())
         return f"@{name}"
 
     def stop(self, *references: str) -> None:
-        """Stops these faults, if they are in force."""
+        """Stops the referenced faults now. Ignores empty references, and faults that already have a duration."""
         for reference in filter(None, references):
             if (fault := self._faults[reference]).for_s is None:
                 for_s = round(self._now_s - fault.at_s, 3)
                 self._faults[reference] = replace(fault, for_s=for_s, until=self._step())
 
     def sleep(self, timeouts: float = 0.0, *, seconds: float = 0.0) -> None:
-        """Lets time pass.  `seconds` are for what does not scale with a system's timeouts."""
+        """Advances the script's clock by `timeouts`, plus `seconds` for things that do not scale with timeouts."""
         self._now_s += timeouts * self.context.timeout_s + seconds
 
     def converge(self) -> None:
-        """The next step waits until a healthy majority has a leader and takes writes, or the bound has passed."""
+        """Makes the next step wait until a healthy majority has a leader and accepts writes, or the deadline passes."""
         self.sleep(GAP)
         self._condition = CONVERGED
 
     def _step(self) -> str:
-        """Moves past a step, and returns its condition."""
+        """Advances the clock by one step, and returns and clears the pending condition ("converged" or "")."""
         condition, self._condition = self._condition, ""
         self._now_s += STEP_S
         return condition
 
 
 def several(count: int, target: str) -> str:
-    """The targets for this many different servers of a role."""
+    """Returns a target list that selects `count` different servers of one role, such as "follower, follower"."""
     return ", ".join([target] * count)
 
 
 def all_but(*references: str) -> str:
-    """The targets for every server that none of these faults chose."""
+    """Returns a target that selects every server except the targets of the referenced faults."""
     return f"all except {' and '.join(filter(None, references))}"

@@ -49,7 +49,7 @@ _ONE_OF = {
 
 
 class Term(NamedTuple):
-    """One item of a list: what it names, the names after `except`, and the name after `preferring`."""
+    """One item of a target list: its name, the names after `except`, and the name after `preferring`."""
 
     name: str
     excluded: tuple[str, ...] = ()
@@ -60,8 +60,8 @@ class Term(NamedTuple):
         return f"{name} except {' and '.join(self.excluded)}" if self.excluded else name
 
 
-class Reference(NamedTuple):
-    """The servers of an earlier fault.  `position` counts from 1; 0 means all of them."""
+class FaultReference(NamedTuple):
+    """A reference to the targets of an earlier fault, such as `@f1.2`. `position` counts from 1, and 0 means all."""
 
     fault: str
     position: int = 0
@@ -71,9 +71,11 @@ class Reference(NamedTuple):
 
 
 def parse(targets: str) -> list[Term]:
-    """The terms of a list; none for "".  Any text has terms: `nemesis.targets.problem` says whether they are valid."""
+    """Splits a target list into terms. It accepts any text: `nemesis.targets.syntax_problem` does the validation."""
+    if not targets:
+        return []
     terms = []
-    for text in targets.split(",") if targets else ():
+    for text in targets.split(","):
         name, keyword, excluded = " ".join(text.split()).partition(" except ")
         name, _, preferred = name.partition(" preferring ")
         terms.append(Term(name, tuple(excluded.split(" and ")) if keyword else (), preferred))
@@ -81,29 +83,29 @@ def parse(targets: str) -> list[Term]:
 
 
 def join(terms: Iterable[Term]) -> str:
-    """The inverse of `parse`."""
+    """Formats terms as a target list. This is the inverse of `parse`."""
     return ", ".join(map(str, terms))
 
 
 def names(targets: str) -> list[str]:
-    """Every word, host and reference in a list, also those after `preferring` and `except`."""
+    """Returns every role, host and reference in a target list, including those after `preferring` and `except`."""
     return [name for term in parse(targets) for name in (term.name, *filter(None, [term.preferred]), *term.excluded)]
 
 
 def host_of(name: str) -> str:
-    """The host that this name means; "" for a word or a reference."""
+    """Returns the host that a name such as "n2" or "host:db-1" selects, or "" for a role or a reference."""
     if name.startswith(HOST_PREFIX):
         return name.removeprefix(HOST_PREFIX)
     return name if _PLAIN_HOST.fullmatch(name) else ""
 
 
 def name_of(host: str) -> str:
-    """The inverse of `host_of`."""
+    """Returns how to write a host in a target list, such as "n2" or "host:db-1". The inverse of `host_of`."""
     return host if _PLAIN_HOST.fullmatch(host) else HOST_PREFIX + host
 
 
 def renamed(targets: str, hosts: Mapping[str, str], words: Collection[str]) -> str:
-    """The list, with these hosts in place of their other names.  A word keeps its meaning.
+    """Returns the target list with host aliases replaced according to `hosts`. Names in `words` stay unchanged.
 
     >>> renamed("db1, leader except host:db2", {"db1": "n1", "db2": "n2", "leader": "n3"}, ["leader"])
     'n1, leader except n2'
@@ -113,33 +115,37 @@ def renamed(targets: str, hosts: Mapping[str, str], words: Collection[str]) -> s
         other = name.removeprefix(HOST_PREFIX)
         return name_of(hosts[other]) if other in hosts and name not in words else name
 
-    return join(Term(host(one.name), tuple(map(host, one.excluded)), host(one.preferred)) for one in parse(targets))
+    return join(Term(host(term.name), tuple(map(host, term.excluded)), host(term.preferred)) for term in parse(targets))
 
 
-def reference_of(name: str) -> Reference | None:
-    """The reference that this name is; None for a word or a host."""
+def reference_of(name: str) -> FaultReference | None:
+    """Parses a name such as "@f1.2" as a reference. Returns None for a role or a host."""
     match = _REFERENCE.fullmatch(name)
-    return Reference(match[1], int(match[2] or 0)) if match else None
+    return FaultReference(match[1], int(match[2] or 0)) if match else None
 
 
 def one_each(terms: Sequence[Term]) -> bool:
-    """Whether no word among these terms means several servers."""
+    """Returns True if none of the terms is a role that selects several servers, such as "followers"."""
     return not any(term.name in _ONE_OF for term in terms)
 
 
 class Heirs:
-    """Rewrites the targets of a schedule's faults by rule 3.  Pass it every fault, in the order of their starts."""
+    """Rewrites references to the faults that are dropped from a schedule. Pass it every fault, in start order.
+
+    The first fault that refers to a dropped fault becomes its *heir*: it inherits the targets, and later references
+    point to it.
+    """
 
     def __init__(self) -> None:
         self._left_out: dict[str, list[Term]] = {}
-        self._heirs: dict[Reference, Reference] = {}
+        self._heirs: dict[FaultReference, FaultReference] = {}
 
     def leave_out(self, fault_id: str, targets: str) -> None:
-        """Take note of a fault that is left out."""
+        """Records that a fault with these targets is dropped from the schedule."""
         self._left_out[fault_id] = parse(targets)
 
     def keep(self, fault_id: str, targets: str) -> str:
-        """The new targets of a fault that stays.  Without `fault_id`, it inherits for itself alone."""
+        """Returns the rewritten targets of a fault that stays. With an empty `fault_id`, it does not become an heir."""
         if "@" not in targets:
             return targets
         pending = parse(targets)
@@ -153,29 +159,29 @@ class Heirs:
                 continue
             inherited = self._inherited(reference, term)
             if fault_id and not (kept or pending) and (term.preferred or not term.excluded):
-                self._heirs[reference] = Reference(fault_id)
+                self._heirs[reference] = FaultReference(fault_id)
             elif fault_id and len(inherited) == 1 and one_each([*kept, *inherited]):
-                self._heirs[reference] = Reference(fault_id, len(kept) + 1)
+                self._heirs[reference] = FaultReference(fault_id, len(kept) + 1)
             pending[:0] = inherited
         return join(kept)
 
     def _current(self, name: str) -> str:
-        """The name, or the reference to its heir."""
+        """Returns the name, redirected to the heir if it refers to a dropped fault that has one."""
         reference = reference_of(name)
         if reference is None:
             return name
-        whole = self._heirs.get(Reference(reference.fault))
+        whole = self._heirs.get(FaultReference(reference.fault))
         if whole is not None:
-            return str(Reference(whole.fault, whole.position or reference.position))
+            return str(FaultReference(whole.fault, whole.position or reference.position))
         return str(self._heirs.get(reference, reference))
 
-    def _gone(self, name: str) -> Reference | None:
-        """The reference that this name is, if its fault was left out and has no heir."""
+    def _gone(self, name: str) -> FaultReference | None:
+        """Returns the name as a reference if it refers to a dropped fault that has no heir, and otherwise None."""
         reference = reference_of(self._current(name))
         return reference if reference is not None and reference.fault in self._left_out else None
 
-    def _inherited(self, reference: Reference, term: Term) -> list[Term]:
-        """The terms that take the place of one with this reference.  An heir has no event, and so no `reporter`."""
+    def _inherited(self, reference: FaultReference, term: Term) -> list[Term]:
+        """Returns the terms that replace `term`, which refers to a dropped fault. `reporter` becomes `random`."""
         terms = self._left_out[reference.fault]
         if reference.position:
             only = terms[min(reference.position, len(terms)) - 1]

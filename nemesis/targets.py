@@ -1,24 +1,24 @@
-"""Which servers a fault hits: targets such as "leader", resolved to servers when the fault starts.
+"""Resolves symbolic targets, such as "leader", to hosts when a fault starts.
 
-The model.  A schedule is drawn before anybody knows who will lead, so a fault names its targets symbolically.  When the
-fault is due, the controller supplies what it knows (a `ClusterView`), and the target becomes host names.  They
-go into the history before anything is sent to a host.
+A schedule is generated before anyone knows which server will be leader, so its targets are symbolic. When a fault is
+due, the controller supplies the state of the cluster (a `ClusterView`), and the target is resolved to host names. They
+are recorded in the history before anything is sent to a host.
 
 The rules:
 
-1.  Choice is a function of the view and of a `random.Random` made from (seed, fault id): `rng_of`.  No wall clock, so
-    that the same schedule with the same views hits the same servers.
-2.  A target that matches nobody (nobody leads just now) falls back, and says so in the reason: a fault is never
-    silently aimed at somebody else.
-3.  Servers that are to stay broken until full recovery (`ClusterView.broken`) are never chosen again.
-4.  Protected servers (`ClusterView.protected`) are never chosen.  A target that means one of them hits nobody.
-5.  Where candidates compete for a lease, targets about a leader mean candidates (`WITH_A_LEASE`), and targets about a
-    quorum mean the store.  `role_of` says which.
-6.  Targets may also be a list, with host names and references to earlier faults (`nemesis.target_lists`).  These two
-    never fall back, and rule 3 does not apply to them.
-7.  A role means the members of that instant.  Only `spare`, `removed`, host names and references reach other hosts.
-8.  Where deciders replace a primary, targets about a quorum mean the deciders, as they mean the store of a lease.
-    Any other service is reached only by its name.
+1.  The choice depends only on the view and on a `random.Random` made from the seed and the fault's id (`rng_of`). So
+    the same schedule with the same views hits the same servers.
+2.  If a target matches no server (for example, there is no leader), it falls back to another server, and the reason
+    says so. A fault is never silently redirected.
+3.  Servers that stay broken until full recovery (`ClusterView.broken`) are never picked again.
+4.  Protected servers (`ClusterView.protected`) are never picked. A target that means one of them selects no server.
+5.  With a lease, targets about a leader select candidates (`WITH_A_LEASE`), and targets about a quorum select servers
+    of the lock service. `role_of` says which.
+6.  Targets may also be a list, with host names and references to earlier faults (`nemesis.target_lists`). Host names
+    and references never fall back, and can select broken servers.
+7.  A role selects among the current members. Only `spare`, `removed`, host names and references reach other hosts.
+8.  If coordinators replace a primary, targets about a quorum select coordinators. Any other supporting service can be
+    selected only by name.
 
 Example: n3 leads, and n1 led before it:
 
@@ -39,25 +39,30 @@ from onethrone.nemesis import target_lists
 
 
 class ClusterView(msgspec.Struct, frozen=True):
-    """What the controller knows of the ensemble when a fault starts.
+    """What the controller knows about the cluster when a fault starts.
 
-    `servers` are the members' host names, in the order of their sids, with any that is joining.  `spares` have
-    never been members, and `removed` are no longer, first the one that left last.
-
-    `leader` is the established leader (the latest epoch's,
-    if two say so), `elected` the server that most recently won a vote, established or not, `previous_leaders` those who
-    were established before, the latest first.  `observers` never count for a majority.  `broken` are held by faults
-    that last until full recovery, `protected` may never be hit, `down` do not run.  `by_age` are all servers, first
-    the one that was started or stopped the longest ago.  `reporter` reported the event that the fault waited for.
-    `absent` are not known to serve under an established leader; only limits use them (`nemesis.limits`).
-    `aimed` has the targets of each fault that has started, by its id.
-
-    Where `candidates` compete for a lease, the other servers are its store, and `leader` is the store's.  `working` are
-    the candidates that act now, first the one that began last; `acted` likewise, with those that have stopped.
-    `waiting` are the other candidates that run and are not paused, first the one that has waited the longest.
-
-    `services` are the hosts beside the members, less those whose job is done.  `coordinators` are those of them, or of
-    the members, that decide the failover of a primary.  `leading_coordinator` leads them, if they are a store.
+    Attributes:
+        servers: The members' hosts, in the order of their server ids, including any that is joining.
+        leader: The established leader, of the latest epoch if there are two. With a lease, the lock service's leader.
+        elected: The server that most recently won an election, established or not.
+        previous_leaders: The earlier established leaders, the most recent first.
+        observers: The members that never count toward a majority.
+        down: The servers that are not running.
+        broken: The servers under faults that last until full recovery.
+        protected: The hosts that faults must never touch.
+        by_age: All servers, the least recently started or stopped first.
+        reporter: The server that reported the event that the fault waited for.
+        absent: The servers that are not known to be serving under an established leader. Only the limits use this.
+        candidates: The servers that compete for a lease. The other servers are then the lock service.
+        working: The candidates that are working as leader now, the most recent to start first.
+        worked: Like `working`, but including the candidates that have stopped.
+        waiting: The other candidates that are running and not paused, the longest waiting first.
+        aimed: The targets of each fault that has started, by fault id.
+        spares: The hosts that have never been members.
+        removed: The former members, the most recently removed first.
+        services: The hosts of supporting services, except those that have finished their job.
+        coordinators: The services or members that decide the failover of a primary.
+        leading_coordinator: The leader of the coordinators, if they are a DCS.
     """
 
     servers: tuple[str, ...]
@@ -84,7 +89,7 @@ class ClusterView(msgspec.Struct, frozen=True):
 
     @property
     def store_leader(self) -> str | None:
-        """The leader of the store, beside a primary or under a lease."""
+        """The leader of the DCS or the lock service, or None if there is none."""
         return self.leading_coordinator if self.coordinators else self.leader
 
     @property
@@ -94,16 +99,17 @@ class ClusterView(msgspec.Struct, frozen=True):
 
     @property
     def dependents(self) -> tuple[str, ...]:
-        """The hosts that use the others: the candidates for a lease, or else the members beside services."""
+        """The hosts that depend on the others: the candidates, or else the members if there are supporting services."""
         return self.candidates or (self.servers if self.services else ())
 
     @property
     def holder(self) -> str | None:
-        """The candidate that is taken to hold the lease: the last one to begin acting."""
+        """The presumed lease holder: the working candidate that started most recently. None if none is working."""
         return next(iter(self.working), None)
 
     @property
     def voters(self) -> tuple[str, ...]:
+        """The hosts that vote: the coordinators if any, or else the members except observers and candidates."""
         return self.coordinators or tuple(
             server for server in self.servers if server not in self.observers and server not in self.candidates
         )
@@ -122,9 +128,9 @@ SENTINEL, SENTINELS = "sentinel", "sentinels"
 LEASE_TARGETS = (WORKING, WAITING, "candidates")
 """The targets that mean nothing without a lease."""
 STORE_TARGETS = (STORE, STORE_LEADER, SENTINEL, SENTINELS)
-"""The targets that mean nothing without the store of a lease, or deciders."""
+"""The targets that need a lock service or coordinators."""
 _WITH_MEMBERS = ("majority-with-leader", "majority-without-leader")
-"""The targets that mean deciders, and members as well."""
+"""The targets that select members as well as coordinators."""
 _ANY_ONE = ("follower", WAITING, "voter", SENTINEL, "observer", "random")
 """Targets that mean any one server of a role."""
 _VIEW_FIELDS = {
@@ -139,17 +145,19 @@ _VIEW_FIELDS = {
 
 
 class Targets(NamedTuple):
+    """The hosts that a target resolved to, and a description of how, which mentions any fallback."""
+
     hosts: tuple[str, ...]
     reason: str
 
 
 def rng_of(seed: int, fault_id: str) -> random.Random:
-    """The source of every choice that the fault makes.  A string seeds alike in every process and Python version."""
+    """Returns the generator for a fault's random choices. A string seed works alike in every process and version."""
     return random.Random(f"{seed}/{fault_id}")
 
 
 def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
-    """The servers that `target` means now; none for "" and when nobody is left.  ValueError: no such target."""
+    """Resolves a target to hosts. There are none if `target` is "" or no server is left. Raises ValueError."""
     if not target:
         return Targets((), "")
     if target not in TARGETS:
@@ -167,10 +175,10 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
     return Targets(tuple(sorted(hosts, key=order.__getitem__)), f"{target} ({fallback})" if fallback else target)
 
 
-def problem(targets: str) -> str:
-    """Why these targets are not valid in any schedule; empty if they may be."""
+def syntax_problem(targets: str) -> str | None:
+    """Returns why a target or target list is invalid in any schedule, or None if its syntax is valid."""
     if targets in TARGETS:
-        return ""
+        return None
     for name in target_lists.names(targets):
         if not (name in TARGETS or target_lists.host_of(name) or target_lists.reference_of(name)):
             return (
@@ -181,12 +189,12 @@ def problem(targets: str) -> str:
             return f"{REPORTER} cannot be combined with other targets"
     if any(term.preferred and term.name not in _ANY_ONE for term in target_lists.parse(targets)):
         return f"`preferring` only works with these targets: {', '.join(_ANY_ONE)}"
-    return ""
+    return None
 
 
 def _pick_list(targets: str, view: ClusterView, rng: random.Random) -> Targets:
-    """The servers of a list, in the order of its terms."""
-    if why := problem(targets):
+    """Resolves a target list, term by term, picking no server twice. Raises ValueError if the list is invalid."""
+    if why := syntax_problem(targets):
         raise ValueError(why)
     hosts: list[str] = []
     reasons = []
@@ -202,7 +210,7 @@ def _pick_list(targets: str, view: ClusterView, rng: random.Random) -> Targets:
 
 
 def _preferred(term: target_lists.Term, view: ClusterView, excluded: set[str], rng: random.Random) -> set[str]:
-    """The servers that a term prefers, and that have the role of its word."""
+    """Returns the servers after a term's `preferring` that have the term's role and are not excluded or broken."""
     unfit = excluded | view.broken
     if term.name in ("follower", WAITING):
         unfit |= {str(view.holder if view.candidates else view.leader)}
@@ -211,7 +219,7 @@ def _preferred(term: target_lists.Term, view: ClusterView, excluded: set[str], r
 
 
 def _pick_name(name: str, view: ClusterView, excluded: set[str], rng: random.Random) -> Targets:
-    """The servers of one word, host or reference, without the `excluded`."""
+    """Resolves one role, host name or reference to hosts, leaving out the `excluded` hosts."""
     if name not in TARGETS:
         hosts = tuple(host for host in _named(name, view) if host not in excluded and host not in view.protected)
         return Targets(hosts, name if hosts else f"{name} (no such server, or it is excluded or protected)")
@@ -223,7 +231,7 @@ def _pick_name(name: str, view: ClusterView, excluded: set[str], rng: random.Ran
 
 
 def _named(name: str, view: ClusterView) -> tuple[str, ...]:
-    """The servers of a host name or a reference."""
+    """Returns the hosts that a host name or a reference such as "@f1" selects."""
     reference = target_lists.reference_of(name)
     if reference is None:
         return tuple(server for server in view.hosts if server == target_lists.host_of(name))
@@ -232,7 +240,7 @@ def _named(name: str, view: ClusterView) -> tuple[str, ...]:
 
 
 def role_of(target: str) -> str:
-    """Whom a target hits where there is a lease or deciders: `CANDIDATE`, `STORE`, or "" for any member."""
+    """Returns the group that a target selects with a lease or coordinators: `CANDIDATE`, `STORE`, or "" for any."""
     if target in (WORKING, WAITING, "candidates") or target in WITH_A_LEASE:
         return CANDIDATE
     is_store = target in (*STORE_TARGETS, "voter", "minority") or target.startswith("majority")
@@ -240,7 +248,7 @@ def role_of(target: str) -> str:
 
 
 def hosts_of(target: str, view: ClusterView) -> list[str]:
-    """The servers among which a target chooses."""
+    """Returns all hosts that a target could select, whichever server is leader."""
     if target and target not in TARGETS:
         hosts = {host for term in target_lists.parse(target) for host in _possible(term.name, view)}
         return [server for server in view.hosts if server in hosts]
@@ -254,6 +262,7 @@ def hosts_of(target: str, view: ClusterView) -> list[str]:
 
 
 def _possible(name: str, view: ClusterView) -> Sequence[str]:
+    """Returns all hosts that one role, host name or reference could select."""
     if reference := target_lists.reference_of(name):
         return view.aimed.get(reference.fault, ())
     return hosts_of(name, view) if name in TARGETS else _named(name, view)
@@ -411,21 +420,21 @@ def store_leader(view: ClusterView, candidates: Sequence[str], rng: random.Rando
 
 
 def _previous_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The candidate that acted before the acting one."""
+    """Picks the candidate that worked as leader before the current lease holder, or else a random candidate."""
     if hosts := _first(view.worked, [host for host in candidates if host != view.holder]):
         return hosts, ""
     return _pick_one(view, candidates, rng), "no previous leader: picked a random candidate"
 
 
 def _all_but_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Every candidate but `working`, also those that act beside it."""
+    """Picks every candidate except the lease holder, including any others that are also working as leader."""
     return [host for host in candidates if host != view.holder], ""
 
 
 Chooser = Callable[[ClusterView, Sequence[str], random.Random], Choice]
 
 ALIASES = {"leader": WORKING, "elected": WORKING, "follower": WAITING}
-"""Where there is a lease, these targets are other names for those."""
+"""The targets that are aliases of other targets in a run with a lease."""
 WITH_A_LEASE: dict[str, Chooser] = {
     "leader": working,
     "elected": working,
@@ -433,7 +442,7 @@ WITH_A_LEASE: dict[str, Chooser] = {
     "follower": waiting,
     "followers": _all_but_holder,
 }
-"""The targets that choose otherwise where candidates compete for a lease."""
+"""The targets that select differently in a run with a lease."""
 
 TARGETS: dict[str, Chooser] = {
     "leader": leader,
@@ -464,15 +473,17 @@ TARGETS: dict[str, Chooser] = {
 
 
 def _first(ranked: Sequence[str], candidates: Sequence[str]) -> list[str]:
+    """Returns a list with the first host in `ranked` that is among `candidates`, or [] if there is none."""
     return [host for host in ranked if host in candidates][:1]
 
 
 def _members(view: ClusterView, candidates: Sequence[str]) -> Sequence[str]:
+    """Returns the hosts in `candidates` that are cluster members, or all of them if none is."""
     return [host for host in candidates if host in view.servers] or candidates
 
 
 def _pick_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> list[str]:
-    """One of them, a voter that runs if there is one: a fault on a server that is down already changes nothing."""
+    """Picks one random host, preferring running voters, because a fault on a server that is down changes nothing."""
     for preferred in (
         [server for server in candidates if server not in view.down and server not in view.observers],
         [server for server in candidates if server not in view.down],
@@ -485,9 +496,13 @@ def _pick_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) 
 def _pick_voters(
     view: ClusterView, candidates: Sequence[str], rng: random.Random, count: int, first: Sequence[str]
 ) -> Choice:
-    """Those that come `first`, and so many voters with them.  A member that is no decider comes on top."""
+    """Picks `count` voters, starting with `first`, and returns them with a note if too few are left.
+
+    With coordinators, the hosts in `first` that are not coordinators are included in addition to `count`.
+    """
     voters = [server for server in candidates if server in view.voters and server not in first]
-    count += sum(host not in view.coordinators for host in first) if view.coordinators else 0
+    if view.coordinators:
+        count += len([host for host in first if host not in view.coordinators])
     rng.shuffle(voters)
     hosts = [*first, *voters][:count]
     return hosts, "" if len(hosts) == count else f"only {len(hosts)} of {count} are left"

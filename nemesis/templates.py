@@ -1,4 +1,4 @@
-"""The templates of all kinds of fault (`nemesis.fault_types`), and how a storm draws faults from them."""
+"""Collects the templates of all fault types (`nemesis.fault_types`), and generates random faults from them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import random
 from collections.abc import Collection, Iterator, Sequence
 from typing import TypeVar
 
-from onethrone.nemesis.fault_types.interface import Fault, FaultTemplate
+from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.grudges import FROM_STORE
 from onethrone.nemesis.schedule import with_scaled_params
@@ -15,39 +15,41 @@ from onethrone.nemesis.targets import STORE, role_of
 T = TypeVar("T")
 
 TEMPLATE_DETECT_S = 1.5
-"""The timeout for which kinds draw their parameters."""
+"""The failure detection timeout that `FaultType.pick_params` assumes. Other timeouts scale the parameters."""
 SHAPES_OF_ONE = ("isolate", "deaf", "mute")
-"""The shapes that concern only their targets, and so suit whichever server reports an event."""
+"""The shapes that involve only their targets, and so suit whichever server reports an event."""
 
 
 def deposing() -> list[FaultTemplate]:
-    """Those that surely depose the leader, if they last longer than `detect_s`."""
+    """Returns the templates that always depose the leader if they outlast the failure detection timeout."""
     return [template for fault_type in FAULT_TYPES.values() for template in fault_type.deposing]
 
 
 def others() -> list[FaultTemplate]:
-    """Those that may hit anybody."""
+    """Returns the general-purpose templates, which need not depose the leader."""
     return [template for fault_type in FAULT_TYPES.values() for template in fault_type.others]
 
 
 def permanent() -> list[FaultTemplate]:
-    """Those that separate a server so cleanly that the majority without it is healthy."""
+    """Returns the templates that separate a server so cleanly that the remaining majority is healthy."""
     return [template for fault_type in FAULT_TYPES.values() for template in fault_type.permanent]
 
 
-def alone() -> list[FaultTemplate]:
-    """Those that damage a server permanently."""
-    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.alone]
+def permanent_damage_templates() -> list[FaultTemplate]:
+    """Returns the templates that permanently damage a server's data."""
+    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.permanent_damage]
 
 
 def with_coordinators(usual: Sequence[FaultTemplate], servers: int, coordinators: int) -> list[FaultTemplate]:
-    """These templates for so many servers, with so many deciders on hosts of their own.
+    """Adapts templates to a primary with replicas (`servers` in total) and coordinators on separate hosts.
 
-    What hits a follower also hits a decider, and what hits all links of the leader also hits only those to the
-    deciders.  A service gets no fault for which it would have to be prepared.
+    A template for a follower gets a copy for a coordinator. A template that isolates the leader gets a copy that
+    affects only its links to the coordinators. Templates are dropped if they need more hosts, or if they target a
+    coordinator with a fault that it does not support or that needs setup before it starts.
     """
-    more = [one._replace(targets="voter") for one in usual if one.targets == "follower"]
-    more += [one._replace(shape=FROM_STORE) for one in usual if (one.targets, one.shape) == ("leader", "isolate")]
+    more = [template._replace(targets="voter") for template in usual if template.targets == "follower"]
+    isolating = [template for template in usual if (template.targets, template.shape) == ("leader", "isolate")]
+    more += [template._replace(shape=FROM_STORE) for template in isolating]
 
     def is_possible(template: FaultTemplate) -> bool:
         fault_type = FAULT_TYPES[template.type]
@@ -59,24 +61,26 @@ def with_coordinators(usual: Sequence[FaultTemplate], servers: int, coordinators
     return list(filter(is_possible, [*usual, *more]))
 
 
-def fault_of(rng: random.Random, template: FaultTemplate, timeout_s: float, for_s: float | None = None) -> Fault:
-    """A fault at time 0, with its parameters in milliseconds scaled to a system that has this timeout."""
+def generate_fault(
+    rng: random.Random, template: FaultTemplate, timeout_s: float, for_s: float | None = None
+) -> FaultSpec:
+    """Generates a fault from a template, at time 0 and without an id. Its parameters are scaled to `timeout_s`."""
     params = FAULT_TYPES[template.type].pick_params(rng, template.variant)
-    fault = Fault("", template.type, 0.0, for_s and round(for_s, 3), template.targets, template.shape, params)
-    return sized(fault, timeout_s)
+    fault = FaultSpec("", template.type, 0.0, for_s and round(for_s, 3), template.targets, template.shape, params)
+    return scale_to_timeout(fault, timeout_s)
 
 
-def sized(fault: Fault, timeout_s: float) -> Fault:
-    """A drawn fault, with its parameters in milliseconds scaled to a system that has this timeout.
+def scale_to_timeout(fault: FaultSpec, timeout_s: float) -> FaultSpec:
+    """Returns a generated fault with its millisecond parameters scaled to a system's failure detection timeout.
 
-    >>> sized(Fault("f1", "reorder", 0, params={"percent": 5, "delay_ms": 100}), 15).params
+    >>> scale_to_timeout(FaultSpec("f1", "reorder", 0, params={"percent": 5, "delay_ms": 100}), 15).params
     {'percent': 5, 'delay_ms': 1000}
     """
     return with_scaled_params(fault, timeout_s / TEMPLATE_DETECT_S)
 
 
-def shuffles(rng: random.Random, items: Sequence[T]) -> Iterator[T]:
-    """The items without end, each once before any comes twice.  Nothing if there are none."""
+def endless_shuffle(rng: random.Random, items: Sequence[T]) -> Iterator[T]:
+    """Yields the items in random order, again and again, each once per pass. Yields nothing if there are none."""
     while items:
         yield from rng.sample(items, len(items))
 
@@ -84,6 +88,9 @@ def shuffles(rng: random.Random, items: Sequence[T]) -> Iterator[T]:
 def pool(
     rng: random.Random, templates: Sequence[FaultTemplate], fault_types: Collection[str]
 ) -> Iterator[FaultTemplate]:
-    """The templates of these kinds without end.  The kinds take turns, and so do the templates of each."""
+    """Returns an endless random stream of the templates of these fault types.
+
+    The fault types take turns, and so do the templates of each type. The stream is empty if no template matches.
+    """
     by_type = ([template for template in templates if template.type == fault_type] for fault_type in fault_types)
-    return map(next, shuffles(rng, [shuffles(rng, own) for own in by_type if own]))
+    return map(next, endless_shuffle(rng, [endless_shuffle(rng, own) for own in by_type if own]))

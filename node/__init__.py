@@ -1,4 +1,4 @@
-"""An election server: ZooKeeper's leader election and epoch protocol as a pure core, and the TCP agent around it.
+"""The built-in server: ZooKeeper's election and epoch protocol as a pure core, and the TCP agent that runs it.
 
-Standard library only, Python 3.9 and later: this folder is what lands on a host.
+This folder is copied to the hosts, so it may use only the standard library of Python 3.9.
 """

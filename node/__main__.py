@@ -16,12 +16,15 @@ from onethrone.node.zoo_cfg import load
 
 
 class _Parser(argparse.ArgumentParser):
+    """An argument parser that reports errors in one line, with the exit code `EXIT_USAGE`."""
+
     def error(self, message: str) -> NoReturn:
+        """Prints a usage error and exits."""
         self.exit(EXIT_USAGE, "%s: %s; see %s --help\n" % (self.prog, message, self.prog))
 
 
 def main(arguments: Optional[List[str]] = None) -> int:
-    """Run the command, and return its exit code."""
+    """Runs the server's command line, and returns the exit code."""
     code = _run(arguments)
     try:
         sys.stderr.flush()
@@ -31,6 +34,7 @@ def main(arguments: Optional[List[str]] = None) -> int:
 
 
 def _run(arguments: Optional[List[str]]) -> int:
+    """Parses the arguments, loads the configuration, and serves until stopped. Returns the exit code."""
     parser = _Parser(prog="onethrone-node", description="A leader election server, wire-compatible with ZooKeeper 3.8.")
     commands = parser.add_subparsers(dest="command", required=True, parser_class=_Parser)
     command = commands.add_parser("serve", help="run one server of the ensemble until SIGTERM")
@@ -59,7 +63,7 @@ def _run(arguments: Optional[List[str]]) -> int:
 
 
 def _print_error(code: int, text: str) -> int:
-    """Print the error, shortened (it may quote a line of megabytes), and return the exit code."""
+    """Prints an error, shortened if very long. Returns `code`, or `EXIT_DISK` if stderr cannot be written."""
     if len(text) > 1000:
         text = text[:400] + " ... " + text[-400:]
     try:

@@ -1,4 +1,4 @@
-"""What a server knows of itself and of its ensemble.  `node.zoo_cfg` reads it from a file."""
+"""The configuration of a server and its cluster. `node.zoo_cfg` reads it from a file."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ MAX_CLIENTS = 256
 
 
 @dataclass(frozen=True)
-class Member:
+class EnsembleMember:
     """One `server.<sid>=host:quorumPort:electionPort[:role]` line."""
 
     sid: int
@@ -28,19 +28,21 @@ class Member:
 
     @property
     def quorum_address(self) -> Address:
+        """The host and port on which this server accepts learners while it leads."""
         return (self.host, self.quorum_port)
 
     @property
     def election_address(self) -> Address:
+        """The host and port on which this server receives votes."""
         return (self.host, self.election_port)
 
 
 @dataclass(frozen=True)
-class Config:
-    """What a server knows of itself and of its ensemble.  Times are in milliseconds, limits in ticks."""
+class ServerConfig:
+    """The configuration of one server and its cluster. Times are in milliseconds, and limits are in ticks."""
 
     sid: int
-    members: Tuple[Member, ...]
+    members: Tuple[EnsembleMember, ...]
     tick_ms: int = 3000
     init_limit: int = 10
     sync_limit: int = 5
@@ -70,13 +72,16 @@ class Config:
 
     @property
     def voters(self) -> FrozenSet[int]:
+        """The sids of the members that vote, that is, all except observers."""
         return frozenset(m.sid for m in self.members if m.role == PARTICIPANT)
 
-    def member(self, sid: int) -> Optional[Member]:
+    def member(self, sid: int) -> Optional[EnsembleMember]:
+        """Returns the member with this sid, or None if it is not in the configuration."""
         return next((m for m in self.members if m.sid == sid), None)
 
     @property
     def is_observer(self) -> bool:
+        """Whether this server is configured as an observer."""
         me = self.member(self.sid)
         return me is not None and me.role == OBSERVER
 
@@ -91,4 +96,5 @@ class Config:
 
 
 def _int32(value: int) -> int:
+    """Wraps a number around to a signed 32-bit integer, as Java's int overflow does."""
     return (value + 2**31) % 2**32 - 2**31

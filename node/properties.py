@@ -36,7 +36,7 @@ _TRIMMED = "".join(map(chr, range(33)))
 
 
 class ConfigError(Exception):
-    """What is wrong (`problem`), where (`file`, `line` 0 when it is the file as a whole, `key`), and what to do."""
+    """An invalid configuration, with its location, `problem` and `remedy`. `line` is 0 for the file as a whole."""
 
     def __init__(self, file: str, line: int, key: str, problem: str, remedy: str) -> None:
         location = printable(file) + (":%d" % line if line else "") + (": " + printable(key) if key else "")
@@ -58,10 +58,11 @@ class Property(NamedTuple):
         return trim(self.value)
 
     def error(self, problem: str, remedy: str) -> ConfigError:
+        """Returns a ConfigError that points to this property's file, line and key."""
         return ConfigError(self.file, self.line, self.key, problem, remedy)
 
     def number(self, bits: int = INT) -> int:
-        """The trimmed value as an int or a long; `ConfigError` if it is none."""
+        """Returns the value as a Java int, or as a long if `bits` is `LONG`. Raises ConfigError if it is not one."""
         value = number(self.trimmed, bits)
         if value is None:
             limits = "from -2^%d to 2^%d-1" % (bits, bits)
@@ -69,7 +70,7 @@ class Property(NamedTuple):
         return value
 
     def flag(self) -> bool:
-        """The trimmed value as true or false; `ConfigError` if it is neither."""
+        """Returns the value as a boolean. Raises ConfigError unless it is "true" or "false", in any case."""
         value = self.trimmed.upper()  # equalsIgnoreCase
         if value not in ("TRUE", "FALSE"):
             raise self.error("%s is neither true nor false" % quoted(self.trimmed), "write true or false")
@@ -77,7 +78,7 @@ class Property(NamedTuple):
 
 
 def read(path: str) -> Dict[str, Property]:
-    """The properties of a file, by key.  Raises `ConfigError`; its key is empty when the file cannot be read."""
+    """Returns the properties of a file by key. Raises ConfigError if the file is unreadable, too large or malformed."""
     try:
         with open(path, "rb") as file:
             data = file.read(MAX_BYTES + 1)
@@ -93,7 +94,7 @@ def read(path: str) -> Dict[str, Property]:
 
 
 def parse(data: bytes, path: str) -> Iterator[Property]:
-    """Every property of the file, in its order."""
+    """Yields each property in the contents of a file, in order. `path` is only used to name the location."""
     for line, text in _logical_lines(data.decode("latin-1")):
         end, start = _separate(text)
         parts = []
@@ -107,7 +108,7 @@ def parse(data: bytes, path: str) -> Iterator[Property]:
 
 
 def _logical_lines(text: str) -> Iterator[Tuple[int, str]]:
-    """Lines after joining, without comments and blank ones, and the number of the first line of each (LineReader)."""
+    """Yields (line number, text) for each line, joining continuations and skipping comments and blanks (LineReader)."""
     starts = [0] + [match.end() for match in re.finditer(r"\r\n|\r|\n", text)]
     at = 0
     while at < len(text):
@@ -117,7 +118,9 @@ def _logical_lines(text: str) -> Iterator[Tuple[int, str]]:
 
 
 def _logical_line(text: str, at: int) -> Tuple[int, int, Optional[str]]:
-    """Where the next logical line starts and ends, and its text: None if it is blank or a comment."""
+    """Reads the line at offset `at` with its continuations. Returns its start, end and text (None if blank or a
+    comment).
+    """
     line, first, end = "", at, at
     while True:
         match = _PHYSICAL_LINE.match(text, end)
@@ -136,7 +139,7 @@ def _logical_line(text: str, at: int) -> Tuple[int, int, Optional[str]]:
 
 
 def _separate(text: str) -> Tuple[int, int]:
-    """Where the key ends, and where the value starts (Properties.load0)."""
+    """Returns the offsets in a line at which the key ends and the value starts (Properties.load0)."""
     end, separated = 0, False
     while end < len(text) and text[end] not in "=:" + _WHITE:
         end += 2 if text[end] == "\\" else 1
@@ -149,6 +152,7 @@ def _separate(text: str) -> Tuple[int, int]:
 
 
 def _unescape(text: str) -> str:
+    """Replaces Java's backslash escapes with their characters. Raises ValueError for a malformed Unicode escape."""
     if "\\" not in text:
         return text
     result: List[str] = []
@@ -174,12 +178,12 @@ def _unescape(text: str) -> str:
 
 
 def trim(text: str) -> str:
-    """String.trim: without the characters up to U+0020 at both ends."""
+    """Removes spaces and control characters (up to U+0020) from both ends, like Java's String.trim."""
     return text.strip(_TRIMMED)
 
 
 def split(text: str, separator: str) -> List[str]:
-    """String.split: without the empty parts at the end, though an empty text has one part."""
+    """Splits text like Java's String.split: trailing empty parts are dropped, but empty text gives one part."""
     parts = text.split(separator)
     while parts and not parts[-1] and text:
         parts.pop()
@@ -187,8 +191,10 @@ def split(text: str, separator: str) -> List[str]:
 
 
 def number(text: str, bits: int) -> Optional[int]:
-    """Integer.parseInt (31 bits) or Long.parseLong (63): None if the text is no number, or one out of range."""
-    negative, digits = text[:1] == "-", text[1:] if text[:1] in ("-", "+") else text
+    """Parses text like Integer.parseInt (`bits` is 31) or Long.parseLong (63). None if invalid or out of range."""
+    negative = text[:1] == "-"
+    digits = text[1:] if text[:1] in ("-", "+") else text
+    # Java reads UTF-16 units one at a time, so it rejects digits above U+FFFF.
     values = [unicodedata.decimal(c, -1) if c <= "\uffff" else -1 for c in digits]
     if not values or min(values) < 0:
         return None
@@ -201,16 +207,17 @@ def number(text: str, bits: int) -> Optional[int]:
 
 
 def escaped(value: str) -> str:
-    """The value as it is written into a file: ASCII, whatever it holds."""
+    """Returns a value as ASCII for a properties file, with Unicode escapes for spaces, backslashes and non-ASCII."""
     data = value.encode("utf-16-be", "surrogatepass")
     units = [data[at] << 8 | data[at + 1] for at in range(0, len(data), 2)]
     return "".join(chr(unit) if 33 <= unit <= 126 and unit != 92 else "\\u%04x" % unit for unit in units)
 
 
 def quoted(text: str) -> str:
-    """The text in quotation marks, on one line, without control characters, and not too long to read."""
+    """Returns the text in quotation marks for an error message, escaped and shortened to 80 characters."""
     return repr(text if len(text) <= 80 else text[:77] + "...")
 
 
 def printable(text: str) -> str:
+    """Returns the text unchanged if it is printable, and otherwise escaped and shortened."""
     return text if text.isprintable() else quoted(text)[1:-1]

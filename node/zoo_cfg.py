@@ -1,4 +1,4 @@
-"""ZooKeeper's own `zoo.cfg` and `myid`, read into a `Config`.
+"""ZooKeeper's own `zoo.cfg` and `myid`, read into a `ServerConfig`.
 
 `load(path)` reads a file of Java properties (`node.properties`), the file that its `dynamicConfigFile` names, and
 `<dataDir>/myid`.  As in ZooKeeper, relative paths are relative to the working directory.  Example:
@@ -17,7 +17,7 @@ ZooKeeper accepts is accepted, in one of three ways:
 
 1.  This server does what the file asks for.
 2.  A key that ZooKeeper knows or makes a system property, and this server does not implement, is ignored.  Each has a
-    line in `Config.other`, for the log.
+    line in `ServerConfig.other`, for the log.
 3.  What would change the protocol or the quorum, and is not implemented (TLS, SASL, several addresses, reconfiguration,
     a standalone server), is refused.  docs/node/deviations.md lists all of it.
 
@@ -32,7 +32,7 @@ import re
 from typing import Dict, FrozenSet, List, Optional, Tuple
 
 from onethrone.node import properties
-from onethrone.node.config import MAX_CLIENTS, OBSERVER, PARTICIPANT, Config, Member
+from onethrone.node.config import MAX_CLIENTS, OBSERVER, PARTICIPANT, EnsembleMember, ServerConfig
 from onethrone.node.properties import INT, LONG, ConfigError, Property, number, printable, quoted, split, trim
 from onethrone.node.wire.messages import Address
 
@@ -86,8 +86,10 @@ _IGNORED = {
 """What this server does instead of what a key asks for."""
 
 
-def load(path: str) -> Config:
-    """The configuration in the file `path`, with the sid of its data folder's `myid`.  Raises `ConfigError`."""
+def load(path: str) -> ServerConfig:
+    """Reads the zoo.cfg at `path` and the `myid` file in its dataDir, and returns the configuration. Raises
+    ConfigError.
+    """
     settings = _read_settings(path)
     ints, flags = _parse_values(settings)
     dynamic = settings.get("dynamicConfigFile")
@@ -112,10 +114,10 @@ def load(path: str) -> Config:
     notes = _notes(settings)
     numbers = {name: _system_int(settings[key]) for key, (name, _) in _SYSTEM_INTS.items() if key in settings}
     words = settings.get("4lw.commands.whitelist")
-    config = Config(
+    config = ServerConfig(
         sid=sid,
         members=members,
-        tick_ms=ints.get("tickTime", Config.tick_ms),
+        tick_ms=ints.get("tickTime", ServerConfig.tick_ms),
         init_limit=ints["initLimit"],
         sync_limit=ints["syncLimit"],
         groups=groups,
@@ -126,9 +128,9 @@ def load(path: str) -> Config:
         four_letter_words=None if words is None or "*" in words.value else _words(words.value),
         min_session_timeout=_session_timeout(ints, "minSessionTimeout"),
         max_session_timeout=_session_timeout(ints, "maxSessionTimeout"),
-        max_client_connections=ints.get("maxClientCnxns", Config.max_client_connections),
+        max_client_connections=ints.get("maxClientCnxns", ServerConfig.max_client_connections),
         other=notes,
-        connect_timeout_ms=ints.get("cnxTimeout", Config.connect_timeout_ms),
+        connect_timeout_ms=ints.get("cnxTimeout", ServerConfig.connect_timeout_ms),
         **{name: value for name, value in numbers.items() if value is not None},
     )
     _check_session_timeouts(config, path, settings)
@@ -136,7 +138,7 @@ def load(path: str) -> Config:
 
 
 def _read_settings(path: str) -> Dict[str, Property]:
-    """The file's properties, by their trimmed keys."""
+    """Returns the file's properties by their trimmed keys. Raises ConfigError if two keys differ only in whitespace."""
     settings: Dict[str, Property] = {}
     for entry in properties.read(path).values():
         key = trim(entry.key)
@@ -149,7 +151,8 @@ def _read_settings(path: str) -> Dict[str, Property]:
     return settings
 
 
-def _check_session_timeouts(config: Config, path: str, settings: Dict[str, Property]) -> None:
+def _check_session_timeouts(config: ServerConfig, path: str, settings: Dict[str, Property]) -> None:
+    """Raises ConfigError if the minimum session timeout is larger than the maximum."""
     shortest, longest = config.session_timeouts
     if shortest > longest:
         key = next((key for key in ("minSessionTimeout", "maxSessionTimeout", "tickTime") if key in settings), "")
@@ -159,13 +162,13 @@ def _check_session_timeouts(config: Config, path: str, settings: Dict[str, Prope
 
 
 def _parse_values(settings: Dict[str, Property]) -> Tuple[Dict[str, int], Dict[str, bool]]:
-    """The numbers and the flags.  Raises `ConfigError` for what ZooKeeper refuses or this server does not support."""
+    """Returns the integer and the boolean settings, by key. Raises ConfigError for invalid or unsupported values."""
     ints = {key: settings[key].number() for key in _INTS if key in settings}
     for key in _LONGS:
         if key in settings:
-            settings[key].number(LONG)
+            settings[key].number(LONG)  # only validated, because this server does not use the value
     flags = {key: settings[key].flag() for key in _FLAGS if key in settings}
-    for key, (is_wrong, problem, remedy) in {
+    checks = {
         **{
             key: (flags.get(key), description + _NOT_SUPPORTED, "set it to false")
             for key, description in _UNSUPPORTED.items()
@@ -185,7 +188,8 @@ def _parse_values(settings: Dict[str, Property]) -> Tuple[Dict[str, int], Dict[s
             "remove the line, here and on the observers",
         ),
         "oraclePath": (True, "the two-server oracle" + _NOT_SUPPORTED, "remove the line"),
-    }.items():
+    }
+    for key, (is_wrong, problem, remedy) in checks.items():
         if is_wrong and key in settings:
             raise settings[key].error(problem, remedy)
     version = settings.get("version")
@@ -198,24 +202,23 @@ def _parse_values(settings: Dict[str, Property]) -> Tuple[Dict[str, int], Dict[s
 
 
 def _session_timeout(ints: Dict[str, int], key: str) -> Optional[int]:
+    """Returns the session timeout under `key` in ms, or None if it is not set or is -1, which means the default."""
     value = ints.get(key, -1)
     return None if value == -1 else value
 
 
 def _notes(settings: Dict[str, Property]) -> Dict[str, str]:
-    """What is ignored, and what this server does instead."""
+    """Returns a log warning for each setting that this server ignores or caps, by key."""
     notes: Dict[str, str] = {}
     known_keys = {*_INTS, *_LONGS, *_FLAGS, *_TEXTS, *_SYSTEM_INTS}
     for key, entry in settings.items():
         text = ""
         if key in _IGNORED:
-            text = "is ignored: " + _IGNORED[key] if key not in _FLAGS or entry.flag() else ""
+            if key not in _FLAGS or entry.flag():  # a flag that is off asks for nothing
+                text = "is ignored: " + _IGNORED[key]
         elif key == "maxClientCnxns":
-            text = (
-                ""
-                if 0 < entry.number() <= MAX_CLIENTS
-                else "is capped at %d, this server's limit for all clients together" % MAX_CLIENTS
-            )
+            capped = "is capped at %d, this server's limit for all clients together" % MAX_CLIENTS
+            text = "" if 0 < entry.number() <= MAX_CLIENTS else capped
         elif key == "syncEnabled":
             text = "" if entry.flag() else "is ignored: an observer stores what the leader sends"
         elif key.startswith("metricsProvider."):
@@ -230,7 +233,10 @@ def _notes(settings: Dict[str, Property]) -> Dict[str, str]:
 
 
 def _system_int(entry: Property) -> Optional[int]:
-    """A number that ZooKeeper reads with Integer.getInteger: None where it takes the default instead."""
+    """Parses a setting as Integer.getInteger does. Returns None if ZooKeeper would use the default instead.
+
+    Raises ConfigError if the value is below the setting's minimum.
+    """
     value = _decode_int(entry.trimmed)
     if value is None or (trim(entry.key) == "electionPortBindRetry" and value < 0):
         return None
@@ -241,18 +247,26 @@ def _system_int(entry: Property) -> Optional[int]:
 
 
 def _decode_int(text: str) -> Optional[int]:
-    """Integer.decode: decimal, 0x1f, #1f, or octal with a leading 0."""
+    """Parses an int as Java's Integer.decode does (31, 0x1f, #1f or 037). Returns None if invalid or too large."""
     match = re.fullmatch(r"([+-]?)(?:(0[xX]|#)([0-9a-fA-F]{1,9})|0([0-7]{1,12})|([1-9][0-9]{0,9}|0))", text)
     if match is None:
         return None
     sign, _, hexadecimal, octal, decimal = match.groups()
-    value = int(hexadecimal, 16) if hexadecimal else int(octal, 8) if octal else int(decimal)
+    if hexadecimal:
+        value = int(hexadecimal, 16)
+    elif octal:
+        value = int(octal, 8)
+    else:
+        value = int(decimal)
     value = -value if sign == "-" else value
     return value if -_MAX_INT - 1 <= value <= _MAX_INT else None
 
 
 def _dynamic_lines(dynamic: Property, path: str, settings: Dict[str, Property]) -> List[Property]:
-    """The properties of the dynamic file.  With it, the servers and their groups may not be in the static one."""
+    """Returns the properties in the dynamicConfigFile.
+
+    Raises ConfigError if a line is in the wrong one of the two files, or if a reconfiguration is in progress.
+    """
     for key, entry in settings.items():
         if key.startswith(("server.", "group", "weight")):
             raise entry.error("this line belongs in the dynamicConfigFile", "move the line there")
@@ -280,7 +294,10 @@ def _dynamic_lines(dynamic: Property, path: str, settings: Dict[str, Property]) 
 
 
 def _numbered(lines: List[Property], prefix: str, description: str) -> List[Tuple[int, Property]]:
-    """The properties `<prefix>.<number>`, in order of the numbers.  ZooKeeper lets text stand before the dot."""
+    """Returns (number, property) for each key `<prefix>.<number>`, in file order. Raises ConfigError for a bad number.
+
+    As in ZooKeeper, any text may come between the prefix and the dot. `description` names the number in errors.
+    """
     by_number: Dict[int, Property] = {}
     for entry in lines:
         if not entry.key.startswith(prefix):
@@ -297,21 +314,24 @@ def _numbered(lines: List[Property], prefix: str, description: str) -> List[Tupl
     return list(by_number.items())
 
 
-def _members(lines: List[Property], path: str) -> Tuple[Member, ...]:
+def _members(lines: List[Property], path: str) -> Tuple[EnsembleMember, ...]:
+    """Returns the cluster's members from the `server.N` lines. Raises ConfigError if none is a participant."""
     members = tuple(_parse_member(sid, entry) for sid, entry in _numbered(lines, "server.", "server id"))
     if not any(member.role == PARTICIPANT for member in members):
         raise ConfigError(path, 0, "server.N", "there is no participant", "add server.N=host:2888:3888 lines")
     return members
 
 
-def _check_standalone(members: Tuple[Member, ...], standalone_enabled: bool, lines: List[Property]) -> None:
+def _check_standalone(members: Tuple[EnsembleMember, ...], standalone_enabled: bool, lines: List[Property]) -> None:
+    """Raises ConfigError if observers are configured with a single participant while standalone mode is enabled."""
     participants = [member for member in members if member.role == PARTICIPANT]
     if standalone_enabled and len(participants) == 1 and len(members) > 1:
         entry = next(line for line in lines if line.key.startswith("server."))
         raise entry.error("observers are configured with only one participant", "write standaloneEnabled=false")
 
 
-def _parse_member(sid: int, entry: Property) -> Member:
+def _parse_member(sid: int, entry: Property) -> EnsembleMember:
+    """Parses one `server.N=host:quorumPort:electionPort[:role][;[host:]clientPort]` line. Raises ConfigError."""
     remedy = "write server.%d=host:quorumPort:electionPort[:role][;[host:]clientPort]" % sid
     sections = split(entry.value, ";")
     servers = split(sections[0], "|") if sections else []
@@ -338,13 +358,17 @@ def _parse_member(sid: int, entry: Property) -> Member:
     for host in (parts[0], client[0] if client is not None else parts[0]):
         if not host or not host.isprintable() or " " in host:
             raise entry.error("%s is not the name or address of a host" % quoted(host), remedy)
-    return Member(sid, parts[0], quorum_port, election_port, role, client)
+    return EnsembleMember(sid, parts[0], quorum_port, election_port, role, client)
 
 
 def _groups(
-    lines: List[Property], members: Tuple[Member, ...]
+    lines: List[Property], members: Tuple[EnsembleMember, ...]
 ) -> Tuple[Tuple[Tuple[int, FrozenSet[int]], ...], Tuple[Tuple[int, int], ...]]:
-    """group.G=1:2:3 and weight.N=w lines; either kind makes the quorum hierarchical (QuorumHierarchical)."""
+    """Returns the (group id, sids) and (sid, weight) pairs of a hierarchical quorum, from `group.G` and `weight.N`
+    lines.
+
+    If there is any such line, every participant must be in exactly one group. Raises ConfigError.
+    """
     participants = [member.sid for member in members if member.role == PARTICIPANT]
     groups: List[Tuple[int, FrozenSet[int]]] = []
     group_of: Dict[int, int] = {}
@@ -371,14 +395,19 @@ def _groups(
 
 
 def _weight(entry: Property) -> int:
+    """Returns the value of a `weight.N` line. Raises ConfigError unless it is a non-negative int."""
     weight = number(entry.value, LONG)
     if weight is None or not 0 <= weight <= _MAX_INT:
         raise entry.error("%s is not a whole number from 0 to 2^31-1" % quoted(entry.value), "correct the value")
     return weight
 
 
-def _client_address(settings: Dict[str, Property], ints: Dict[str, int], me: Member) -> Optional[Address]:
-    """Where clients connect: as the server's own line says, else as clientPort and clientPortAddress do."""
+def _client_address(settings: Dict[str, Property], ints: Dict[str, int], me: EnsembleMember) -> Optional[Address]:
+    """Returns the address on which to listen for clients, or None if there is no client port.
+
+    It comes from the server's own `server.N` line, or else from clientPort and clientPortAddress. Raises ConfigError if
+    they conflict.
+    """
     number_, host = ints.get("clientPort", 0), settings.get("clientPortAddress")
     if number_ == 0:
         if host is not None:
@@ -406,7 +435,7 @@ def _client_address(settings: Dict[str, Property], ints: Dict[str, int], me: Mem
 
 
 def _address(host: str) -> str:
-    """One spelling for each address."""
+    """Returns the canonical spelling of an IP address, or a host name in lowercase, for comparisons."""
     try:
         return str(ipaddress.ip_address(host))
     except ValueError:
@@ -414,6 +443,7 @@ def _address(host: str) -> str:
 
 
 def _read_myid(data_dir: str) -> int:
+    """Returns this server's id from the `myid` file in `data_dir`. Raises ConfigError."""
     path = os.path.join(data_dir, "myid")
     remedy = "write this server's number, the N of its server.N line, into it"
     try:
@@ -430,7 +460,10 @@ def _read_myid(data_dir: str) -> int:
 
 
 def _host_and_ports(text: str) -> Optional[List[str]]:
-    """ "[fd00::1]:2888:3888" to ["fd00::1", "2888", "3888"] (ConfigUtils.getHostAndPort); None where that fails."""
+    """Splits "[fd00::1]:2888:3888" into ["fd00::1", "2888", "3888"], like ConfigUtils.getHostAndPort.
+
+    Returns None if the closing bracket or the ports after it are missing.
+    """
     if not text.startswith("["):
         return split(text, ":")
     bracket = text.find("]")
@@ -440,9 +473,11 @@ def _host_and_ports(text: str) -> Optional[List[str]]:
 
 
 def _port(text: str) -> Optional[int]:
+    """Returns the text as a port number, or None unless it is a number from 1 to 65535."""
     port = number(text, INT)
     return port if port is not None and 1 <= port <= 65535 else None
 
 
 def _words(text: str) -> FrozenSet[str]:
+    """Returns the four-letter words in a comma-separated whitelist, plus `srvr`, which is always allowed."""
     return frozenset(word.strip() for word in text.split(",")) | {"srvr"}

@@ -103,6 +103,7 @@ def add_aliases(module: dict[str, Any], *other_classes: type) -> None:
 
 
 def _add_class_aliases(cls: Any) -> None:
+    """Adds deprecated attribute aliases to one of our classes, and makes its methods accept old keywords."""
     if "_has_old_names" in vars(cls) or not cls.__module__.startswith("onethrone."):
         return
     owner, attributes = cls.__name__, _attributes_of(cls.__name__)
@@ -120,6 +121,8 @@ def _add_class_aliases(cls: Any) -> None:
 
 
 def _alias(owner: str, old: str, new: str) -> property:
+    """Returns a property for the attribute `old` of class `owner` that warns and forwards to `new`."""
+
     def read(instance: object) -> Any:
         warn(f"{owner}.{old}", new)
         value = getattr(instance, new)
@@ -135,6 +138,7 @@ def _alias(owner: str, old: str, new: str) -> property:
 
 
 def _accepting_old_keywords(function: Callable[..., Any], owner: str) -> Callable[..., Any]:
+    """Wraps a function so that old keywords and old argument values are translated, with a warning."""
     parameters = list(inspect.signature(function).parameters.values())
     positional = [one.name for one in parameters if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
 
@@ -153,6 +157,7 @@ def _accepting_old_keywords(function: Callable[..., Any], owner: str) -> Callabl
 
 
 def _has_old_arguments(owner: str) -> bool:
+    """Returns True if the named function, method or class has renamed keywords or renamed argument values."""
     return bool(_keywords_of(owner) or _values_of(owner))
 
 
@@ -168,7 +173,7 @@ def _values_of(owner: str) -> dict[str, dict[str, str]]:
 
 @functools.cache
 def _attributes_of(owner: str) -> dict[str, str]:
-    """Returns the entries "OWNER.old" of the table, as old name and new name."""
+    """Maps the old names of a class's renamed attributes to the new names."""
     return {
         old.removeprefix(f"{owner}."): new.rpartition(".")[2]
         for old, new in _old_names.PYTHON_NAMES.items()
@@ -178,7 +183,7 @@ def _attributes_of(owner: str) -> dict[str, str]:
 
 @functools.cache
 def _keywords_of(owner: str) -> dict[str, str]:
-    """Returns the entries "OWNER(old)" of the table, as old name and new name."""
+    """Maps the old names of the renamed keywords of a function, method or class to the new names."""
     return {
         old.removeprefix(f"{owner}(")[:-1]: new.partition("(")[2][:-1]
         for old, new in _old_names.PYTHON_NAMES.items()

@@ -12,7 +12,7 @@ names. Translation has two steps:
 >>> plan
 {'name': 'cut-clients', 'nemesis': {'faults': ['kill', 'isolate-clients']}}
 
-This module prints nothing. For the files that users write, `harness.common.toml` prints the deprecation notice.
+This module prints nothing. For the files that users write, `harness.formats.toml` prints the deprecation notice.
 """
 
 from __future__ import annotations
@@ -140,6 +140,7 @@ def as_written(path: KeyPath, renames: Sequence[Rename]) -> KeyPath:
 
 
 def _rename_keys(document: Any, keys: Mapping[str, str], all_keys: Mapping[str, str]) -> Iterator[Rename]:
+    """Renames the document's old `keys` in place, and yields each rename. `all_keys` is the format's full table."""
     # The longest paths go first, while the tables above them still have their old names.
     for old_path in sorted(keys, key=lambda path: -path.count(".")):
         old, new = old_path.split("."), keys[old_path].split(".")
@@ -187,7 +188,7 @@ def _move(table: Table, old: Sequence[str], new: Sequence[str], rename: Rename) 
 
 
 def _rename_in_place(table: Table, old: str, new: str) -> None:
-    """Keeps the order of the keys, because some tables, such as the results of a run, are shown in that order."""
+    """Renames a key without changing its position, because some tables are displayed in their stored order."""
     items = [(new if key == old else key, value) for key, value in table.items()]
     table.clear()
     table.update(items)
@@ -197,6 +198,7 @@ def _rename_in_place(table: Table, old: str, new: str) -> None:
 
 
 def _rename_values(document: Any, places: Mapping[str, Mapping[str, str]]) -> Iterator[Rename]:
+    """Replaces old names in place at each dotted path in `places`, and yields each rename."""
     for place, names in places.items():
         *parents, last = place.split(".")
         for at, table in _tables_at(document, parents):
@@ -222,6 +224,7 @@ def _rename_strings(table: Table, key: str, names: Mapping[str, str]) -> Iterato
 
 
 def _rename_named_keys(table: Table, at: KeyPath, names: Mapping[str, str]) -> Iterator[Rename]:
+    """Renames the keys of a table that are old names, and yields each rename. `at` is the table's path."""
     for old in [key for key in table if key in names]:
         rename = Rename((*at, old), (*at, names[old]))
         _move(table, [old], [names[old]], rename)
@@ -249,6 +252,7 @@ def _tables_at(document: Any, path: Sequence[str]) -> list[tuple[KeyPath, Table]
 
 
 def _matching_keys(table: Table, part: str) -> list[str]:
+    """Returns the table's keys that match one part of a path: all keys for "*", or else that key if it exists."""
     if part == "*":
         return list(table)
     return [part] if part in table else []

@@ -1,15 +1,15 @@
-"""The working part of the pytest plug-in: which cluster a test gets, and how its verdict becomes the test's outcome.
+"""Implements the pytest plug-in: gives each test a cluster, and turns the verdict into the test's outcome.
 
-    setup      the fixture starts a cluster, or finds the shared one
-    call       the test runs; then `check` heals the cluster and judges it, so a violation is a failure and no error
-    teardown   the user's fixtures end; then the cluster ends, or recovers for the next test
+    setup      the fixture starts a cluster, or reuses the shared cluster
+    call       the test runs, and `check` heals and checks the cluster, so a violation is a failure, not an error
+    teardown   the user's fixtures end, and then the cluster stops, or recovers for the next test
 
 The rules:
 
 1.  Options come from the ini file, then the markers from the outermost to the closest, then the command line.
-2.  A process has one cluster at a time.  Tests share it while they have the same options and the same scope.
-3.  A shared cluster ends early if it broke a promise, lost its controller or does not recover.  pytest then tears down
-    the fixtures that depend on it, and sets them up again for the next test.
+2.  A process has one cluster at a time. Tests share it while they have the same options and the same scope.
+3.  A shared cluster stops early if it violated a guarantee, lost its controller or does not recover. pytest then tears
+    down the fixtures that depend on it, and sets them up again for the next test.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ from onethrone import _old_api
 from onethrone.api import Run
 from onethrone.cluster import Cluster, describe_inconclusive
 from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, UsageError, WaitTimeout
-from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.plan import candidate_options, supplies
 from onethrone.harness.results import folder as folders
+from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.systems import notation
 from onethrone.nemesis import SEED_MAX
 
@@ -73,19 +73,19 @@ class ClusterRequest(NamedTuple):
 
 @dataclass
 class Use:
-    """A cluster, and what has already been reported about it."""
+    """A cluster that tests are using, and what has already been reported about it."""
 
     cluster: Cluster
     owner: pytest.Item | pytest.Collector
     seed: int
     broken: bool = False
-    """No other test may use it."""
+    """True if no other test may use the cluster."""
     violated: bool = False
     reported: set[str] = field(default_factory=set)
-    """The codes of the reasons for an unknown verdict that a test has already reported."""
+    """The codes of the reasons for an inconclusive verdict that a test has already reported."""
 
     def raise_caught_violation(self) -> None:
-        """A cluster raises each violation once, and the user's code may have caught it."""
+        """Raises the cluster's last violation if no test has failed for it, because the user's code caught it."""
         if (error := self.cluster._violated) and not self.violated:
             self.violated = self.broken = True
             raise error
@@ -100,7 +100,7 @@ class TestState:
     """The value of the fixture `onethrone_options`."""
     checked: bool = False
     verdict: str = ""
-    """To show below a failure of the test's own."""
+    """The verdict text to show below the test's own failure."""
     has_explanation: bool = False
     """The failure already shows a `GuaranteeViolated`, which names a report and a command of its own."""
 
@@ -109,10 +109,12 @@ _STATE = pytest.StashKey[TestState]()
 
 
 def _state(item: pytest.Item) -> TestState:
+    """Returns the plug-in's state for a test, creating it if necessary."""
     return item.stash.setdefault(_STATE, TestState())
 
 
 def _uses(item: pytest.Item, *fixtures: str) -> bool:
+    """Returns True if the test uses any of the named fixtures, directly or indirectly."""
     return any(name in fixtures for name in getattr(item, "fixturenames", ()))
 
 
@@ -131,7 +133,7 @@ class Clusters:
     # ---- fixtures ----------------------------------------------------------------------------------------------------
 
     def for_test(self, fixture: pytest.FixtureRequest) -> Iterator[Cluster]:
-        """The fixture `cluster`: a new cluster, or the shared one."""
+        """Implements the `cluster` fixture: yields a new cluster for this test, or the shared cluster."""
         item: pytest.Item = fixture.node
         request = _request(item)
         if self.sharing and self.sharing[0] != request:
@@ -145,7 +147,10 @@ class Clusters:
             yield cluster
 
     def shared(self, fixture: pytest.FixtureRequest, item: pytest.Item) -> Iterator[Cluster]:
-        """The fixture `onethrone_shared_cluster`.  `item` is the test that first needs it.  Raises UsageError."""
+        """Implements `onethrone_shared_cluster`: starts and yields the cluster that `item`, its first test, asks for.
+
+        Raises UsageError if that test's marker has no scope wider than the function.
+        """
         request = _request(item)
         self.sharing = request, fixture  # before anything can fail, because pytest caches errors too
         if not request.is_shared:
@@ -158,7 +163,7 @@ class Clusters:
             yield self.shared_use.cluster
 
     def options_for(self, item: pytest.Item) -> dict[str, Any]:
-        """The fixture `onethrone_options`."""
+        """Implements the `onethrone_options` fixture: returns the test's complete keywords for a run or a cluster."""
         uploads = self.config.getoption("onethrone_upload") or ()
         try:
             supplied = supplies.completed_test(_options(item)[1], item.path.parent, uploads)
@@ -168,7 +173,7 @@ class Clusters:
         return dict(options)
 
     def completed(self, request: ClusterRequest) -> dict[str, Any]:
-        """The options with a seed and a place for the results.  Makes room there."""
+        """Returns the options with a default seed, name and results folder. Also deletes the owner's oldest runs."""
         seed = random.SystemRandom().randint(0, SEED_MAX)
         name = _folder_name(request.owner)
         options = {"seed": seed, "name": name, "results": self.config.rootpath / "results", **request.options}
@@ -177,7 +182,7 @@ class Clusters:
 
     @contextlib.contextmanager
     def running(self, request: ClusterRequest, item: pytest.Item) -> Iterator[Use]:
-        """Start a cluster, and close it when the block ends.  Raises UsageError if nothing describes one."""
+        """Starts a cluster, and closes it when the block ends. Raises UsageError if the test describes none."""
         if not (item.get_closest_marker("onethrone") or "system" in request.options):
             raise UsageError(
                 "this test uses a cluster, but has no `onethrone` marker that describes it",
@@ -193,7 +198,7 @@ class Clusters:
             self.close(use)
 
     def close(self, use: Use) -> None:
-        """Raises what no test has reported yet.  After Ctrl-C there is no test to report it to."""
+        """Closes a cluster, and raises any violation that no test has reported. After Ctrl-C, it only prints errors."""
         if self.interrupted:
             use.cluster.close(interruption := KeyboardInterrupt())
             for note in getattr(interruption, "__notes__", ()):
@@ -210,7 +215,7 @@ class Clusters:
             self.report_inconclusive(use, use.cluster.result)
 
     def end_shared(self) -> None:
-        """Tear the shared cluster down before pytest would, with the fixtures that depend on it."""
+        """Tears down the shared cluster, if there is one, and the fixtures that depend on it, before pytest would."""
         if self.sharing:
             fixture: Any = self.sharing[1]
             self.sharing = self.shared_use = None
@@ -219,13 +224,14 @@ class Clusters:
     # ---- verdicts ----------------------------------------------------------------------------------------------------
 
     def use_of(self, item: pytest.Item) -> Use | None:
+        """Returns the cluster that a test uses, or None. The shared cluster is recorded in the test's state."""
         state = _state(item)
         if _uses(item, SHARED, "onethrone_cluster") or state.use:
             state.use = self.shared_use or state.use
         return state.use
 
     def check(self, item: pytest.Item, use: Use) -> None:
-        """Judge the history so far.  Raises if that fails the test."""
+        """Heals the cluster, checks its history so far, and saves the verdict text. Raises if that fails the test."""
         state = _state(item)
         state.checked = use.broken = True
         try:
@@ -253,6 +259,7 @@ class Clusters:
             use.broken = use.violated
 
     def report_inconclusive(self, use: Use, run: Run) -> None:
+        """Warns, or fails the test if so configured, about new reasons why the run is inconclusive."""
         reasons = [reason for reason in run.warnings if reason.code not in use.reported]
         use.reported.update(reason.code for reason in reasons)
         if not reasons:
@@ -264,7 +271,7 @@ class Clusters:
         warnings.warn_explicit(message, InconclusiveWarning, str(use.owner.path), (line or 0) + 1)
 
     def hand_over(self, item: pytest.Item, use: Use | None, nextitem: pytest.Item | None) -> None:
-        """Make the shared cluster healthy for the next test, or end it.  A teardown may have injected faults."""
+        """Heals the shared cluster if the next test can use it, and otherwise stops it. Teardowns can inject faults."""
         if not (self.sharing and nextitem and _may_share(self.sharing[0], nextitem)):
             self.end_shared()
             return
@@ -282,6 +289,7 @@ class Clusters:
 
     @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
+        """Wraps a test, and checks its cluster afterward, whether the test passed, failed or was skipped."""
         __tracebackhide__ = True
         if (use := self.use_of(item)) and use is self.shared_use:
             with contextlib.suppress(HarnessError):  # the test will find out
@@ -299,7 +307,10 @@ class Clusters:
         self.check_test(item)
 
     def check_failed_test(self, item: pytest.Item, failure: BaseException) -> None:
-        """The verdict goes below the test's own failure.  But `xfail` must decide on a violation, if there is one."""
+        """Checks the cluster of a failed test, and saves the verdict to show below the test's own failure.
+
+        If the test is marked `xfail`, a violation is raised instead, so that the marker decides about it.
+        """
         try:
             self.check_test(item)
         except (*OUR_ERRORS, InconclusiveWarning, pytest.fail.Exception) as error:
@@ -310,11 +321,13 @@ class Clusters:
             _state(item).verdict, _state(item).has_explanation = str(error), isinstance(error, GuaranteeViolated)
 
     def check_test(self, item: pytest.Item) -> None:
+        """Checks the test's cluster, if it has one. Raises if that fails the test."""
         if use := self.use_of(item):
             self.check(item, use)
 
     @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_runtest_teardown(self, item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, None, None]:
+        """Wraps a test's teardown, and then prepares the shared cluster for the next test, or stops it."""
         __tracebackhide__ = True
         use = self.use_of(item)
         try:
@@ -329,9 +342,12 @@ class Clusters:
     def pytest_runtest_makereport(
         self, item: pytest.Item, call: pytest.CallInfo[None]
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Removes Onethrone's frames from the tracebacks of its errors, and adds the verdict to failure reports."""
         error = call.excinfo
         ours = error is not None and error.errisinstance(OUR_ERRORS) and not self.config.getoption("fulltrace", False)
-        has_frames = not (error and ours) or _cut_our_frames(error.tb)
+        has_frames = True
+        if error and ours:
+            has_frames = _trim_our_frames(error.tb)
         if error and error.errisinstance(GuaranteeViolated) and (use := _state(item).use):
             use.violated |= error.value is use.cluster._violated
         report = yield
@@ -346,7 +362,10 @@ class Clusters:
         return report
 
     def explain(self, item: pytest.Item, report: pytest.TestReport) -> None:
-        """Add the verdict and the next steps to a failure, in a way that reaches the JUnit file too."""
+        """Adds the verdict and the commands to repeat the run to a failure report, and marks the run as failed.
+
+        The text goes into the failure itself where possible, so that it also appears in the JUnit file.
+        """
         state = _state(item)
         folder: Path | None
         if state.use:
@@ -370,10 +389,12 @@ class Clusters:
             report.sections.append(("Onethrone", text))
 
     def pytest_keyboard_interrupt(self) -> None:
+        """Remembers that the user pressed Ctrl-C, so that clusters close without waiting for recovery."""
         self.interrupted = True
 
 
 def _recovers(cluster: Cluster) -> bool:
+    """Heals the cluster and waits for it to converge. Returns False if that fails."""
     try:
         cluster.heal()
         cluster.wait_for_convergence()
@@ -386,12 +407,13 @@ def _recovers(cluster: Cluster) -> bool:
 
 
 def _request(item: pytest.Item) -> ClusterRequest:
+    """Returns the cluster that a test asks for: its options, and the test or collector that owns it."""
     scope, options = _options(item)
     return ClusterRequest(item.getparent(SCOPES[scope]) or item, options)
 
 
 def _may_share(request: ClusterRequest, item: pytest.Item) -> bool:
-    """Whether the shared cluster can stay up during this test."""
+    """Returns True if the shared cluster, which was started for `request`, can keep running during this test."""
     if request.owner not in item.listchain():
         return False
     if not _uses(item, SHARED, "onethrone_cluster"):
@@ -403,20 +425,23 @@ def _may_share(request: ClusterRequest, item: pytest.Item) -> bool:
 
 
 def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
-    """The scope of the test's cluster, and its keywords.  Raises UsageError."""
+    """Returns the scope and the keywords of a test's cluster, from the ini file, markers and command line.
+
+    Raises UsageError if the marker or the scope is invalid.
+    """
     config = item.config
     options: dict[str, Any] = {}
     defaults = _keywords(config, {name: config.getini(f"onethrone_{name}") for name in KEYWORDS}, _ini_folder(config))
     for node in item.listchain():
         for marker in reversed([marker for marker in node.own_markers if marker.name == "onethrone"]):
-            if len(marker.args) + ("system" in marker.kwargs) > 1:
+            if len(marker.args) > 1 or (marker.args and "system" in marker.kwargs):
                 remedy = 'Write onethrone(system=..., hosts="lab:3").'
                 raise UsageError(
                     "the marker takes only one positional argument, the system", where=node.nodeid, remedy=remedy
                 )
-            options |= dict(zip(["system"], marker.args, strict=False)) | _old_api.current_keywords(
-                "run", marker.kwargs
-            )
+            if marker.args:
+                options["system"] = marker.args[0]
+            options |= _old_api.current_keywords("run", marker.kwargs)
     given = {name: config.getoption(f"onethrone_{name}") for name in KEYWORDS}
     if given["system"] and "candidate" in options:  # the command line replaces the whole system
         options = {name: value for name, value in options.items() if name not in candidate_options.KEYWORDS}
@@ -431,7 +456,7 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
 
 
 def _with_defaults(options: dict[str, Any], defaults: dict[str, Any]) -> dict[str, Any]:
-    """Add the ini file's keywords, less those that would contradict the others."""
+    """Returns the options plus the ini file's `defaults`, except defaults that would contradict the options."""
     unfit = {"system"} if options.keys() & {"store", "candidate", "plan"} else set()
     if ":" in str(options.get("hosts")):  # hosts that are created bring their own config
         unfit.add("ssh_config")
@@ -439,11 +464,12 @@ def _with_defaults(options: dict[str, Any], defaults: dict[str, Any]) -> dict[st
 
 
 def _ini_folder(config: pytest.Config) -> Path:
+    """Returns the folder of pytest's ini file or, without one, the folder in which pytest was started."""
     return config.inipath.parent if config.inipath else config.invocation_params.dir
 
 
 def _keywords(config: pytest.Config, texts: dict[str, str | None], folder: Path) -> dict[str, Any]:
-    """The settings that are given, as keywords.  Their paths are relative to `folder`."""
+    """Converts the nonempty settings in `texts` to cluster keywords, resolving relative paths against `folder`."""
     keywords: dict[str, Any] = {name: text for name, text in texts.items() if text}
     for name in keywords.keys() & {"results", "ssh_config"}:
         keywords[name] = folder / Path(keywords[name]).expanduser()
@@ -457,21 +483,25 @@ def _keywords(config: pytest.Config, texts: dict[str, str | None], folder: Path)
 
 
 def _setting(config: pytest.Config, name: str) -> str:
+    """Returns the value of `--onethrone-NAME`, or else of the ini key `onethrone_NAME`, or "" if neither is set."""
     return str(config.getoption(f"onethrone_{name}") or config.getini(f"onethrone_{name}"))
 
 
 def _where(config: pytest.Config, name: str) -> str:
+    """Returns the command-line option or ini key that a setting came from, for error messages."""
     key = f"onethrone_{name}"
     return f"--{key.replace('_', '-')}" if config.getoption(key) else key
 
 
 def _number(config: pytest.Config, name: str, text: str) -> int:
+    """Parses the named setting's text as an integer from 0 to `SEED_MAX`. Raises UsageError if it is not one."""
     if not re.fullmatch("[0-9]{1,10}", text) or int(text) > SEED_MAX:
         raise UsageError(f"{text!r} is not a number from 0 to {SEED_MAX}", where=_where(config, name))
     return int(text)
 
 
 def _fails_inconclusive(config: pytest.Config) -> bool:
+    """Returns True if an inconclusive run should fail the test. Raises UsageError for an invalid setting."""
     choice = _setting(config, "inconclusive") or "warn"
     if choice not in ("warn", "fail"):
         raise UsageError(f"must be warn or fail, not {choice!r}", where=_where(config, "inconclusive"))
@@ -482,13 +512,13 @@ def _fails_inconclusive(config: pytest.Config) -> bool:
 
 
 def _selector(node: pytest.Item | pytest.Collector) -> str:
-    """The node's id without the group that xdist appends."""
+    """Returns a node's pytest id without the group that xdist appends, or "" for the session."""
     names = [each.name for each in node.listchain() if not isinstance(each, pytest.Session | pytest.Directory)]
     return "::".join([node.nodeid.partition("::")[0], *names[1:]]) if names else ""
 
 
 def _folder_name(node: pytest.Item | pytest.Collector) -> str:
-    """Such as `test_failover-etcd-3fa2c1`.  The digest tells tests of the same name apart."""
+    """Returns the name of a node's results folder, such as `test_failover-etcd-3fa2c1`. The hash makes it unique."""
     selector = _selector(node)
     words = re.findall("[A-Za-z0-9][A-Za-z0-9_.]*", node.name.removesuffix(".py")) if selector else ["session"]
     digest = hashlib.sha256(selector.encode(errors="replace")).hexdigest()[:6]
@@ -496,7 +526,7 @@ def _folder_name(node: pytest.Item | pytest.Collector) -> str:
 
 
 def _prune(folder: Path, keep: int, before: str) -> None:
-    """Remove a test's oldest runs.  Those of this session stay, and passing runs never push a failed one out."""
+    """Deletes runs older than the timestamp `before`, except the newest `keep` failed runs and `keep` other runs."""
     runs = sorted((run for run in folder.glob("[0-9]*T[0-9]*Z*") if run.name < before), reverse=True)
     failed = [run for run in runs if (run / FAILED_TEST).exists()]
     for run in [*failed[keep:], *[run for run in runs if run not in failed][keep:]]:
@@ -504,11 +534,12 @@ def _prune(folder: Path, keep: int, before: str) -> None:
 
 
 def _report(folder: Path) -> Path:
+    """Returns the path of the HTML report in a run's folder."""
     return folders.resolve(folder) / "report.html"
 
 
 def _pytest_command(node: pytest.Item | pytest.Collector, seed: int) -> str:
-    """The command that runs a cluster's tests again.  Like every command that we print, it gives no consent."""
+    """Returns the pytest command that repeats a cluster's tests with this seed. It omits the consent option."""
     config, selector = node.config, _selector(node)
     path = os.path.relpath(node.path, config.invocation_params.dir)
     tests = ["::".join([path, *selector.split("::", 1)[1:]])] if selector else config.args
@@ -517,8 +548,8 @@ def _pytest_command(node: pytest.Item | pytest.Collector, seed: int) -> str:
     return shlex.join(["pytest", *tests, *options])
 
 
-def _cut_our_frames(traceback: TracebackType | None) -> bool:
-    """End a traceback at the user's last frame.  Returns False, and changes nothing, if it has no such frame."""
+def _trim_our_frames(traceback: TracebackType | None) -> bool:
+    """Truncates a traceback after the user's last frame. Returns False, and changes nothing, if it has none."""
     last = None
     while traceback:
         if traceback.tb_frame.f_globals.get("__name__", "").partition(".")[0] not in _NOT_THE_USERS:

@@ -32,19 +32,20 @@ from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.custom import unprefixed
 from onethrone.checker.results import Reason, Valid
 from onethrone.harness import HarnessError, Message, Option, UsageError, as_keyword
-from onethrone.harness.common import embedding, exit_codes
-from onethrone.harness.common.bug_names import check_bug
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.common.rerun import report_path, rerun_command
+from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.plan import custom, written_schedule
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.keywords import check_keywords
 from onethrone.harness.plan.options import WEEK_S, Options, Repeat, RunOptions, ScheduleData, Seed, StrPath
+from onethrone.harness.process import embedding, exit_codes
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.elections.leader_changes import leader_changes
 from onethrone.harness.results import verdict_file
+from onethrone.harness.results.rerun import report_path, rerun_command
 from onethrone.harness.runs.options import plan_of, results_of, run_path
 from onethrone.harness.runs.reservation import reserved
+from onethrone.harness.systems.bug_names import check_bug
+from onethrone.harness.terminal.progress import Progress
 from onethrone.harness.workloads.custom import Client, Operation
 from onethrone.harness.workloads.interface import OperationFailed
 from onethrone.nemesis import SEED_MAX
@@ -73,7 +74,7 @@ _NOT_TRIED = ("no-fault", "no-change", "not-tested", "no-long-fault", "lead-neve
 
 
 class _Inconclusive(str):
-    """Equal to "unknown", but false: `assert run.valid` must not pass on a run that proves nothing."""
+    """A string that equals "unknown" but is falsy, so that `assert run.valid` fails for an inconclusive run."""
 
     def __bool__(self) -> bool:
         return False
@@ -182,7 +183,7 @@ class Run:
     @cached_property
     def elections(self) -> list[LeaderChange]:
         """Every leader change, in time order, starting with the initial election."""
-        return leader_changes(op for op in self.ops() if not op.custom)
+        return leader_changes((op for op in self.ops() if not op.custom), INCIDENTS)
 
     def ops(self) -> Iterator[Op]:
         """Read the run's history one op at a time, without loading it all into memory.
@@ -211,7 +212,7 @@ class Run:
 
         ci = CiFiles(None if junit is None else Path(junit), None if summary is None else Path(summary))
         with as_library():
-            ci.write_run(self._path, self.verdict)
+            ci.write_run(self._path, self.verdict, INCIDENTS)
 
 
 def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
@@ -250,6 +251,8 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
 
 
 class _ImportOptions(TypedDict):
+    """The types of the keywords of `import_logs`, for validating them at run time."""
+
     system: StrPath | None
     zone: str | None
     year: int | None
@@ -260,6 +263,8 @@ class _ImportOptions(TypedDict):
 
 
 class _SimulationOptions(TypedDict):
+    """The types and ranges of the keywords of `simulate`, for validating them at run time."""
+
     seed: Seed
     servers: Annotated[int, Meta(ge=3, le=99)]
     observers: Annotated[int, Meta(ge=0, le=50)]
@@ -396,7 +401,7 @@ def import_logs(
     check_keywords(keywords, _ImportOptions)
     if not logs or not all(isinstance(log, str | PathLike) for log in logs):
         raise UsageError("pass one or more paths, each as a separate argument", where="logs")
-    from onethrone.harness.importer import run as importer
+    from onethrone.harness.incidents.importer import run as importer
 
     named = None if system is None else os.fspath(system)
     options = importer.ImportOptions(named, zone, year, since, until, name, Path(results))
@@ -425,6 +430,7 @@ def load(path: StrPath) -> Run:
 
 @contextlib.contextmanager
 def _as_usage_errors() -> Iterator[None]:
+    """Turns a HistoryError or ScheduleError from the block into a UsageError."""
     try:
         yield
     except (HistoryError, ScheduleError) as error:
@@ -433,7 +439,10 @@ def _as_usage_errors() -> Iterator[None]:
 
 @contextlib.contextmanager
 def as_library() -> Iterator[None]:
-    """Leave the caller's process alone, and raise errors that are meant for a caller."""
+    """Runs the block as library code, which leaves the caller's process-wide state alone.
+
+    Errors are reworded to name Python keywords instead of command-line options.
+    """
     try:
         with embedding.embedded(), _as_usage_errors():
             yield
@@ -442,4 +451,4 @@ def as_library() -> Iterator[None]:
         raise
 
 
-_old_api.add_aliases(globals(), checker.Verdict, checker_results.Result, checker_results.Violation)
+_old_api.add_aliases(globals(), checker.Verdict, checker_results.Result, checker_results.ViolationRecord)

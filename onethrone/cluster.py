@@ -31,17 +31,17 @@ import msgspec
 from onethrone import _old_api, _old_names, api
 from onethrone.checker import history, synonyms
 from onethrone.checker.custom import with_ops
-from onethrone.checker.results import Reason, Violation
+from onethrone.checker.results import Reason, ViolationRecord
 from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, UsageError, WaitTimeout
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import custom
 from onethrone.harness.plan.keywords import check_keywords
 from onethrone.harness.plan.options import Options, RunOptions, StrPath, WorkloadPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.live.channel import decode_error
-from onethrone.harness.runs.live.proxy import Ended, Proxy
+from onethrone.harness.runs.live.proxy import ControllerExited, Proxy
 from onethrone.harness.runs.live.reported import ReportedViolations
+from onethrone.harness.terminal.progress import Progress
 from onethrone.harness.workloads.custom import CustomOperations, CustomWorkload, Operation
 from onethrone.harness.workloads.endpoints import Endpoint
 
@@ -130,7 +130,7 @@ class Cluster:
         self._check_lock = threading.RLock()
         self._reported = ReportedViolations()
         self._violated: GuaranteeViolated | None = None
-        """The last one raised.  The pytest plug-in fails a test that has caught it."""
+        """The last violation that was raised. The pytest plug-in fails a test that has caught it."""
         self._stale_checkpoint: Path | None = None
         self._is_closed = False
         self._result: api.Run | None = None
@@ -164,14 +164,19 @@ class Cluster:
         return self
 
     def _call_first(self, proxy: Proxy, **arguments: Any) -> dict[str, Any]:
+        """Asks the controller to start the cluster, and returns facts about it, such as its hosts and folder.
+
+        If the controller ends instead, this raises the run's violations, or else the reason why it ended.
+        """
         try:
             return dict(proxy.call("start", **arguments))
-        except Ended:
+        except ControllerExited:
             pass
-        self._conclude(proxy, is_interrupted=False)  # servers that elect nobody have broken a promise
+        self._conclude(proxy, is_interrupted=False)  # failing to elect a first leader is a violation
         raise self._why_ended()
 
     def _start_workload(self) -> None:
+        """Starts the user's custom client in this process, if the run has one."""
         plan = Plan(seed=self._facts["seed"], workload=msgspec.convert(self._facts["workload"], WorkloadPlan))
         if plan.workload.custom_client:
             port = custom.load(plan.workload.custom_client, "workload").port
@@ -183,6 +188,7 @@ class Cluster:
                 raise self._misuse(error.message, error.remedy) from None
 
     def _is_member(self, host: str) -> bool:
+        """Returns True if the host is a current member, or if the cluster has ended and cannot be asked."""
         with contextlib.suppress(HarnessError, UsageError):  # the cluster has ended, and `close` says why
             return not self._facts["members_can_change"] or host in self.members()
         return True
@@ -207,7 +213,10 @@ class Cluster:
             self._conclude(self._proxy, is_interrupted)
 
     def _end(self, proxy: Proxy, is_interrupted: bool) -> None:
-        """After Ctrl-C we still wait for the controller.  After a second one, it finishes alone."""
+        """Recovers the cluster unless interrupted, stops the controller and the workload, and waits for them.
+
+        After one Ctrl-C, this still waits for the controller. After a second, the controller finishes on its own.
+        """
         try:
             if not is_interrupted:
                 with contextlib.suppress(HarnessError, UsageError):  # the end of the run says it again
@@ -221,7 +230,7 @@ class Cluster:
             proxy.wait()
 
     def _recover(self) -> None:
-        """Heal and converge.  A workload of the user's then makes its final reads, and stays stopped."""
+        """Heals all faults and waits for recovery. A custom workload then stops and makes its final reads."""
         self._call("recover")
         if self._workload:
             self._workload.stop()
@@ -229,6 +238,7 @@ class Cluster:
             self._call("workload_failed", errors=self._workload.errors)
 
     def _conclude(self, proxy: Proxy, is_interrupted: bool) -> None:
+        """Loads the result after the controller has ended. Raises new violations, or the reason why the run failed."""
         self._remove_stale_checkpoint()
         ending = proxy.ending
         if ending is None or "error" in ending:
@@ -244,6 +254,7 @@ class Cluster:
             raise self._why_ended()
 
     def _why_ended(self) -> Exception:
+        """Returns the exception that explains why the controller is no longer running."""
         assert self._proxy is not None
         ending = self._proxy.ending
         if ending is None:
@@ -267,24 +278,29 @@ class Cluster:
             )
 
     def _call(self, do: str, /, **arguments: Any) -> Any:
+        """Runs the command `do` in the controller process and returns the result. Raises if the process has ended."""
         try:
             return self._started().call(do, **arguments)
-        except Ended:
+        except ControllerExited:
             raise self._why_ended() from None
 
     def _started(self) -> Proxy:
+        """Returns the proxy of the controller process. Raises UsageError if the cluster has not started."""
         if self._proxy is None or not self._facts:
             raise UsageError("the cluster has not started", remedy="Use it in a `with` block, or call start().")
         return self._proxy
 
     def _fact(self, name: str) -> Any:
+        """Returns a value that the controller reported at startup, such as "hosts". Raises UsageError before that."""
         self._started()
         return self._facts[name]
 
     def _misuse(self, message: str, remedy: str = "") -> UsageError:
+        """Returns a UsageError whose remedy also describes the current state of the cluster."""
         return UsageError(message, remedy="\n  ".join(filter(None, (remedy, self._call("describe")))))
 
     def _as_json(self, value: Any) -> Any:
+        """Converts a value to JSON types. If it cannot, raises a UsageError that also describes the cluster."""
         try:
             return _plain(value)
         except UsageError as error:
@@ -397,6 +413,7 @@ class Cluster:
         return value
 
     def _timeout_s(self, timeout_s: float | None) -> float:
+        """Returns the given timeout, or the cluster's default for None. Raises UsageError if it is out of range."""
         if timeout_s is None:
             return float(self._fact("timeout_s"))
         if not isinstance(timeout_s, int | float) or not 0 <= timeout_s <= TIMEOUT_MAX_S:
@@ -404,7 +421,8 @@ class Cluster:
         return timeout_s
 
     def _names(self, targets: Iterable[str | Iterable[str]]) -> list[str]:
-        groups = [[one] if isinstance(one, str) or not isinstance(one, Iterable) else one for one in targets]
+        """Flattens strings and lists of strings into one list, translating old target names. Raises UsageError."""
+        groups = [[item] if isinstance(item, str) or not isinstance(item, Iterable) else item for item in targets]
         names = [name for group in groups for name in group]
         if wrong := [name for name in names if not isinstance(name, str)]:
             raise self._misuse(f"{wrong[0]!r:.100} is not a host name")
@@ -510,6 +528,7 @@ class Cluster:
         self._call("heal")
 
     def _begin(self, do: str, arguments: dict[str, Any]) -> Fault:
+        """Tells the controller to start a fault or random faults, and returns the handle that ends them."""
         proxy, number = self._started(), next(self._numbers)
 
         def undo(at_once: bool) -> None:
@@ -522,7 +541,7 @@ class Cluster:
             proxy.post("undo", number=number, at_once=True)
             raise
 
-    # ---- changes of membership ---------------------------------------------------------------------------------------
+    # ---- membership changes ------------------------------------------------------------------------------------------
 
     def members(self) -> list[str]:
         """Return the current members of the cluster, without waiting.
@@ -587,6 +606,7 @@ class Cluster:
         return self._change("replace-member", target, onto=onto, join=join, removed=removed)[-1]
 
     def _change(self, fault_type: str, target: str, **params: Any) -> tuple[str, ...]:
+        """Runs a membership change to completion, and returns its hosts. Parameters that are None are left out."""
         with self.fault(
             fault_type, target, **{name: value for name, value in params.items() if value is not None}
         ) as fault:
@@ -652,10 +672,11 @@ class Cluster:
         age_ns: int,
         _via: object,
     ) -> None:
+        """Sends one op of a custom operation to the controller, which writes it to the history."""
         server = self._as_json(server)
         self._call("record", process=process, kind=kind, f=f, value=value, server=server, error=error, age_ns=age_ns)
 
-    # ---- judging -----------------------------------------------------------------------------------------------------
+    # ---- checking ----------------------------------------------------------------------------------------------------
 
     def check(self) -> api.Run:
         """Heal all faults, wait for the cluster to recover, and check the run so far. The cluster keeps running.
@@ -681,7 +702,10 @@ class Cluster:
             return run
 
     def _load(self, folder: Path, failure: str = "") -> api.Run:
-        """The controller has judged all but custom promises, which may rest on what this process knows."""
+        """Loads the run in `folder`, after checking it again with the custom guarantees if there are any.
+
+        The controller cannot check custom guarantees, because they may depend on state in this process.
+        """
         if guarantees := self._facts.get("guarantees"):
             from onethrone.harness.runs.checking import write_verdict
 
@@ -690,6 +714,7 @@ class Cluster:
         return api.load(folder)
 
     def _remove_stale_checkpoint(self) -> None:
+        """Deletes the snapshot folder of the previous `check`, unless that check found new violations."""
         if (folder := self._stale_checkpoint) is not None:
             self._stale_checkpoint = None
             shutil.rmtree(folder, ignore_errors=True)
@@ -697,13 +722,14 @@ class Cluster:
                 folder.parent.rmdir()
 
     def _raise_new_violations(self, run: api.Run) -> None:
+        """Raises GuaranteeViolated if the run has violations that this cluster has not raised before."""
         if new := self._reported.add(run.verdict.violations):
             self._violated = GuaranteeViolated(_describe(run, new), run, with_ops(new, run.ops()))
             raise self._violated
 
 
 def _without_custom_code(options: Options) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The options as JSON, less the user's code, which stays in this process; and the references of that code."""
+    """Returns the options as JSON without the user's code, which stays in this process, and references to it."""
     others, references = dict(options), dict[str, Any]()
     if (guarantees := options.get("guarantees")) is not None:
         others["guarantees"], references["guarantees"] = [], custom.guarantee_references(guarantees)
@@ -712,11 +738,11 @@ def _without_custom_code(options: Options) -> tuple[dict[str, Any], dict[str, An
     return _plain(others), references
 
 
-def _describe(run: api.Run, new: Sequence[Violation]) -> str:
-    """The verdict, the story of the worst new violation, and where to go from here."""
-    from onethrone.harness.report.causes.record import RunRecord
-    from onethrone.harness.report.explanation import tell
-    from onethrone.harness.report.next_steps import needs_its_test
+def _describe(run: api.Run, new: Sequence[ViolationRecord]) -> str:
+    """Returns the message of a `GuaranteeViolated`: the verdict, the worst new violation, and the next steps."""
+    from onethrone.harness.report.causes.record import RunEvidence
+    from onethrone.harness.report.explanation import explain_violation
+    from onethrone.harness.report.next_steps import depends_on_test_ops
 
     violations = run.verdict.worst_first
     worst = next(violation for violation in violations if violation in new)
@@ -724,28 +750,31 @@ def _describe(run: api.Run, new: Sequence[Violation]) -> str:
     summary = (
         f"{worst.guarantee}: {worst.message}\nEarlier checks already reported {older} more." if older else run.summary
     )
-    explanation = tell(RunRecord.of(history.read(run.folder), violations), worst)
-    repeat = "Repeat the faults (without your test's operations)" if needs_its_test(run.folder, worst) else "Repeat"
+    explanation = explain_violation(RunEvidence.of(history.read(run.folder), violations), worst)
+    repeat = (
+        "Repeat the faults (without your test's operations)" if depends_on_test_ops(run.folder, worst) else "Repeat"
+    )
     return f"{summary}\n\n{explanation}\n\nReport: {run.report or run.folder}\n{repeat}: {run.command}"
 
 
 def describe_inconclusive(reasons: Iterable[Reason], report: Path) -> str:
-    """The text of an `InconclusiveWarning`."""
+    """Returns the message of an `InconclusiveWarning`, with the reasons and the path of the report."""
     lines = "".join(f"\n  {reason.message} ({reason.code})" for reason in reasons)
     return f"The run is inconclusive:{lines}\nReport: {report}"
 
 
 def _now_s() -> float:
-    """Libraries that freeze time replace `time.monotonic`, and leave this clock alone."""
+    """Returns monotonic time in seconds. Avoids `time.monotonic`, which time-freezing test libraries replace."""
     return time.clock_gettime(time.CLOCK_MONOTONIC)
 
 
 def _only(process: str) -> dict[str, Any]:
+    """Returns the fault parameters that restrict a fault to one program, or {} if `process` is empty."""
     return {"process": process} if process else {}
 
 
 def _plain(value: Any) -> Any:
-    """A value as JSON.  Raises UsageError."""
+    """Converts a value to JSON types, with paths as strings. Raises UsageError for any unsupported type."""
     if isinstance(value, Mapping):
         return {str(key): _plain(part) for key, part in value.items()}
     if isinstance(value, list | tuple):
@@ -759,7 +788,7 @@ def _plain(value: Any) -> Any:
 
 @contextlib.contextmanager
 def _as_note_of(error: BaseException | None) -> Iterator[None]:
-    """Never hide an exception that is on its way: what the block raises becomes a note of it."""
+    """Adds Onethrone's errors from the block as notes to `error`, so they do not hide it. With None, they raise."""
     try:
         yield
     except (GuaranteeViolated, HarnessError, UsageError) as other:

@@ -167,6 +167,7 @@ class Process:
 
     @cached_property
     def _listeners(self) -> list[tuple[str, int]]:
+        """The address and port of each TCP socket on which the process listens."""
         folder, sockets = f"/proc/{self.pid}", set()
         with contextlib.suppress(OSError):
             sockets = {_link(f"{folder}/fd/{name}") for name in os.listdir(f"{folder}/fd")}
@@ -174,7 +175,10 @@ class Process:
         return [_endpoint(row[1]) for row in rows if row[3:4] == [_LISTEN] and f"socket:[{row[9]}]" in sockets]
 
     def _runs(self, programs: tuple[str, ...]) -> bool:
-        """A script is known by its own name, and a server that has replaced its command line by its first word."""
+        """Returns True if the process runs one of the named programs, based on its name and its command line.
+
+        A Python script matches by the script's name, and a server that overwrote its command line by the first word.
+        """
         words = [os.path.basename(word.partition(" ")[0]) for word in self.argv[:2]]
         names = {_text(f"/proc/{self.pid}/comm").strip(), *words[: 2 if words[0].startswith("python") else 1]}
         return not names.isdisjoint(programs)
@@ -224,28 +228,34 @@ def init_output() -> str:
     Returns:
         The output. It is empty until `init` has run, or if the cluster formed without it.
     """
-    return Process(os.getpid()).read(path) if not os.path.islink(path := _run_path("data/init.out")) else ""
+    path = _run_path("data/init.out")
+    if os.path.islink(path):
+        return ""
+    return Process(os.getpid()).read(path)
 
 
 def _parents() -> Iterator[tuple[int, int]]:
-    """Each living process with its parent, the oldest first."""
+    """Returns the PID and the parent PID of each living process, the oldest first."""
     stats = {int(name): _text(f"/proc/{name}/stat").rpartition(")")[2].split() for name in _pids()}
+    # After the program's name, field 0 is the state, field 1 the parent, and field 19 the start time.
     living = {pid: fields for pid, fields in stats.items() if fields and fields[0] != "Z"}
     return ((pid, int(living[pid][1])) for pid in sorted(living, key=lambda pid: (int(living[pid][19]), pid)))
 
 
 def _pids() -> Iterator[str]:
+    """Returns the PIDs of all processes, as strings."""
     return filter(str.isdigit, os.listdir("/proc"))
 
 
 def _descends(pid: int, ancestor: int, parents: dict[int, int]) -> bool:
+    """Returns True if the process is `ancestor` or one of its descendants. `parents` maps PIDs to parent PIDs."""
     while pid in parents and pid != ancestor:
         pid = parents[pid]
     return pid == ancestor
 
 
 def _endpoint(text: str) -> tuple[str, int]:
-    """An address and a port as /proc writes them: in hexadecimal, the address in words of this machine's byte order."""
+    """Parses an address and port from /proc/net/tcp: hexadecimal, with the address in native-endian words."""
     address, _, port = text.partition(":")
     packed = b"".join(struct.pack("=I", int(word, 16)) for word in re.findall(".{8}", address))
     family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
@@ -253,25 +263,29 @@ def _endpoint(text: str) -> tuple[str, int]:
 
 
 def _container() -> dict[str, list[str]]:
-    """How the first process of this host's container was started; empty if there is none."""
+    """Returns the `process` section (args, env) of the OCI config of this host's container, or {} without one."""
     return dict(json.loads(_run_file("container/config.json") or "{}").get("process", {}))
 
 
 def _run_path(name: str) -> str:
+    """Returns the path of a file in the run's folder on this host."""
     return os.path.join(os.environ.get("ONETHRONE_RUN", "/nonexistent"), name)
 
 
 def _run_file(name: str) -> str:
+    """Returns the text of a file in the run's folder on this host, or "" if it cannot be read."""
     return _text(_run_path(name))
 
 
 def _text(path: str) -> str:
+    """Returns the first megabyte of a file as text, or "" if it cannot be read."""
     with contextlib.suppress(OSError), open(path, "rb") as file:
         return file.read(_FILE_BYTES_MAX).decode(errors="replace")
     return ""
 
 
 def _link(path: str) -> str:
+    """Returns the target of a symlink, or "" if the path is not a readable symlink."""
     with contextlib.suppress(OSError):
         return os.readlink(path)
     return ""

@@ -53,6 +53,7 @@ _CONSENT = "Allow faults on hosts that Onethrone did not create. This confirms t
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    """Registers the `--onethrone-*` options and their ini keys."""
     # pytest would rewrite the asserts of our whole package, which doubles the time to import it.  There is no switch.
     getattr(pluginmanager.rewrite_hook, "_must_rewrite", set()).discard("onethrone")
     group = parser.getgroup("onethrone", "fault injection for clusters (Onethrone)")
@@ -85,6 +86,7 @@ def _accept_old_option(config: pytest.Config, old_option: str, new_option: str) 
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    """Registers the `onethrone` marker, and translates deprecated options."""
     if not config.getoption("help", False):
         for old, new in _OLD_OPTIONS.items():
             _accept_old_option(config, old, new)
@@ -98,7 +100,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Remember the running test: a fixture of a wider scope cannot ask pytest for it."""
+    """Remembers the running test, because a fixture with a wider scope cannot ask pytest for it."""
     vars(item.config)["_onethrone_item"] = item
 
 
@@ -132,6 +134,7 @@ def onethrone_options(request: pytest.FixtureRequest) -> dict[str, Any]:
 
 
 def _clusters(config: pytest.Config) -> Clusters:
+    """Returns the session's `Clusters`, creating it and registering it as a plug-in on first use."""
     from onethrone._pytest_clusters import Clusters
 
     clusters: Clusters | None = config.pluginmanager.get_plugin("onethrone-clusters")

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 
 from onethrone import _old_api
 from onethrone.checker import synonyms
-from onethrone.harness.common import provenance
+from onethrone.harness.filesystem import provenance
 from onethrone.harness.shrink.case_file import SavedCase, parse
 
 if TYPE_CHECKING:

@@ -16,8 +16,9 @@ if TYPE_CHECKING:
 
 pytest.register_assert_rewrite("tests.support")
 
-# Only benchmarks judge time, so no example has a deadline.  Each run draws the same examples, so that a commit passes
-# always or never.  `--hypothesis-profile random` draws others, and more.
+# Only benchmarks measure time, so no example has a deadline.  Each run generates the same examples, so that a commit
+# passes
+# always or never.  `--hypothesis-profile random` picks others, and more.
 settings.register_profile("random", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("onethrone", settings.get_profile("random"), derandomize=True, max_examples=40)
 settings.load_profile("onethrone")

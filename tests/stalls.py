@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
 STALL_S, PERIOD_S = 0.17, 5.0
@@ -33,8 +33,8 @@ PROGRAMS = ("python", "java", "etcd")
 """How the names of the stalled programs begin.  sshd keeps running, so the controller keeps its connection."""
 DEADLINE_S = 600
 
-KILL = Fault("f1", "kill", at_s=2.0, for_s=3.0, targets="leader")
-PARTITION = Fault("f2", "partition", at_s=12.0, targets="leader", shape="isolate")
+KILL = FaultSpec("f1", "kill", at_s=2.0, for_s=3.0, targets="leader")
+PARTITION = FaultSpec("f2", "partition", at_s=12.0, targets="leader", shape="isolate")
 SCHEDULE = Schedule(
     seed=1,
     servers=3,
@@ -44,11 +44,12 @@ SCHEDULE = Schedule(
     full_recovery_at_s=32.0,
     faults=(KILL, PARTITION),
 )
-"""The partition lasts 20 s, about twice the longest bound.  There is no pause, which the end of a stall would undo."""
+"""The partition lasts 20 s, about twice the longest deadline.  There is no pause, which the end of a stall would undo.
+"""
 
 
 class Case(NamedTuple):
-    """The options of a run, and the promise that it has to break; empty if it must break none."""
+    """The options of a run, and the guarantee that it has to violate; empty if it must violate none."""
 
     options: tuple[str, ...]
     violates: str = ""

@@ -21,7 +21,7 @@ import pytest
 from onethrone import pytest_plugin
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.nemesis import schedule
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from tests.support import reference
 
 ROOT = Path(__file__).parents[1]
@@ -160,7 +160,7 @@ def test_the_generated_tables_are_current() -> None:
 def test_the_reference_of_schedules_has_every_key() -> None:
     text = (ROOT / "docs/schedules.md").read_text(encoding="utf-8")
     saved_only = {"faults", "at_s", "for_s", "params"}
-    keys = {*schedule.Schedule.__struct_encode_fields__, *Fault.__struct_fields__}
+    keys = {*schedule.Schedule.__struct_encode_fields__, *FaultSpec.__struct_fields__}
     assert documented_keys(re.sub(r"## Triggers.*?\n## ", "", text, flags=re.DOTALL)) == keys - saved_only | {
         "at",
         "for",
@@ -172,7 +172,7 @@ def test_the_reference_of_schedules_has_every_key() -> None:
 def test_every_step_of_the_walks_names_a_function() -> None:
     """So that the walks cannot become prose that nothing checks."""
     text = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
-    walks = re.findall(r"## The walk of a (\w+)\n(.+?)(?=\n## |\Z)", text, re.DOTALL)
+    walks = re.findall(r"## Walk-through: a (\w+)\n(.+?)(?=\n## |\Z)", text, re.DOTALL)
     assert [name for name, _ in walks] == ["system", "fault", "log", "campaign", "seed"]
     for _, walk in walks:
         steps = [line for line in walk.splitlines() if line.startswith("| ")][1:]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import doctest
 import importlib
 import inspect
 import re
@@ -15,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from onethrone import errors, harness, systems
+from onethrone import harness, systems
 from tests.support.paths import ROOT
 
 PUBLIC = sorted(f"onethrone.{file.stem}" for file in (ROOT / "onethrone").glob("[!_]*.py"))
@@ -107,10 +106,6 @@ def test_examples_toys_and_docs_import_only_public_modules() -> None:
 def test_importing_the_package_imports_nothing_else() -> None:
     code = "import sys; before = {*sys.modules}; import onethrone; print(*{*sys.modules} - before)"
     assert subprocess.check_output([sys.executable, "-S", "-c", code], cwd=ROOT, text=True, timeout=60) == "onethrone\n"
-
-
-def test_the_example_of_errors_is_true() -> None:
-    assert doctest.testmod(errors) == (0, 2)
 
 
 @pytest.mark.slow

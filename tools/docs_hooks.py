@@ -25,7 +25,7 @@ HELP = """
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    """Add every file outside of docs/ that a page links to, directly or through another such file."""
+    """Adds every file outside of docs/ that a page links to, directly or through another such file."""
     pages = sorted(ROOT.glob("docs/**/*.md"))
     for page in pages:
         for link in LINK.findall(page.read_text(encoding="utf-8")):
@@ -35,19 +35,24 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
                 files.append(
                     File.generated(config, name, abs_src_path=str(target), inclusion=InclusionLevel.NOT_IN_NAV)
                 )
-                pages += [target] if target.suffix == ".md" else []
+                if target.suffix == ".md":
+                    pages.append(target)  # so that the loop follows its links too
     return files
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
-    """On the site, docs/ and the top of the repository are one folder, and commands.md has every command's help."""
-    markdown += HELP if page.file.src_uri == "commands.md" else ""
+    """Returns a page with its links adjusted for the site, where docs/ and the repository root are one folder.
+
+    It also appends the help of every command to commands.md.
+    """
+    if page.file.src_uri == "commands.md":
+        markdown += HELP
     to_docs = "../" * page.file.src_uri.count("/")
     return markdown.replace(f"]({to_docs}../", f"]({to_docs}").replace(f"]({to_docs}docs/", f"]({to_docs}")
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
-    """Show the examples in a command's help as code; mkdocs-click would run their lines together."""
+    """Formats the examples in commands' help as code, because mkdocs-click would join their lines."""
     if page.file.src_uri != "commands.md":
         return html
     return EXAMPLES.sub(lambda match: f"<pre><code>{match[1]}</code></pre>", html)

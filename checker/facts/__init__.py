@@ -1,1 +1,4 @@
-"""Turns a history into one table of facts.  Start at `table`, which has the model, and at `loading`, which fills it."""
+"""Turns a history into a table of facts, which the guarantees then check.
+
+Start reading at `table`. `checker.loading` fills the table.
+"""

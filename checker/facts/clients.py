@@ -1,16 +1,16 @@
-"""The ops of clients, and their classes.
+"""Looks up the ops of clients, and classifies them as writes, reads and so on.
 
-All clients run in the controller.  So their times have no error, and the order of the file is their order.  The *class*
-of an op is all that a promise about time knows of it:
+All clients run in the controller. So their timestamps have no clock error, and the history lists their ops in the true
+order. Guarantees with a deadline look only at the *class* of an op:
 
-    write         a healthy cluster acknowledges it
+    write         a write that a healthy cluster must acknowledge
     conditional   a write that a healthy cluster may refuse, such as a compare-and-set
-    connect       a writer got no connection
-    read          it changes nothing
+    connect       a writer failed to connect
+    read          an op that changes nothing
 
-`BUILT_IN` has the classes of our own workloads.  A custom workload names its writes in the op `run`, or else their
-names decide.  Its other ops have no class.  Neither have those of a test without such a workload, which may fail on
-purpose.
+`BUILT_IN` has the classes for the built-in workloads. A custom workload lists its writes in the op `run`. If it does
+not, the class is guessed from the op's name. Its other ops have no class. The custom ops of a test without a workload
+have no class either, because they may fail on purpose.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from itertools import chain
 from operator import attrgetter
 from typing import Final, Literal
 
-from onethrone.checker.facts.intervals import FOREVER, Timeline
-from onethrone.checker.facts.parsing import check_process
+from onethrone.checker.facts.intervals import FOREVER, StepFunction
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.op_types import check_process
 from onethrone.checker.schema import InvalidValue, RunOp
 
 OpClass = Literal["write", "conditional", "connect", "read"]
@@ -41,17 +41,18 @@ BUILT_IN: Final[Mapping[str, OpClass]] = {
     "read-list": "read",
 }
 FINAL_READ: Final = "read-all"
-"""Writers rest while a run reads everything back with this op."""
+"""The op with which a run reads all values back. Writers pause in the meantime."""
 
 WRITE_VERBS: Final = frozenset({"put", "write", "set", "add", "append", "increment", "publish", "enqueue", "upsert"})
+"""The usual first words in the names of unconditional writes."""
 CONDITIONAL_VERBS: Final = frozenset({"cas", "compare", "create", "insert", "update", "delete"})
-"""The customary first words of the names of writes."""
+"""The usual first words in the names of conditional writes."""
 CONDITIONS: Final = frozenset({"cas", "compare", "if", "nx"})
 """A write with one of these words in its name is conditional, even if the workload lists it."""
 
 
 def class_of(f: str, run: RunOp) -> OpClass | None:
-    """Returns the class of a client's ops with this `f`, if they have one."""
+    """Returns the class of the client ops named `f`, such as "write" or "read", or None if they have no class."""
     if not (run.workload and f.startswith(PREFIX)):
         return BUILT_IN.get(f)
     name = f.removeprefix(PREFIX)
@@ -59,12 +60,18 @@ def class_of(f: str, run: RunOp) -> OpClass | None:
     is_write = words[0] in WRITE_VERBS if run.writes is None else name in run.writes
     if is_write:
         return "write" if CONDITIONS.isdisjoint(words) else "conditional"
-    return "conditional" if run.writes is None and words[0] in CONDITIONAL_VERBS else None
+    if run.writes is None and words[0] in CONDITIONAL_VERBS:
+        return "conditional"
+    return None
 
 
 @derived
 def by_name(table: Table) -> dict[str, list[Op]]:
-    """Returns the ops of clients by their `f`.  Raises InvalidValue for a wrong `f` or `server`."""
+    """Returns the ops of all clients, grouped by their name (`f`).
+
+    Raises:
+        InvalidValue: An op has a name that clients may not use, or names an unknown server.
+    """
     if table is not table.root:
         return by_name(table.root)
     ops, servers = defaultdict(list), {None, *table.run.ensemble}
@@ -80,18 +87,18 @@ def by_name(table: Table) -> dict[str, list[Op]]:
 
 @derived
 def of_class(table: Table, op_class: OpClass) -> list[Op]:
-    """Returns the ops of a class, in the order of the file."""
+    """Returns the client ops of one class, in history order."""
     return merged(ops for f, ops in by_name(table).items() if class_of(f, table.run) == op_class)
 
 
 def merged(parts: Iterable[list[Op]]) -> list[Op]:
-    """Merges lists that are in the order of the file."""
+    """Merges lists of ops that are each in history order into one list in history order."""
     lists = [part for part in parts if part]
     return lists[0] if len(lists) == 1 else sorted(chain(*lists), key=attrgetter("index"))
 
 
 def unknown_names(table: Table) -> dict[str, int]:
-    """Counts the ops that are neither ours nor custom, by their `f`."""
+    """Counts the client ops whose name is neither built in nor custom, by that name."""
     return {f: len(ops) for f, ops in by_name(table).items() if f not in BUILT_IN and not f.startswith(PREFIX)}
 
 
@@ -101,10 +108,11 @@ def final_invokes(table: Table) -> list[Op]:
 
 
 def is_final(table: Table, invoke: Op) -> bool:
-    """Whether an op was invoked during or after a full recovery."""
+    """Returns True if an op was invoked while the run was in full recovery or shutting down."""
     return _phases_by_index(table).at(invoke.index) in ("everyone", "end")
 
 
 @derived
-def _phases_by_index(table: Table) -> Timeline[str]:
-    return Timeline([(-FOREVER, ""), *sorted((op.index, op.value.phase) for op in table.ops("phase"))])
+def _phases_by_index(table: Table) -> StepFunction[str]:
+    """Returns the phase of the run as a function of an op's index, rather than of its time."""
+    return StepFunction([(-FOREVER, ""), *sorted((op.index, op.value.phase) for op in table.ops("phase"))])

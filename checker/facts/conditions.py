@@ -1,20 +1,23 @@
-"""Who has to have a leader, and who has one (docs/checking.md, "The healthy majority").
+"""Works out which servers must have a leader, and whether they do (docs/checking.md, "The healthy majority").
 
-The model.  The facts of one instant give its `Conditions`.  A *healthy majority* is a quorum of healthy voters whose
+`Conditions` interprets the facts that hold at one instant. A *healthy majority* is a quorum of healthy voters whose
 links all work both ways.  It is in one of two situations:
 
-    n1 -- n2    x    n3      *apart*: every other voter is offline or cut off.  All members must follow one of them
+    n1 -- n2    x    n3      *apart*: every other voter is offline or isolated. All members must follow one of them
     n1 -- n2 ~~~~~~~ n3      *gray*: another voter can still interfere.  Any leader with a quorum will do
 
 The rules:
 
-1.  The conditions are *certain* where the facts that surely hold give the same ones as the facts that may hold.
-2.  A crash, or a change of members by itself, explains no outage.  So `Conditions.expected` leaves those out.  And
-    the same faults and voters explain each brief change only once, so a server that comes and goes hides nothing.
-3.  While members change, a healthy majority must be a quorum of every possible configuration, without the servers that
-    are still joining.  A leader needs a quorum of only one.  A removed server *lingers* while it can reach a member.
+1.  The conditions are *certain* where the facts that certainly hold and the facts that possibly hold lead to the same
+    healthy majority.
+2.  Neither a crash nor a membership change alone explains an outage, so `Conditions.expected` ignores them. While the
+    faults and the voters stay the same, each brief change of the majority counts only once. Otherwise a flapping server
+    would keep resetting the timer.
+3.  During a membership change, a healthy majority must be a quorum of every possible configuration, not counting the
+    servers that are still joining. A leader needs a quorum of only one configuration. A removed server *lingers* while
+    it can reach a member.
 
-A primary and its replicas do not vote, so `PrimaryConditions` has other rules for who is in their healthy majority.
+A primary and its replicas do not vote, so `PrimaryConditions` defines their healthy majority differently.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from typing import Final, NamedTuple
 
 from onethrone.checker.facts import replicas
 from onethrone.checker.facts.fact import EFFECTS, IMPAIRING, ON_LINKS, Fact, View
-from onethrone.checker.facts.intervals import Intervals, Timeline
+from onethrone.checker.facts.intervals import Intervals, StepFunction
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.quorums import Quorum
@@ -37,19 +40,19 @@ NOBODY: Final[Hosts] = frozenset()
 
 MEMBERSHIP: Final = ("voter", "undecided", "joining", "removed")
 KINDS: Final = (*IMPAIRING, *ON_LINKS, *MEMBERSHIP, "stopped", "crashed", "recovering", "stalled")
-"""The facts that the conditions depend on."""
+"""The kinds of facts that the conditions depend on."""
 UNSIZED: Final = ("degraded", "clock", "disk")
-"""The effects of which a history from before version 0.4 does not say whether they were small."""
+"""The fault effects for which a history from before version 0.4 does not say whether they were minor."""
 SEARCH_MAX: Final = 5000
-"""Maximum number of sets of voters that one search for majorities inspects.  Twelve voters have fewer."""
+"""Maximum number of sets of voters to inspect in one search for majorities. This is enough for 12 voters."""
 
 
 class Rules(NamedTuple):
-    """What the conditions need to know about a run."""
+    """The settings of a run that the conditions depend on, in a hashable form."""
 
     groups: tuple[Hosts, ...]
     weights: tuple[tuple[str, int], ...]
-    """Those of a hierarchical quorum."""
+    """Each host's weight in a hierarchical quorum."""
     reports_followers: bool
     has_complete_reports: bool
     has_sizes: bool
@@ -58,18 +61,20 @@ class Rules(NamedTuple):
     coordinators_needed: int = 0
 
 
-class Majority(NamedTuple):
-    """The healthy majorities of an instant.  The clock of a bound starts again when any field changes."""
+class HealthyMajority(NamedTuple):
+    """The union of all healthy majorities at one instant. A deadline's timer restarts when any field changes."""
 
     hosts: Hosts
-    """The voters that belong to one."""
+    """The voters that belong to some healthy majority."""
     gray: frozenset[Fact]
-    """Who is impaired or offline, and which links are bad; empty if the majority is apart."""
+    """The impaired or offline hosts and the bad links. Empty if no other voter can interfere with the majority."""
     lingering: Hosts
+    """The removed servers that are still running and can reach the majority."""
     undecided: Hosts
+    """The relevant hosts that a pending membership change may add or remove as voters."""
     primary: str = ""
     coordinators: Hosts = NOBODY
-    """Those that are healthy and connected, if they are enough."""
+    """The coordinators that are healthy and connected, or none if there are too few of them."""
     is_read_only: bool = False
     """Whether the primary may lack the replicas that it needs to acknowledge a write."""
     is_ruled_out: bool = False
@@ -77,27 +82,27 @@ class Majority(NamedTuple):
 
     @property
     def is_gray(self) -> bool:
-        """Whether an outage is a matter of `gray-failures`."""
+        """Whether an outage of this majority falls under `gray-failures` rather than `convergence`."""
         return bool(self.gray or self.lingering)
 
 
 class Party(NamedTuple):
-    """A leader, and the `hosts` that follow it by their reports, itself included."""
+    """A leader, and the `hosts` that report following it, including the leader itself."""
 
     leader: str
     hosts: Hosts
 
 
 class Conditions:
-    """What these `facts` of one instant mean for a group.
+    """Interprets the facts that hold at one instant for a group of servers: who is healthy, and who can form a quorum.
 
     Attributes:
-        voters: The hosts that may vote.
-        settled: Those that surely do, and are not joining.
-        quorum: What counts as a quorum of them.
-        healthy: The voters that nothing impairs.
+        voters: The hosts that possibly vote.
+        settled: The hosts that certainly vote, and are not still joining.
+        quorum: What counts as a quorum of the voters.
+        healthy: The voters that are not impaired in any way.
         stopped: The hosts whose servers are down or paused.
-        offline: Those, and the ones that boot.
+        offline: The hosts whose servers are down, paused or booting.
     """
 
     def __init__(self, rules: Rules, facts: frozenset[Fact]) -> None:
@@ -118,17 +123,17 @@ class Conditions:
         return frozenset([fact.host for kind in kinds for fact in self._by_kind.get(kind, ())])
 
     def without(self, facts: Iterable[Fact]) -> Conditions:
-        """Returns the conditions that there would be without some of the facts."""
+        """Returns the conditions that would apply if these facts did not hold."""
         return _conditions(self.rules, self.facts.difference(facts))
 
     @cached_property
     def causes(self) -> frozenset[Fact]:
-        """The effects of faults, and the decided voters."""
+        """The facts that can legitimately change the majority: fault effects, and who the confirmed voters are."""
         return frozenset(fact for fact in self.facts if fact.kind in (*EFFECTS, "voter"))
 
     @cached_property
-    def majority(self) -> Majority | None:
-        """The healthy majorities; None if there is none."""
+    def majority(self) -> HealthyMajority | None:
+        """The union of all healthy majorities, or None if there is no healthy majority."""
         recovering = self.hosts("recovering")
         links = [fact for kind in ON_LINKS for fact in self._by_kind[kind] if {fact.host, fact.peer} <= self.voters]
         joining = self.hosts("joining")
@@ -141,32 +146,41 @@ class Conditions:
             gray |= {Fact("offline" if host in self.offline else "gray", host) for host in self.voters - self.healthy}
         lingering = {host for host in self.hosts("removed") - self.offline if self._can_disturb(host, hosts)}
         undecided = self.hosts("undecided") & (self.voters if gray else hosts)
-        return Majority(hosts, frozenset(gray), frozenset(lingering), undecided)
+        return HealthyMajority(hosts, frozenset(gray), frozenset(lingering), undecided)
 
     def _can_disturb(self, host: str, others: Hosts) -> bool:
+        """Returns True if packets get through in at least one direction between `host` and any of `others`."""
         return any(not {(host, other), (other, host)} <= self._drops for other in others - {host})
 
     def within_reach(self, hosts: Hosts) -> Hosts:
-        """Returns these hosts, and the voters that are neither offline nor wholly cut off from them."""
+        """Returns `hosts`, plus the voters that are online and have a direct or indirect link to them."""
         return self._spread(hosts, self.voters)
 
     def _spread(self, hosts: Hosts, among: Hosts) -> Hosts:
+        """Returns `hosts`, plus the online hosts in `among` that have a direct or indirect link to them."""
         while more := {host for host in among - self.offline - hosts if self._can_disturb(host, hosts)}:
             hosts |= more
         return hosts
 
     @cached_property
-    def expected(self) -> Majority | None:
-        """The healthy majorities among the decided voters, if only faults had happened.  None if faults leave none."""
+    def expected(self) -> HealthyMajority | None:
+        """The healthy majority that the confirmed voters would have without crashes or pending membership changes.
+
+        None if the faults alone leave no healthy majority.
+        """
         majority, decided = self._explained().majority, self.hosts("voter")
         if majority is None:
             has_faults = self.hosts(*EFFECTS, "stopping") or (self.stopped & decided) - self.hosts("crashed")
             is_only_change = self.settled != self.voters and not has_faults
-            return Majority(decided, frozenset(), NOBODY, NOBODY) if is_only_change else None
+            return HealthyMajority(decided, frozenset(), NOBODY, NOBODY) if is_only_change else None
         gray = frozenset(fact for fact in majority.gray if {fact.host, fact.peer or fact.host} <= decided)
-        return Majority(majority.hosts & decided, gray, majority.lingering - decided, NOBODY)
+        return HealthyMajority(majority.hosts & decided, gray, majority.lingering - decided, NOBODY)
 
     def _explained(self) -> Conditions:
+        """Returns these conditions as if no server had crashed, leaving only what the injected faults explain.
+
+        In old histories without fault sizes, effects that may have been minor are left out as well.
+        """
         crashed = self.hosts("crashed") & self.settled - self.hosts("recovering")
         unexplained = [Fact(kind, host) for host in crashed for kind in ("absent", "stopped")]
         if not self.rules.has_sizes:
@@ -174,16 +188,20 @@ class Conditions:
         return self.without(unexplained)
 
     def has_quorum(self, leader: str, followers: Hosts) -> bool:
-        """Whether a leader may form a quorum with those of these hosts that it can talk with."""
+        """Returns True if `leader` may form a quorum with the `followers` that are running and can talk with it."""
         may_work_unreported = not (self.rules.reports_followers and self.rules.has_complete_reports)
         running = followers - (self.stopped if may_work_unreported else self.offline)
         return self.quorum.may_be_quorum([leader, *self._talking_with(leader, running)])
 
     def _talking_with(self, host: str, others: Hosts) -> Hosts:
+        """Returns the hosts in `others` whose link to `host` drops no packets in either direction."""
         return frozenset([one for one in others if (one, host) not in self._drops and (host, one) not in self._drops])
 
     def leaders(self, parties: Iterable[Party]) -> Hosts:
-        """Returns the servers that lead a quorum.  In a system that reports no followers, every voter counts as one."""
+        """Returns the running servers that lead a quorum.
+
+        In a system that does not report followers, every voter is assumed to follow.
+        """
         return frozenset(
             leader
             for leader, hosts in parties
@@ -192,7 +210,11 @@ class Conditions:
         )
 
     def has_converged(self, parties: Iterable[Party]) -> bool:
-        """Whether the group has the leader that it must have.  A stalled or undecided member need not follow."""
+        """Returns True if the healthy majority agrees on one of its members as leader.
+
+        A stalled or undecided member need not follow. During a gray failure, or without a healthy majority, any running
+        leader with a quorum is enough.
+        """
         majority = self.majority
         for leader, hosts in parties:
             if majority is None or majority.gray:
@@ -206,19 +228,20 @@ class Conditions:
 
 
 class PrimaryConditions(Conditions):
-    """The conditions of a primary and its replicas, whose failover others decide (docs/checking.md, "Primaries").
+    """The conditions of a primary and its replicas, where coordinators fail over (docs/checking.md, "Primaries").
 
-    Enough healthy, connected deciders *back* a member if they all have good links to it.  If the run has no deciders,
-    every member is backed.  The healthy majority is the first of these that applies:
+    A member is *backed* if enough healthy, connected coordinators have good links to it. In a run without coordinators,
+    every member is backed. The healthy majority is the first of these that applies:
 
-    1.  The backed replicas, if a failover is due: the primary is offline, or is cut off from the deciders and may not
-        stay, and one of those replicas is eligible and had caught up (`checker.facts.replicas`).  In synchronous mode
-        that must hold for each one that may be the standby.
-    2.  A healthy primary, with the replicas that it reaches.  It must be backed; or still lead, and need no lock.
-    3.  None.
+    1.  The backed replicas, if a failover is due. That is the case if the primary is offline, or is isolated from the
+        coordinators and may not stay primary, and a backed replica is eligible and had caught up
+        (`checker.facts.replicas`). In synchronous mode, this must hold for every replica that may be the standby.
+    2.  A healthy primary, with the replicas that it reaches. It must be backed, or else still lead and need no lock.
+    3.  There is no healthy majority.
 
-    Settings that rule out every failover do not count in rule 1, so they are no excuse.  The majority is gray beside a
-    decider that half works, or a bad link of a server that is to lead.  A replica that is cut off disturbs nobody.
+    A failover is due even if the settings make it impossible, so a misconfiguration does not explain an outage. The
+    majority counts as gray if a coordinator is degraded, or if a server that should lead has a bad link. An isolated
+    replica disturbs nobody.
     """
 
     def __init__(self, rules: Rules, facts: frozenset[Fact]) -> None:
@@ -229,14 +252,15 @@ class PrimaryConditions(Conditions):
         self._replicas = self.voters - {self.primary}
         self._fit = self.healthy - self.hosts("recovering", "diverged")
         self._links = [fact for kind in ON_LINKS for fact in self._by_kind[kind]]
-        self._may_hold_lock = self.settings.holds_lock and self.primary in self.offline - self.stopped  # it boots again
+        # A primary that is offline but not stopped is booting again, and may still have its lock.
+        self._may_hold_lock = self.settings.holds_lock and self.primary in self.offline - self.stopped
         self._needed = min(rules.coordinators_needed, len(rules.coordinators))
         if self.lacks_coordinators:
             self._needed = min(len(rules.coordinators) // 2 + 1, len(rules.coordinators - {self.primary}))
 
     @property
     def lacks_coordinators(self) -> bool:
-        """Whether the primary is offline, and all the deciders on other hosts would be too few to replace it."""
+        """Whether the primary is offline, and the coordinators on the other hosts are too few to replace it."""
         others = self.rules.coordinators - {self.primary}
         return (
             self.primary in self.offline
@@ -246,12 +270,12 @@ class PrimaryConditions(Conditions):
 
     @property
     def lacks_candidates(self) -> bool:
-        """Whether the primary is offline, and the settings never promote any of its replicas."""
+        """Whether the primary is offline, and the settings forbid promoting any of its replicas."""
         return self.primary in self.offline and self._replicas.issubset(self.settings.ineligible)
 
     @cached_property
-    def majority(self) -> Majority | None:
-        """The healthy majority; None if there is none."""
+    def majority(self) -> HealthyMajority | None:
+        """The healthy majority as the class defines it, or None if there is none."""
         primary, backed = self.primary, frozenset(filter(self._is_backed, self._fit))
         if not primary:
             return self._majority(backed, backed) if backed == self.voters else None
@@ -262,13 +286,15 @@ class PrimaryConditions(Conditions):
         reached = self._linked_with(primary, self._fit)
         needs_no_lock = not self.settings.holds_lock or (self.settings.failsafe and reached == self.voters)
         leads = primary in self._fit & self.hosts("leads")
-        may_resume = self.hosts("standby") <= backed  # one that is gone may have taken over, and never reported it
+        # A standby that is out of reach may have been promoted without ever reporting it.
+        may_resume = self.hosts("standby") <= backed
         if (primary in backed and (leads or may_resume)) or (leads and needs_no_lock):
             told = {host for host in backed if self._linked_with(host, self._deciding) == self._deciding}
             return self._majority(reached & {primary, *told, *self.hosts("caught-up")}, frozenset([primary]))
         return None
 
     def _is_failover_due(self, backed: Hosts) -> bool:
+        """Returns True if the primary is offline or isolated, and one of the `backed` replicas should replace it."""
         if self.lacks_candidates or self.lacks_coordinators:  # no state of a replica would help
             return bool(backed) and not self._may_hold_lock
         eligible = self._replicas.difference(self.settings.ineligible)
@@ -278,77 +304,92 @@ class PrimaryConditions(Conditions):
             is_lost and not self._may_hold_lock and bool(successors) and self.hosts("standby") & eligible <= successors
         )
 
-    def _majority(self, hosts: Hosts, contenders: Hosts) -> Majority:
+    def _majority(self, hosts: Hosts, contenders: Hosts) -> HealthyMajority:
+        """Builds the healthy majority of `hosts`, and works out whether it is gray or read-only.
+
+        `contenders` are the servers that may be or become primary. Only their faults and the coordinators' make it
+        gray.
+        """
         near = self._spread(self._deciding, self.rules.coordinators) | contenders
         gray = {fact for fact in self._links if {fact.host, fact.peer} <= near}
         gray |= {Fact("gray", host) for host in near & self.hosts(*IMPAIRING, "recovering")}
         required = self.settings.replicas_required
         may_hang = self.primary in hosts and bool(self.hosts("standby") - hosts - self.hosts("down", "stopped"))
-        no_standbys = self._replicas.intersection(
-            self.settings.ineligible if required and self.settings.synchronous else ()
-        )
+        no_standbys = NOBODY
+        if required and self.settings.synchronous:
+            no_standbys = self._replicas.intersection(self.settings.ineligible)
         is_read_only = len(hosts - no_standbys) <= required or bool(required and gray) or may_hang
         is_ruled_out = self.lacks_candidates or self.lacks_coordinators
-        return Majority(
+        return HealthyMajority(
             hosts, frozenset(gray), NOBODY, NOBODY, self.primary, self._deciding, is_read_only, is_ruled_out
         )
 
     @cached_property
     def _deciding(self) -> Hosts:
+        """The healthy, connected coordinators, or none if they are too few to decide on a failover."""
         return self._agreeing(self.rules.coordinators, self._needed)
 
     def _agreeing(self, coordinators: Hosts, needed: int) -> Hosts:
-        """The union of the sets of so many healthy deciders without a bad link."""
+        """Returns the union of all sets of at least `needed` healthy coordinators that have no bad link among them."""
         healthy = coordinators - self.hosts(*IMPAIRING)
         return _connected(healthy, self._links, lambda some: len(some) >= max(1, needed))
 
     def _linked_with(self, host: str, others: Hosts) -> Hosts:
+        """Returns the hosts in `others` whose link to `host` has no fault in either direction."""
         ends = [{link.host, link.peer} for link in self._links]
         return frozenset([other for other in others if {host, other} not in ends])
 
     def _is_backed(self, host: str) -> bool:
+        """Returns True if enough healthy, connected coordinators have good links to `host`, or if none are needed."""
         return not self._needed or bool(self._agreeing(self._linked_with(host, self.rules.coordinators), self._needed))
 
     def _is_isolated(self, host: str) -> bool:
-        """Whether the deciders have to give this server up."""
+        """Returns True if `host` has lost contact with so many coordinators that it cannot stay primary."""
         if self.settings.holds_lock:
-            return not (self.has_quorum(host, NOBODY) if host in self.hosts("leads") else self._reaches_store(host))
+            if host in self.hosts("leads"):
+                return not self.has_quorum(host, NOBODY)
+            return not self._reaches_store(host)
         apart = self.rules.coordinators - self._talking_with(host, self.rules.coordinators)
         return bool(self._agreeing(apart, self.rules.coordinators_needed))
 
     def _reaches_store(self, host: str) -> bool:
-        """Any server of the store passes a request on."""
+        """Returns True if `host` can reach a majority of the DCS, whose servers forward requests, or if there is no
+        DCS.
+        """
         store = self.rules.coordinators
         return not store or 2 * len(self._spread(self._talking_with(host, store - self.stopped), store)) > len(store)
 
     def within_reach(self, hosts: Hosts) -> Hosts:
-        """Returns these hosts, and the members and deciders that are neither offline nor wholly cut off from them."""
+        """Returns `hosts`, plus the online members and coordinators that have a direct or indirect link to them."""
         return self._spread(hosts, self.voters | self.rules.coordinators)
 
     @cached_property
-    def expected(self) -> Majority | None:
-        """The healthy majority, if only faults had happened.  None if faults leave none."""
+    def expected(self) -> HealthyMajority | None:
+        """The healthy majority that there would be without crashes, or None if the faults alone leave none."""
         return self._explained().majority
 
     def has_quorum(self, leader: str, followers: Hosts) -> bool:
-        """Whether a primary may stay.  Failsafe mode forgets the replicas that no longer register with the store."""
+        """Returns True if `leader` may stay primary: it needs no lock, reaches the DCS, or is covered by failsafe mode.
+
+        Failsafe mode requires contact only with the replicas that still register with the DCS. `followers` is ignored.
+        """
         if not self.settings.holds_lock or self._reaches_store(leader):
             return True
         registered = frozenset(filter(self._reaches_store, self.voters - self.offline))
         return self.settings.failsafe and self._talking_with(leader, registered) == registered
 
     def leaders(self, parties: Iterable[Party]) -> Hosts:
-        """Returns the servers that lead, except those that the deciders have to replace."""
+        """Returns the servers that lead, except isolated primaries that the coordinators have to replace."""
         staying = self.majority.hosts if self.majority else NOBODY
         return frozenset(host for host in super().leaders(parties) if host in staying or not self._is_isolated(host))
 
     def has_converged(self, parties: Iterable[Party]) -> bool:
-        """Whether the group has the primary that it must have."""
+        """Returns True if the healthy majority follows a primary that the coordinators do not have to replace."""
         return super().has_converged(party for party in parties if self.leaders([party]))
 
 
 def _connected(healthy: Hosts, bad_links: list[Fact], is_quorum: Callable[[Hosts], bool]) -> Hosts:
-    """The union of the quorums without a bad link.  They lack a host that has one, or all its peers."""
+    """Returns the union of all quorums of `healthy` hosts that have none of the `bad_links` among them."""
     peers = defaultdict(set)
     for link in bad_links:
         peers[link.host].add(link.peer)
@@ -361,6 +402,7 @@ def _connected(healthy: Hosts, bad_links: list[Fact], is_quorum: Callable[[Hosts
         if not hosts <= connected and is_quorum(hosts):
             count, worst = max((len(peers[host] & hosts), host) for host in hosts)
             if count:
+                # A quorum without a bad link leaves out either the host with the most bad links, or all its peers.
                 untried += [hosts - peers[worst], hosts - {worst}]
             else:
                 connected |= hosts
@@ -369,13 +411,15 @@ def _connected(healthy: Hosts, bad_links: list[Fact], is_quorum: Callable[[Hosts
 
 @lru_cache(maxsize=4096)
 def _conditions(rules: Rules, facts: frozenset[Fact]) -> Conditions:
-    """The same few conditions recur, in a run and from run to run."""
-    return (PrimaryConditions if rules.replication else Conditions)(rules, facts)
+    """Returns the conditions for these facts. The result is cached, because the same few conditions keep recurring."""
+    if rules.replication:
+        return PrimaryConditions(rules, facts)
+    return Conditions(rules, facts)
 
 
 @derived
-def conditions(table: Table, view: View) -> Timeline[Conditions]:
-    """Returns the conditions at each instant, by one view of the facts."""
+def conditions(table: Table, view: View) -> StepFunction[Conditions]:
+    """Returns the conditions at each instant, using the facts that hold in the given view."""
     run, quorum = table.run, table.run.quorums()
     rules = Rules(
         groups=tuple(frozenset(map(run.host, group)) for group in quorum.groups),
@@ -392,41 +436,48 @@ def conditions(table: Table, view: View) -> Timeline[Conditions]:
 
 
 @derived
-def certain_majority(table: Table) -> Timeline[Majority | None]:
-    """Returns the healthy majorities, at the times when no doubt could change them."""
+def certain_majority(table: Table) -> StepFunction[HealthyMajority | None]:
+    """Returns the healthy majority at each instant, or None where there is none or it is uncertain."""
     return conditions(table, "sure").combine(conditions(table, "may"), _certain)
 
 
-def _certain(sure: Conditions, may: Conditions) -> Majority | None:
-    """Nobody knows what a voter still does after our SIGTERM."""
+def _certain(sure: Conditions, may: Conditions) -> HealthyMajority | None:
+    """Returns the healthy majority if the certain and the possible facts agree on it, or else None.
+
+    It is also None while a voter is shutting down, because nobody knows what a server still does after our SIGTERM.
+    """
     return sure.majority if sure.majority == may.majority and not may.hosts("stopping") & may.voters else None
 
 
 @derived
-def expected_majority(table: Table, view: View) -> Timeline[Majority | None]:
-    """Returns `Conditions.expected` at each instant, without the changes that rule 2 does not explain."""
-    changes: list[tuple[int, Majority | None]] = []
+def expected_majority(table: Table, view: View) -> StepFunction[HealthyMajority | None]:
+    """Returns `Conditions.expected` at each instant, ignoring brief changes that repeat under the same faults.
+
+    Each change resets a deadline's timer, so a flapping server could otherwise hide an outage of any length.
+    """
+    changes: list[tuple[int, HealthyMajority | None]] = []
     majorities = conditions(table, view).map(lambda now: now.expected)
     killing = table.when("unanswered").sure & table.when("down").may  # one step may kill a server several times
     for start, end, _ in conditions(table, view).map(lambda now: now.causes):
-        seen: set[tuple[Majority | None, Majority | None]] = set()
+        seen: set[tuple[HealthyMajority | None, HealthyMajority | None]] = set()
         current = None
         for since, until, majority in majorities.within(start, end):
             is_new = current is None or (current, majority) not in seen or killing.touches(since, since)
             if is_new or until - since > table.run.convergence_ns:
                 seen.add((current, majority))
-                changes.append((since, current := majority))
-    return Timeline(changes)
+                current = majority
+                changes.append((since, current))
+    return StepFunction(changes)
 
 
 @derived
-def parties(table: Table, view: View) -> Timeline[frozenset[Party]]:
-    """Returns who leads whom at each instant, by the servers' reports."""
+def parties(table: Table, view: View) -> StepFunction[frozenset[Party]]:
+    """Returns who leads whom at each instant, according to the servers' reports."""
     return table.timeline(("leads", "follows"), view, _cascades if table.run.replication else _parties)
 
 
 def _cascades(roles: frozenset[Fact]) -> frozenset[Party]:
-    """A replica may stream from another replica."""
+    """Returns each primary with its replicas, including those that stream from it through another replica."""
     found = set()
     for leader, direct in _parties(roles):
         hosts = direct
@@ -438,6 +489,7 @@ def _cascades(roles: frozenset[Fact]) -> frozenset[Party]:
 
 @lru_cache(maxsize=4096)
 def _parties(roles: frozenset[Fact]) -> frozenset[Party]:
+    """Returns each leader with its direct followers, given the `leads` and `follows` facts of one instant."""
     return frozenset(
         Party(leads.host, frozenset([role.host for role in roles if is_following(role, leads)]))
         for leads in roles
@@ -447,11 +499,11 @@ def _parties(roles: frozenset[Fact]) -> frozenset[Party]:
 
 @derived
 def converged(table: Table, faults: View, roles: View) -> Intervals:
-    """Returns when the group had converged, by one view of its conditions and one of its servers' roles."""
+    """Returns the times at which the group agreed on a leader, using separate views of the faults and of the roles."""
     return conditions(table, faults).combine(parties(table, roles), lambda now, led: now.has_converged(led)).where()
 
 
 @derived
-def leaders(table: Table) -> Timeline[Hosts]:
-    """Returns the servers that lead a quorum at each instant, as recorded."""
+def leaders(table: Table) -> StepFunction[Hosts]:
+    """Returns the servers that lead a quorum at each instant, taking all timestamps at face value."""
     return conditions(table, "recorded").combine(parties(table, "recorded"), lambda now, led: now.leaders(led))

@@ -1,4 +1,4 @@
-"""How much of a missed deadline the servers' waits for a CPU can explain (docs/checking.md, "Starved hosts").
+"""How much of a missed deadline the servers' waits for a CPU can explain (docs/checking.md, "CPU starvation").
 
 A host reports `cpu-wait` when its server was ready to run while other processes had the CPU.  Each report covers about
 half a second, and says how long the server ran and how long it waited.  From these we estimate how much sooner the
@@ -28,13 +28,13 @@ from onethrone.checker.history import Op
 from onethrone.checker.schema import CpuWait
 
 STALL_SHARE = 3 / 4
-"""The share of the time that a cluster loses during a stall, at least."""
+"""The minimum share of its time that a cluster has to lose for a period to count as a stall."""
 GAP_MAX_NS = 100_000_000
-"""A stall goes on across a shorter break.  The times of reports are inexact, so consecutive ones rarely touch."""
+"""A stall continues across a break shorter than this. Timestamps are inexact, so consecutive reports rarely touch."""
 
 
 class CpuDelay(NamedTuple):
-    """What waiting for a CPU may have cost some servers."""
+    """How much time some servers may have lost waiting for a CPU, and in how many stalls."""
 
     hosts: list[str]
     """The hosts that reported a wait, in the order of their sids."""
@@ -55,7 +55,7 @@ class _Period(NamedTuple):
 
 
 def delay(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
-    """Returns what these hosts, and the coordinators and services that they depend on, lost during `times`."""
+    """Returns how much waiting for a CPU delayed these hosts, their coordinators and their services during `times`."""
     if not table.record.cpu_waits or not times:
         return CpuDelay([], 0, 0)
     involved = _with_dependencies(table, hosts)
@@ -72,7 +72,7 @@ def delay(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
 
 
 def _severe_losses(periods: list[_Period]) -> Iterator[float]:
-    """Yields the time that was lost in each stretch that may be a stall."""
+    """Yields the time lost, in ns, in each run of consecutive periods that are slow enough to be a stall."""
     lost_ns = 0.0
     for is_severe, consecutive in groupby(periods, lambda period: period.lost_share >= STALL_SHARE):
         if is_severe:
@@ -84,12 +84,13 @@ def _severe_losses(periods: list[_Period]) -> Iterator[float]:
 
 
 def _with_dependencies(table: Table, hosts: frozenset[str]) -> frozenset[str]:
+    """Returns `hosts`, plus the services that they use and all coordinators."""
     used = [service for service in table.run.services if not hosts.isdisjoint(services.users(table, service))]
     return hosts.union(used, table.run.coordinators)
 
 
 def _periods(reports: list[Op], times: Intervals) -> Iterator[_Period]:
-    """Splits time wherever a report begins or ends.  Only a loss during `times` is counted."""
+    """Yields the periods between the starts and ends of `cpu-wait` reports, each with the time lost during `times`."""
     spans = {number: Intervals([(op.time - op.value.span_ns, op.time)]) for number, op in enumerate(reports)}
     shares = sweep(spans, lambda numbers: _lost_share([reports[number].value for number in sorted(numbers)]))
     for since, until, share in shares:
@@ -97,7 +98,7 @@ def _periods(reports: list[Op], times: Intervals) -> Iterator[_Period]:
 
 
 def _lost_share(reports: list[CpuWait]) -> float:
-    """The share of the time that a cluster loses while all of these reports apply."""
+    """Returns the share of its time, from 0 to 1, that a cluster loses while all of these reports apply."""
     if not reports:
         return 0.0
     one_after_another = sum(report.waited_ns / report.span_ns for report in reports)

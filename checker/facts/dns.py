@@ -1,6 +1,6 @@
-"""Wrong names, and the time that they may cost after they are right again (docs/checking.md, "Wrong names").
+"""DNS faults, and the time that they may still cost after they have ended (docs/checking.md, "DNS faults").
 
-The model.  While a host gets no answer or a wrong one for a name, its link to that name's host is gray
+While a host gets no answer or a wrong answer for a name, its link to that name's host counts as degraded
 (`checker.facts.faults`).  The end of the fault does not reach the process at once: a lookup may still wait, and a
 cache may still hold the answer.  That time is the *allowance*.  It follows from the run's `LookupTimes`:
 
@@ -16,13 +16,13 @@ a move, from the host's return   `cache_s`, even if the name followed at once or
 
 The rules:
 
-1.  The bound of a wait grows by the time that the wait shares with an allowance.
-2.  It does so only if both the host that asked and the one that it looked up are among those that wait.  A leader
-    steps down by itself, so that bound never grows.
-3.  With a lease, the allowance is longer by the length of the fault: clients of a store back off.
-4.  The clock of a host's boot stands while it gets wrong answers, and during their allowance.
+1.  The deadline of a wait is extended by the time in which the wait overlaps an allowance.
+2.  This applies only if the wait involves both the host that asked and the host that it looked up. A leader steps down
+    on its own, so the step-down deadline is never extended.
+3.  With a lease, the length of the fault is added to the allowance, because clients of a lock service back off.
+4.  The timer for a host's boot deadline pauses while the host gets wrong answers, and during their allowance.
 
-Example: the bound is 11 s, and n3's resolver is silent until 20 s.  With glibc, all three must have converged by 41 s.
+Example: the deadline is 11 s, and n3's resolver is silent until 20 s. With glibc, all three must converge by 41 s.
 If n3 is down, n1 and n2 have only their 11 s.
 """
 
@@ -33,7 +33,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.sizes import small_sum
 from onethrone.checker.facts.table import Table, derived
@@ -41,16 +41,16 @@ from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.schema import Lookups, LookupTimes, RunOp
 
 BACKOFF_MAX_NS: Final = 120 * 10**9
-"""The longest time between two retries of TCP (TCP_RTO_MAX), and of gRPC."""
+"""The longest time between two retries, in both TCP (TCP_RTO_MAX) and gRPC."""
 NAMED_MAX: Final = 3
-"""Maximum number of names, and of faults, in a sentence."""
+"""Maximum number of DNS names, and of faults, that one message lists."""
 
 CACHED: Final = "cached"
-"""In place of an answer: the name was right, but the hosts may have remembered the old address."""
+"""A stand-in for a DNS answer: the resolver was right, but the hosts may have cached the old address."""
 
 
 def allowance_ns(lookups: Lookups | None, times: LookupTimes) -> int:
-    """Returns the allowance after these answers.  Without them, that is the longest of all.
+    """Returns how long a DNS fault with these answers may affect a process after it ends (the maximum, for None).
 
     >>> [allowance_ns(Lookups("slow", delay_s=delay_s), LookupTimes(10, 30, 10)) / 1e9 for delay_s in (2, 5)]
     [2.0, 20.0]
@@ -65,28 +65,29 @@ def allowance_ns(lookups: Lookups | None, times: LookupTimes) -> int:
 
 
 class DnsFaultTime(NamedTuple):
-    """Names were wrong from `since` to `until`, and the allowance lasts until `over`.  Times are ns of the run."""
+    """A period in which DNS answers were wrong, from `since` to `until`. Its allowance lasts until `over`. In ns."""
 
-    fault: Fault
+    fault: RecordedFault
     asks: Mapping[str, list[str]]
-    """By host, the hosts whose names were wrong for it."""
+    """Maps each host that asked to the hosts for which it got wrong answers."""
     lookups: Lookups | None
     since: int
     until: int
     over: int
     is_cached: bool = False
-    """Whether only caches were wrong, after a move."""
+    """Whether only cached answers were wrong, after a host moved to a new address."""
 
     def concerns(self, hosts: Collection[str]) -> bool:
-        """Whether one of these hosts had a wrong name for one of them."""
+        """Returns True if one of these hosts got a wrong DNS answer about one of these hosts."""
         return any(asker in hosts and any(host in hosts for host in named) for asker, named in self.asks.items())
 
     def fields(self, hosts: Collection[str]) -> dict[str, Any]:
-        """Returns it as one of a violation's `faults`, as far as it concerns these hosts and met lookups."""
+        """Describes this fault for `Violation.faults`, limited to these hosts and the names that they looked up."""
         asks = {asker: [host for host in named if host in hosts] for asker, named in self.asks.items()}
         asks = {asker: named for asker, named in asks.items() if asker in hosts and named}
         lookups = msgspec.to_builtins(self.lookups) or {}
-        lookups |= {"answer": CACHED} if self.is_cached else {}
+        if self.is_cached:
+            lookups |= {"answer": CACHED}
         looked_up = {name for asker in asks for name in self.fault.looked_up.get(asker, ())}
         if names := {name: host for name, host in lookups.get("names", {}).items() if name in looked_up}:
             lookups["names"] = names
@@ -96,11 +97,12 @@ class DnsFaultTime(NamedTuple):
 
 @derived
 def fault_times(table: Table) -> list[DnsFaultTime]:
-    """Returns all times in which names were wrong, in the resolver or only in caches."""
+    """Returns all periods in which DNS answers were wrong, whether in the resolver or only in caches."""
     return [one for fault in table.faults for one in (*_answers(fault, table.run), *_caches(fault, table.run))]
 
 
-def _answers(fault: Fault, run: RunOp) -> Iterator[DnsFaultTime]:
+def _answers(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
+    """Yields the periods in which a fault made the resolver give wrong or late answers, unless the fault is minor."""
     wrong = {fact: extent.may for fact, extent in fault.effects.items() if fact.kind in ("name", "names")}
     if not wrong or small_sum([fault], run):
         return
@@ -115,7 +117,8 @@ def _answers(fault: Fault, run: RunOp) -> Iterator[DnsFaultTime]:
         yield DnsFaultTime(fault, asks, lookups, since, until, over)
 
 
-def _caches(fault: Fault, run: RunOp) -> Iterator[DnsFaultTime]:
+def _caches(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
+    """Yields the period in which caches may still hold the old address, if the fault moved a host to a new address."""
     moves = [op.value for op in fault.ops if op.value.step == "start" and op.value.moved]
     if not moves or not run.lookup_times.cache_s:
         return
@@ -127,17 +130,20 @@ def _caches(fault: Fault, run: RunOp) -> Iterator[DnsFaultTime]:
 
 @derived
 def allowances(table: Table, hosts: frozenset[str]) -> Intervals:
-    """Returns the times by which the bound of a wait of these hosts grows."""
+    """Returns the times after DNS faults among these hosts that extend the deadline of their waits."""
     return Intervals((one.until, one.over) for one in fault_times(table.root) if len(hosts) > 1 and one.concerns(hosts))
 
 
-def hindered(table: Table, host: str) -> Intervals:
-    """Returns when a server that boots may have waited for a lookup.  A new process has no cache."""
+def boot_delays(table: Table, host: str) -> Intervals:
+    """Returns the times at which a booting server on this host may have been held up by a DNS fault.
+
+    Cached answers do not count, because a new process has no cache.
+    """
     return Intervals((one.since, one.over) for one in fault_times(table.root) if host in one.asks and not one.is_cached)
 
 
 def causes(table: Table, hosts: Collection[str], since: int, until: int) -> list[dict[str, Any]]:
-    """Returns the faults of names that concerned these hosts between these times, as a violation's `faults`."""
+    """Returns the DNS faults that affected these hosts between two times, in the form of `Violation.faults`."""
     during = [one for one in fault_times(table.root) if one.since <= until and one.over >= since]
     by_fault: dict[str, dict[str, Any]] = {}
     for one in sorted(during, key=lambda one: (one.is_cached, -one.until)):
@@ -147,7 +153,7 @@ def causes(table: Table, hosts: Collection[str], since: int, until: int) -> list
 
 
 def describe(faults: Iterable[Mapping[str, Any]]) -> str:
-    """Says who asked for which name, and what they got, for those of a violation's `faults` that concern names.
+    """Describes the DNS faults among a violation's `faults`: who looked up which name, and what they got.
 
     >>> lookups = {"answer": "stale", "names": {"n3.lab": "n3"}, "addresses": {"n3.lab": "10.0.0.3"}}
     >>> describe([{"fault": "f1", "f": "dns", "asked": {"n2": ["n3"]}, "lookups": lookups}])
@@ -160,6 +166,7 @@ def describe(faults: Iterable[Mapping[str, Any]]) -> str:
 
 
 def _describe(fault: Mapping[str, Any]) -> str:
+    """Describes one DNS fault, such as "n2 got NXDOMAIN for n3.lab because of dns fault f1"."""
     lookups, hosts = fault["lookups"], {host for named in fault["asked"].values() for host in named}
     names = [name for name, host in lookups.get("names", {}).items() if host in hosts]
     shown = [_with_address(name, lookups) for name in names] or sorted(hosts)
@@ -180,5 +187,8 @@ def _describe(fault: Mapping[str, Any]) -> str:
 
 
 def _with_address(name: str, lookups: Mapping[str, Any]) -> str:
+    """Returns a DNS name followed by its stale address and that address's new owner, as far as they are known."""
     address, owner = lookups.get("addresses", {}).get(name), lookups.get("owners", {}).get(name)
-    return name if not address else f"{name} ({address}, now {owner}'s)" if owner else f"{name} ({address})"
+    if not address:
+        return name
+    return f"{name} ({address}, now {owner}'s)" if owner else f"{name} ({address})"

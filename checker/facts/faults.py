@@ -1,23 +1,23 @@
-"""What the nemesis did, as facts.
+"""Turns the ops of the nemesis into facts.
 
-The model.  The checker knows no fault by name.  Each op lists the fault's *effects*, and each effect is a fact:
+The checker does not know fault types by name. Each op lists the fault's *effects*, and each effect is a fact:
 
-    down, paused                   the host's server does not run, or stands still
+    down, paused                   the host's server is not running, or is frozen
     clock, disk, cpu, data, name   it runs with a bad clock, disk, CPU or data, or cannot look up its own name
     program                        one of its programs is frozen or dead.  If that is `Replication.agent`, the server
                                    can neither keep a lock nor step down, and so counts as `paused`
-    drops, degraded, names         it receives nothing from its peer, has a bad link from it, or a wrong name for it
+    drops, degraded, names         it receives nothing from its peer, has a bad link from it, or cannot resolve it
     no-clients                     clients cannot rely on reaching the host
     unknown                        an effect that this version does not know: it may do anything to the host
 
 The rules:
 
-1.  An effect may hold from the `invoke` that asks for it to the `ok` that ends it.  It surely holds from an `ok` to the
-    next `invoke` that would end it, provided that the fault is *verified*: the `ok` of its start has evidence.
-2.  A step that ends as `fail` did not happen.  One that ends as `info` leaves the old and the new effects in doubt.
-3.  A fault that met no packet, sync or lookup had no effect on links, disks or names.
-4.  Hosts know better.  After `healed`, the effects on that host are no longer sure.  A `started` ends a sure `down`.
-    A server that got our SIGTERM is `stopping`, and not yet down, until it exits.
+1.  An effect possibly holds from the `invoke` that asks for it to the `ok` that ends it. It certainly holds from an
+    `ok` to the next `invoke` that would end it, if the fault is *verified*: the `ok` of its start has evidence.
+2.  A step that ends as `fail` did not happen. After `info`, both the old and the new effects are uncertain.
+3.  A fault that affected no packet, sync or DNS lookup had no effect on links, disks or DNS.
+4.  A host's own reports override the nemesis. After `healed`, the effects on that host are no longer certain. A
+    `started` ends a certain `down`. A server that got our SIGTERM is `stopping`, and not yet down, until it exits.
 
          start.invoke ---- start.ok ------------------- stop.invoke ---- stop.ok
     may        |<--------------------------------------------------------->|
@@ -39,33 +39,38 @@ from onethrone.checker.history import Op
 from onethrone.checker.schema import FaultOp, RunOp
 
 COUNTED = (*ON_LINKS, "disk", "name", "no-clients")
-"""The effects of which a host can tell that they met nothing."""
+"""The effects for which a host counts the affected packets, syncs or lookups, and so can tell that there were none."""
 
 
-class Step(NamedTuple):
-    """A start, a change or a stop.  `first` is its `invoke`, or else its answer."""
+class StepOps(NamedTuple):
+    """The ops of one start, change or stop of a fault. `first` is the `invoke`, or the answer if there was none."""
 
     first: Op
     answer: Op | None
 
     @property
     def outcome(self) -> str:
-        """The type of its answer.  No answer says as little as `info`."""
+        """The type of the answer: "ok", "fail" or "info". A missing answer counts as "info"."""
         return "info" if self.answer is None else self.answer.type
 
 
-class Fault:
-    """One fault, from its `ops` other than those that arm it.  `reports` are the hosts' own: see rule 4.
+class RecordedFault:
+    """One fault as the history records it, with the times at which each of its effects held.
+
+    Args:
+        ops: The fault's ops, except those that arm it.
+        run: The settings of the run.
+        reports: The hosts' `healed`, `started` and `stopped` ops, sorted by `latest`. They can end an effect early.
 
     Attributes:
-        name: Its id, such as "f3".
-        f: Its kind.
-        value: The value of its first op.
-        since: The time of that op, in ns.
-        until: When it was surely over, in ns.
-        started: The `ok` of its start, if it is verified.
-        stopped: The `ok` of its stop, if there is one.
-        effects: When each of its effects holds, even if it is small.
+        name: The fault's ID, such as "f3".
+        f: The fault type.
+        value: The value of the first op.
+        since: The time of the first op, in ns.
+        until: When the fault was certainly over, in ns.
+        started: The `ok` of the start, if the fault is verified.
+        stopped: The `ok` of the stop, if there is one.
+        effects: When each effect holds, even if it is minor.
     """
 
     def __init__(self, ops: list[Op], run: RunOp, reports: list[Op]) -> None:
@@ -73,7 +78,8 @@ class Fault:
         self.ops = ops
         self.value: FaultOp = ops[0].value
         self.name, self.f = self.value.fault, ops[0].f
-        self.since, self.until = ops[0].time, ops[-1].time if _is_over(ops) else FOREVER
+        self.since = ops[0].time
+        self.until = ops[-1].time if _is_over(ops) else FOREVER
         self.steps = list(_steps(ops))
         oks = [op for op in ops if op.type == "ok"]
         self.started = next((op for op in oks if op.value.step == "start" and op.value.evidence), None)
@@ -86,50 +92,54 @@ class Fault:
 
     @property
     def disturbs_servers(self) -> bool:
-        """Whether it has an effect on a server or link.  A request, such as to step down, has none."""
+        """Whether the fault has an effect on a server or a link. A request, such as to step down, has none."""
         return any(fact.kind in EFFECTS for fact in self.effects)
 
     @property
     def is_request(self) -> bool:
-        """Whether it only asks something of a server, such as to step down."""
+        """Whether the fault only asks a server to do something, such as to step down."""
         return not (self.value.effects or self.value.isolates_clients)
 
     @cached_property
     def had_no_effect(self) -> bool:
-        """Whether its hosts say that it met no packet, sync or lookup, and it has no other effect."""
+        """Whether the hosts reported that the fault affected no packet, sync or lookup, and it has no other effect."""
         return not self.effects and (self._counted_nothing or bool(self.looked_up))
 
     @cached_property
     def looked_up(self) -> dict[str, list[str]]:
-        """By host, the names whose lookups it has met.  A host that does not say is missing."""
+        """Maps each host to the DNS names whose lookups the fault affected, if the host reported that."""
         counts = {host: own for host, own in self._last_evidence.items() if "lookups" in own}
         names = {host: own["looked_up"] for host, own in counts.items() if isinstance(own.get("looked_up"), dict)}
         nothing: dict[str, list[str]] = {host: [] for host, own in counts.items() if own["lookups"] == 0}
         return {host: list(own) for host, own in names.items() if own} | nothing
 
     def longest_sync_s(self, host: str) -> float | None:
-        """Returns for how long it has held a sync of this host at most; None if the host does not say."""
+        """Returns the longest time that the fault delayed a disk sync on this host, or None if it is not reported."""
         longest_ms = self._last_evidence.get(host, {}).get("longest_ms")
         return longest_ms / 1000 if isinstance(longest_ms, int | float) and 0 <= longest_ms < FOREVER else None
 
     def held_sync_at_exit(self, host: str) -> bool:
-        """Whether this host's server died while the fault held one of its syncs."""
+        """Returns True if this host's server died while the fault was delaying one of its disk syncs."""
         return bool(self._last_evidence.get(host, {}).get("killed"))
 
     def pending(self, *outcomes: str) -> Intervals:
-        """Returns when a step waited for an answer of one of these types."""
+        """Returns the times at which a step of the fault was in progress, for the steps with one of these outcomes."""
         steps = (step for step in self.steps if step.outcome in outcomes)
         return Intervals((first.time, answer.time if answer else self.until) for first, answer in steps)
 
     def fields(self, time: int) -> dict[str, Any]:
-        """Returns it as one of the `faults` of a violation at this time, in ns."""
+        """Describes this fault for `Violation.faults`, including whether it was certainly active at `time`, in ns."""
         answers = [op.type for op in self.ops if op.time <= time]
         while answers[-1:] == ["fail"]:
-            del answers[-2:]
+            del answers[-2:]  # a failed step did not happen, so drop it along with its `invoke`
         return {"fault": self.name, "f": self.f, "hosts": self.value.hosts, "surely": answers[-1:] == ["ok"]}
 
     def _follow_steps(self) -> dict[Fact, Extent]:
-        """Applies rules 1 and 2."""
+        """Returns when each effect possibly and certainly held, going only by the fault's own steps.
+
+        Failed steps are ignored. While a step is in progress or has an unknown outcome, both the old and the new
+        effects are possible, and only those that they share are certain.
+        """
         may = done = frozenset[Fact]()
         changes = []
         for first, answer in (step for step in self.steps if step.outcome != "fail"):
@@ -154,36 +164,42 @@ class Fault:
         }
 
     def _verifies(self, fact: Fact) -> bool:
+        """Returns True if the fault's evidence confirms this effect. A `no-clients` that is only inferred is
+        unconfirmed.
+        """
         return self.started is not None and (fact.kind != "no-clients" or bool(self.value.isolates_clients))
 
     def listed_in(self, op: Op) -> frozenset[Fact]:
-        """Returns the effects that the fault has if this op of it takes effect."""
+        """Returns the effects that the fault has once `op`, one of its own ops, takes effect."""
         value: FaultOp = op.value
         if value.step == "stop":
             return frozenset()
         facts = set(parse_effects([{op.f: None}] if value.effects is None else value.effects, self._run))
-        is_old = self._run.client_timeout_s is None  # it only shows that a cut of clients has no effects
+        # In old histories, a fault that isolates clients is recognizable only by its empty list of effects.
+        is_old = self._run.client_timeout_s is None
         if self.value.isolates_clients or (is_old and not facts):
             facts.update(Fact("no-clients", host) for host in self.value.hosts if host in self._run.ensemble)
         if self._run.replication and self.value.process == self._run.replication.agent:
             facts = {fact._replace(kind="paused") if fact.kind == "program" else fact for fact in facts}
         if value.runs_ordinarily:
-            store = self._run.voters if self._run.lease else []  # it may expire leases by its wall clock
+            store = self._run.voters if self._run.lease else []  # a lock service may expire leases by its wall clock
             facts = {fact for fact in facts if fact.kind != "clock" or fact.host in store}
         return frozenset(filter(self._had_effect, facts))
 
     @cached_property
     def _last_evidence(self) -> dict[str, dict[str, Any]]:
+        """The evidence that each host reported when the fault was stopped, such as its packet count."""
         evidence = (self.stopped.value.evidence if self.stopped else None) or {}
         return {host: own if isinstance(own, dict) else {} for host, own in evidence.items()}
 
     @cached_property
     def _counted_nothing(self) -> bool:
+        """Whether every host that reported at the fault's stop counted zero affected packets, syncs or lookups."""
         counts = [(own.get("packets"), own.get("syncs"), own.get("lookups")) for own in self._last_evidence.values()]
         return bool(counts) and all(0 in own for own in counts)
 
     def _had_effect(self, fact: Fact) -> bool:
-        """Applies rule 3."""
+        """Returns False if the hosts' counters show that this effect hit no packet, sync or DNS lookup."""
         if fact.kind not in ("name", "names"):
             return not (self._counted_nothing and fact.kind in COUNTED)
         names = self.looked_up.get(fact.host)
@@ -196,7 +212,11 @@ class Fault:
         return spreads or (fact.peer or fact.host) in {owners[name] for name in names}
 
     def _apply_report(self, report: Op, host: str) -> None:
-        """Applies rule 4."""
+        """Corrects `effects` using a host's own `healed`, `started` or `stopped` report.
+
+        `healed` makes the host's effects uncertain, and `started` ends its `down`. After our SIGTERM, the time until
+        `stopped` counts as `stopping` instead of `down`.
+        """
         down = Fact("down", host)
         sure, may, recorded = self.effects.get(down, Extent())
         if report.f == "healed":
@@ -215,13 +235,14 @@ class Fault:
             self.effects[Fact("stopping", host)] = Extent.exactly(stopping)
 
     def _heal(self, report: Op, host: str) -> None:
+        """Marks the effects on a host as uncertain, from its `healed` report until a step applies them again."""
         healed = self._until_renewed(report)
         for fact, (sure, may, recorded) in self.effects.items():
             if fact.host == host:
                 self.effects[fact] = Extent(sure - healed, may, recorded - healed)
 
     def _until_renewed(self, report: Op) -> Intervals:
-        """The time from a report to the `ok` of the next step that surely began after it."""
+        """Returns the span from a host's report to the `ok` of the next step that certainly began after the report."""
         renewals = (
             answer.time
             for first, answer in self.steps
@@ -232,7 +253,7 @@ class Fault:
 
 
 def parse_effects(effects: Iterable[dict[str, Any]], run: RunOp) -> Iterator[Fact]:
-    """Yields the facts of an op's `effects`, which `checker.facts.parsing` has validated."""
+    """Yields a fact for each effect in an op's `effects`, which `checker.parsing` has already validated."""
     for effect in effects:
         for kind, targets in effect.items():
             if kind in ON_HOSTS and targets is not None:
@@ -244,8 +265,8 @@ def parse_effects(effects: Iterable[dict[str, Any]], run: RunOp) -> Iterator[Fac
                 yield from (Fact("unknown", host) for host in run.ensemble)
 
 
-def find_faults(events: list[Op], run: RunOp) -> list[Fault]:
-    """Returns the faults of these sorted ops, in the order of their starts."""
+def find_faults(events: list[Op], run: RunOp) -> list[RecordedFault]:
+    """Groups the nemesis ops among these sorted events into faults, and returns them in the order of their starts."""
     active: dict[str, list[Op]] = {}
     faults, reports = [], []
     for op in events:
@@ -259,21 +280,23 @@ def find_faults(events: list[Op], run: RunOp) -> list[Fault]:
             if _is_over(active[op.value.fault]):
                 del active[op.value.fault]
     reports.sort(key=attrgetter("latest"))
-    return [Fault(ops, run, reports) for ops in faults]
+    return [RecordedFault(ops, run, reports) for ops in faults]
 
 
 def _is_over(ops: list[Op]) -> bool:
+    """Returns True if these ops of one fault end with a successful stop, or if its only step is a failed start."""
     last = (ops[-1].value.step, ops[-1].type)
     return last == ("stop", "ok") or (last == ("start", "fail") and len(list(_steps(ops))) == 1)
 
 
-def _steps(ops: list[Op]) -> Iterator[Step]:
+def _steps(ops: list[Op]) -> Iterator[StepOps]:
+    """Pairs the ops of one fault into steps, each with an `invoke` and its answer. Either may be missing."""
     invoke = None
     for op in ops:
         if op.type != "invoke":
-            yield Step(invoke or op, op)
+            yield StepOps(invoke or op, op)
         elif invoke is not None:
-            yield Step(invoke, None)
+            yield StepOps(invoke, None)
         invoke = op if op.type == "invoke" else None
     if invoke is not None:
-        yield Step(invoke, None)
+        yield StepOps(invoke, None)

@@ -1,4 +1,4 @@
-"""Sets of times.  All times are nanoseconds of the run, and a span includes its start but not its end.
+"""Sets of times, and values that change over time. Times are in ns, and a span includes its start but not its end.
 
 >>> up, led = Intervals([(0, 10)]), Intervals([(2, 4), (3, 6)])
 >>> list(up - led), (up - led).length_ns, 6 in led
@@ -25,7 +25,7 @@ _since, _until = itemgetter(0), itemgetter(1)
 
 
 class Intervals:
-    """The union of `spans`, which may be empty, overlap, and come in any order.  It never changes."""
+    """An immutable set of times: the union of `spans`, which may be empty, overlap, and come in any order."""
 
     __slots__ = ("spans",)
 
@@ -38,7 +38,7 @@ class Intervals:
             elif span[0] < span[1]:
                 merged.append(span)
         self.spans = merged
-        """Sorted, and with a gap between any two."""
+        """The merged spans, sorted, with a gap between any two."""
 
     def __iter__(self) -> Iterator[Span]:
         return iter(self.spans)
@@ -54,7 +54,9 @@ class Intervals:
         return position > 0 and time < self.spans[position - 1][1]
 
     def __or__(self, other: Intervals) -> Intervals:
-        return Intervals(self.spans + other.spans) if self.spans and other.spans else self or other
+        if self.spans and other.spans:
+            return Intervals(self.spans + other.spans)
+        return self if self.spans else other
 
     def __and__(self, other: Intervals) -> Intervals:
         fewer, more = (self, other) if len(self.spans) < len(other.spans) else (other, self)
@@ -65,21 +67,21 @@ class Intervals:
 
     @property
     def length_ns(self) -> int:
-        """The total length."""
+        """The total length of all spans."""
         return sum(until - since for since, until in self.spans)
 
     def overlapping(self, since: int, until: int) -> list[Span]:
-        """Returns the whole spans that share some time with this one."""
+        """Returns the spans that overlap the period from `since` to `until`, without clipping them."""
         if not self.spans:
             return []
         return self.spans[bisect_right(self.spans, since, key=_until) : bisect_left(self.spans, until, key=_since)]
 
     def touches(self, since: int, until: int) -> bool:
-        """Whether a span shares an instant with this one, counting the ends of both."""
+        """Returns True if any span overlaps or is adjacent to the period from `since` to `until`."""
         return bool(self.overlapping(since - 1, until + 1))
 
     def within(self, since: int, until: int) -> Intervals:
-        """Returns the part that lies in this span."""
+        """Returns these times, clipped to the period from `since` to `until`."""
         if not (spans := self.overlapping(since, until)):
             return NEVER
         spans[0] = (max(spans[0][0], since), spans[0][1])
@@ -87,7 +89,7 @@ class Intervals:
         return Intervals(spans)
 
     def gaps(self, since: int, until: int) -> list[Span]:
-        """Returns the parts of this span that are not covered, in order."""
+        """Returns the parts of the period from `since` to `until` that this set does not cover, in order."""
         gaps = []
         for start, end in self.overlapping(since, until):
             if since < start:
@@ -96,7 +98,7 @@ class Intervals:
         return [*gaps, (since, until)] if since < until else gaps
 
     def after(self, length_ns: int) -> int:
-        """Returns the instant at which more than this much time has been covered; `FOREVER` if there is none."""
+        """Returns the instant at which the covered time starts to exceed `length_ns`, or `FOREVER` if it never does."""
         for since, until in self.spans:
             if until - since > length_ns:
                 return since + length_ns
@@ -104,7 +106,7 @@ class Intervals:
         return FOREVER
 
     def first_from(self, time: int) -> int:
-        """Returns the first covered instant that is not before `time`; `FOREVER` if there is none."""
+        """Returns the first covered instant at or after `time`, or `FOREVER` if there is none."""
         position = bisect_right(self.spans, time, key=_until)
         return max(time, self.spans[position][0]) if position < len(self.spans) else FOREVER
 
@@ -118,8 +120,8 @@ def union(parts: Iterable[Intervals]) -> Intervals:
     return Intervals([span for part in parts for span in part.spans])
 
 
-class Timeline(Generic[V]):
-    """A value that changes over time.  `changes` has each time with the value from then on, starting at `-FOREVER`.
+class StepFunction(Generic[V]):
+    """A value that changes over time. `changes` lists each time with the new value, starting at `-FOREVER`.
 
     >>> down = sweep({"n1": Intervals([(1, 5)]), "n2": Intervals([(3, 8)])}, len)
     >>> down.at(2), down.where(lambda count: count == 2)
@@ -142,7 +144,7 @@ class Timeline(Generic[V]):
         return self.values[bisect_right(self.times, time) - 1]
 
     def within(self, since: int, until: int) -> list[tuple[int, int, V]]:
-        """Returns the parts of this span in which the value stays the same, each with that value."""
+        """Splits the period from `since` to `until` at each change, and returns the (start, end, value) parts."""
         first, end = bisect_right(self.times, since), bisect_left(self.times, until)
         times, values = self.times[first:end], self.values[first - 1 : end]
         return list(zip([since, *times], [*times, until], values, strict=True)) if since < until else []
@@ -151,23 +153,23 @@ class Timeline(Generic[V]):
         """Returns the times at which the value passes the test."""
         return Intervals([(since, until) for since, until, value in self if test(value)])
 
-    def map(self, function: Callable[[V], W]) -> Timeline[W]:
-        """Returns a function of the value."""
-        return Timeline(zip(self.times, map(function, self.values), strict=True))
+    def map(self, function: Callable[[V], W]) -> StepFunction[W]:
+        """Returns a new step function whose value at each time is `function` applied to this one's value."""
+        return StepFunction(zip(self.times, map(function, self.values), strict=True))
 
-    def combine(self, other: Timeline[W], function: Callable[[V, W], K]) -> Timeline[K]:
-        """Returns a function of both values."""
+    def combine(self, other: StepFunction[W], function: Callable[[V, W], K]) -> StepFunction[K]:
+        """Returns a new step function whose value at each time is `function` applied to the values of both."""
         own = dict(zip(self.times, self.values, strict=True))
         others = dict(zip(other.times, other.values, strict=True))
         changes, value, other_value = [], self.values[0], other.values[0]
         for time in sorted(own | others):
             value, other_value = own.get(time, value), others.get(time, other_value)
             changes.append((time, function(value, other_value)))
-        return Timeline(changes)
+        return StepFunction(changes)
 
 
-def sweep(times: Mapping[K, Intervals], function: Callable[[frozenset[K]], V]) -> Timeline[V]:
-    """Returns, for every instant, a function of the keys whose times cover it."""
+def sweep(times: Mapping[K, Intervals], function: Callable[[frozenset[K]], V]) -> StepFunction[V]:
+    """Returns a step function whose value at each instant is `function` applied to the keys whose times cover it."""
     flips: dict[int, list[K]] = defaultdict(list, {-FOREVER: []})
     for key, intervals in times.items():
         for since, until in intervals.spans:
@@ -178,4 +180,4 @@ def sweep(times: Mapping[K, Intervals], function: Callable[[frozenset[K]], V]) -
     for time in sorted(flips):
         keys = keys.symmetric_difference(flips[time])
         changes.append((time, function(keys)))
-    return Timeline(changes)
+    return StepFunction(changes)

@@ -26,42 +26,48 @@ NAMES: Final = ("append", "read-list")
 
 
 class _Value(NamedTuple):
+    """The value of an `append` or `read-list` op."""
+
     key: int
     value: int
     seen: list[int] | None
 
 
-class Call(msgspec.Struct, eq=False, gc=False):
-    """One append or read, which took effect between `since` and `until`, in ns, if it did."""
+class ListCall(msgspec.Struct, eq=False, gc=False):
+    """One append or read of a list. If it took effect, it did so between `since` and `until`, in ns."""
 
     ops: list[Op]
     value: int
-    """0 for a read."""
+    """The appended value, or 0 for a read."""
     since: int = -FOREVER
     until: int = FOREVER
     seen: list[int] | None = None
-    """The list when it had taken effect, if its answer shows that."""
+    """The contents of the list right after the call, if the answer shows them."""
 
     @property
     def last(self) -> Op:
-        """Its answer, or else its `invoke`."""
+        """The call's answer, or its `invoke` if there is no answer."""
         return self.ops[-1]
 
     @property
     def server(self) -> str:
-        """What a sentence calls its server."""
+        """The name of the server that was asked, or "a server" if it is unknown, for use in a message."""
         return self.last.server or "a server"
 
 
-def by_key(ops: Iterable[Op]) -> dict[int, list[Call]]:
-    """Pairs ops with one of the `NAMES`, which are in the order of the file.  Raises InvalidValue."""
-    calls: dict[int, list[Call]] = defaultdict(list)
-    known: dict[object, Call] = {}
+def by_key(ops: Iterable[Op]) -> dict[int, list[ListCall]]:
+    """Pairs `append` and `read-list` ops, given in history order, into calls, and groups the calls by their list's key.
+
+    Raises:
+        InvalidValue: An op is malformed, or a value was appended twice.
+    """
+    calls: dict[int, list[ListCall]] = defaultdict(list)
+    known: dict[object, ListCall] = {}
     for op in ops:
         key, value, seen = _parse(op)
         identity = (key, value, None if value else op.process)
         if (call := known.get(identity)) is None:
-            call = known[identity] = Call([op], value, op.time if op.type == "invoke" else -FOREVER)
+            call = known[identity] = ListCall([op], value, op.time if op.type == "invoke" else -FOREVER)
             calls[key].append(call)
         elif op.type != "invoke" and call.last.type == "invoke":
             call.ops.append(op)
@@ -69,13 +75,15 @@ def by_key(ops: Iterable[Op]) -> dict[int, list[Call]]:
             advice = "each value may be appended only once, with one outcome"
             raise InvalidValue(f"'append' of {value} was already invoked or completed; {advice}", op.index)
         if op.type == "ok":
-            call.until, call.seen = max(op.time, call.since), _up_to(value, seen or []) if value else seen
+            call.until = max(op.time, call.since)
+            call.seen = _up_to(value, seen or []) if value else seen
         if op.type != "invoke" and not value:
             del known[identity]
     return dict(calls)
 
 
 def _parse(op: Op) -> tuple[int, int, list[int] | None]:
+    """Returns the key, the appended value (0 for a read) and the observed list of an op, or raises InvalidValue."""
     try:
         key, value, seen = msgspec.convert(op.value, _Value)
     except msgspec.ValidationError as error:
@@ -86,7 +94,10 @@ def _parse(op: Op) -> tuple[int, int, list[int] | None]:
 
 
 def _up_to(value: int, seen: list[int]) -> list[int] | None:
-    """A client may have read the list after its append, so what follows its value need not be committed."""
+    """Truncates `seen` in place after the appended `value` and returns it, or returns None if it lacks the value.
+
+    A client may have read the list in a separate request after its append, so the later values need not be committed.
+    """
     while seen and seen[-1] != value:
         seen.pop()
     return seen or None

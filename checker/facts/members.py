@@ -1,7 +1,7 @@
-"""Who votes, as facts (docs/checking.md, "Changes of membership").
+"""Facts about which hosts are voters (docs/checking.md, "Membership changes").
 
-`checker.membership` says which roles each host may have.  A quorum has to hold under every configuration that those
-allow, so the doubt is a fact of its own:
+`checker.membership` says which roles each host may have. A quorum has to hold under every configuration that these
+roles allow, so being `undecided` is a fact of its own:
 
     n4         add.invoke     follows     decided     remove.invoke     ok     decided
     voter                                    |--------------------------------------|
@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from onethrone.checker.facts.fact import Extent, Fact, Rows, Uncertainty
-from onethrone.checker.facts.intervals import FOREVER, Intervals, Timeline
+from onethrone.checker.facts.intervals import FOREVER, Intervals, StepFunction
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.membership import LEARNER, NONE, ROLE_AFTER, VOTER, Membership, role_in
@@ -33,16 +33,16 @@ VOTERS_UNCERTAIN = Reason(
 _ACTIONS = {"add-voter": "adding {}", "add-learner": "adding {}", "promote": "promoting {}", "remove": "removing {}"}
 
 
-class Changes:
-    """What became of the changes of members in a table.
+class MembershipChanges:
+    """The outcomes of all membership changes in a table.
 
     Attributes:
-        membership: The roles after the last op.
-        invokes: The first op of each change, by its name.
+        membership: The hosts' roles after the last op.
+        invokes: The first op of each change, by the change's name.
         decided: The names of the changes that took effect.
-        failed: The names of those that were refused.
-        roles: The facts at each instant, other than `joining`.
-        contradictions: From when on, in ns, nobody knows the voters, and why.
+        failed: The names of the changes that were refused.
+        roles: The membership facts at each instant, other than `joining`.
+        contradictions: Each time, in ns, from which contradictory reports leave the voters unknown, with the reason.
     """
 
     def __init__(self, table: Table) -> None:
@@ -54,14 +54,17 @@ class Changes:
         self._refused: dict[str, Op] = {}
         self._first_to_allow: dict[tuple[str, str], Op | None] = dict.fromkeys(self.membership.roles.items())
         self._lists: dict[str, Members] = {}
-        self.roles = Timeline(self._replay(table))
+        self.roles = StepFunction(self._replay(table))
         if self.invokes and not self.membership.has_undecided:
             self._compare_last_lists()
 
     def _replay(self, table: Table) -> Iterator[tuple[int, frozenset[Fact]]]:
+        """Applies the table's events in order, and yields each time with the membership facts from then on."""
         now = -FOREVER
         yield now, frozenset(self._facts())
-        for op in table.events if table.ops("reconfigure") else ():
+        if not table.ops("reconfigure"):
+            return
+        for op in table.events:
             if type(op.value) is Members:
                 self._take_list(op, str(op.process), op.value)
             elif type(op.value) is Reconfigure:
@@ -74,6 +77,7 @@ class Changes:
             yield now, frozenset(self._facts())
 
     def _facts(self) -> Iterator[Fact]:
+        """Yields the membership facts that hold at the current point of the replay."""
         for host, role in self.membership.roles.items():
             possible = self.membership.possible_roles(host)
             if role == VOTER:
@@ -87,6 +91,7 @@ class Changes:
         yield from (Fact("changing", change.host) for change in self.membership.undecided)
 
     def _take_step(self, op: Op, change: Reconfigure) -> None:
+        """Applies the request for a membership change, or its answer, and remembers whether the change was refused."""
         if self.invokes.setdefault(change.change, op) is op:
             self._first_to_allow.setdefault((change.host, ROLE_AFTER[change.action]), op)
             self._refused.pop(change.host, None)
@@ -98,6 +103,7 @@ class Changes:
             self.membership.on_change(op.type, change)
 
     def _take_list(self, op: Op, reporter: str, members: Members) -> None:
+        """Applies a server's reported member list, and records a contradiction if the list shows a refused change."""
         previous, self._lists[reporter] = self._lists.get(reporter), members
         self.membership.on_members(reporter, members)
         for host, invoke in self._refused.items():
@@ -112,7 +118,11 @@ class Changes:
                 self.contradictions.append((invoke.time, Reason(CONTRADICTED, message, (host, reporter))))
 
     def _compare_last_lists(self) -> None:
-        """The system may have lost a change, or made one by itself.  No list shows when."""
+        """Records a contradiction if at least half of the voters last reported other voters than expected.
+
+        The system may have lost a change, or made one on its own. The lists do not show when, so the contradiction
+        dates from the first change.
+        """
         voters = self.membership.members.voters
         differing = [host for host in voters if host in self._lists and set(self._lists[host].voters) != set(voters)]
         if differing and 2 * len(differing) >= len(voters):  # a minority may lag
@@ -122,23 +132,24 @@ class Changes:
             self.contradictions = [(since, Reason(CONTRADICTED, message, tuple(differing)))]
 
     def counts(self) -> dict[str, int]:
-        """Returns how many changes were `decided`, `failed` and are `undecided`; nothing in a run without any."""
+        """Returns how many changes are `decided`, `failed` and `undecided`, or {} if there were no changes."""
         counts = {"decided": len(self.decided), "failed": len(self.failed), "undecided": len(self.membership.undecided)}
         return counts if self.invokes else {}
 
 
 def _name(change: Reconfigure) -> str:
+    """Returns a phrase such as "membership change f1.1 (adding n4)"."""
     return f"membership change {change.change} ({_ACTIONS[change.action].format(change.host)})"
 
 
 @derived
-def changes(table: Table) -> Changes:
-    """Returns what became of the changes of members."""
-    return Changes(table)
+def changes(table: Table) -> MembershipChanges:
+    """Returns the outcomes of the run's membership changes."""
+    return MembershipChanges(table)
 
 
 def facts(table: Table) -> Rows:
-    """Yields the facts of the picture above."""
+    """Yields the membership facts: `voter`, `undecided`, `outsider`, `joining`, `removed` and `changing`."""
     roles = changes(table).roles
     for since, until, current in roles:
         extent = Extent.exactly(Intervals([(since, until)]))
@@ -153,7 +164,7 @@ def facts(table: Table) -> Rows:
 
 
 def uncertainties(table: Table) -> Iterator[Uncertainty]:
-    """Yields the times at which it is not known who votes."""
+    """Yields the periods in which the set of voters is unknown, because of contradictory reports or clock errors."""
     for since, reason in sorted(changes(table).contradictions, key=lambda pair: pair[0])[:1]:
         yield Uncertainty(reason, ("voters", "exit", "wait"), since)
     if edges := [time for _, extent in table.rows("undecided") for span in extent.may for time in span]:
@@ -162,7 +173,7 @@ def uncertainties(table: Table) -> Iterator[Uncertainty]:
 
 
 def reasons(table: Table) -> Iterator[Reason]:
-    """Yields why the members are not known at the end, or a change showed nothing."""
+    """Yields inconclusive reasons for contradicted or pending changes, and for learners that never joined."""
     membership = changes(table).membership
     yield from (uncertainty.reason for uncertainty in table.uncertainties if uncertainty.reason.code == CONTRADICTED)
     for change in membership.undecided[:VIOLATIONS_MAX]:

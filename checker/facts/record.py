@@ -2,33 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from onethrone.checker.facts.parsing import parse_value
 from onethrone.checker.history import Op
 from onethrone.checker.schema import CpuWait, End, InvalidValue, Reconfigure, RunOp
 
 
-class Record:
-    """A history so far, beginning with the op `first`.  Each list is in the order of the file.
+class HistoryRecord:
+    """The validated ops of a history so far, sorted into lists by category. Each list is in history order.
+
+    Args:
+        first: The first op of the history.
+        parse_value: Always `checker.parsing.parse_value`. It is passed in because it needs the catalog of guarantees,
+            and the guarantees depend on this package.
 
     Raises:
-        InvalidValue: That op is malformed, or is not `run`.
+        InvalidValue: The first op is malformed, or is not `run`.
     """
 
-    def __init__(self, first: Op) -> None:
+    def __init__(self, first: Op, parse_value: Callable[[Op, RunOp | None], bool]) -> None:
+        self._parse_value = parse_value
         self.events: list[Op] = []
         """The ops of hosts, nemesis and controller that `checker.schema` has a type for, other than `run`."""
         self.cpu_waits: list[Op] = []
         """The ops `cpu-wait`.  A busy machine reports many, and they change no fact, so they are not among `events`."""
         self.remarks: list[Op] = []
-        """Their other ops, such as `status` and `complaint`, with plain values."""
+        """The other ops of hosts, nemesis and controller, such as `status` and `complaint`, with untyped values."""
         self.clients: list[Op] = []
         self.end: Op | None = None
         self.known_until: int | None = None
-        """For a run that still goes on, the time in ns up to which its reports are taken to have arrived."""
+        """For a run in progress, the time in ns up to which all reports are assumed to have arrived."""
         self.unreadable_at: int | None = None
         """If malformed ops were skipped, the time in ns of the last op before the first of them."""
         self._changes: dict[str, list[Op]] = {}
@@ -52,14 +57,14 @@ class Record:
 
     @property
     def lines_missing(self) -> int:
-        """The number of indexes that the file skips.  That is not known before the run is over."""
+        """The number of op indexes that the history skips. Always 0 for a run in progress, where it cannot be known."""
         return max(0, self.last.index + 1 - len(self)) if self.known_until is None else 0
 
     def extend(self, ops: Iterable[Op]) -> None:
-        """Adds the next ops of the file, and does not change them.
+        """Validates and adds the next ops of the history, without modifying the given objects.
 
         Raises:
-            InvalidValue: One is malformed.  The ops before it were added.
+            InvalidValue: An op is malformed. The ops before it were added.
         """
         for op in ops:
             try:
@@ -76,7 +81,8 @@ class Record:
                 raise InvalidValue(str(error), op.index) from None
 
     def _add(self, op: Op) -> None:
-        if not parse_value(op, self.run):
+        """Parses the value of a non-client op in place, and appends the op to `events`, `cpu_waits` or `remarks`."""
+        if not self._parse_value(op, self.run):
             self.remarks.append(op)
             return
         kind = type(op.value)
@@ -92,19 +98,20 @@ class Record:
         self.events.append(op)
 
     def _check_change(self, op: Op, change: Reconfigure) -> None:
-        subject = f"'reconfigure': change {change.change!r}"
+        """Remembers a `reconfigure` op, or raises InvalidValue if it conflicts with earlier ops of the same change."""
+        prefix = f"'reconfigure': change {change.change!r}"
         for earlier in self._changes.setdefault(change.change, []):
             first: Reconfigure = earlier.value
             if op.type == "invoke":
-                raise InvalidValue(f"{subject} was already invoked; give each step a unique name")
+                raise InvalidValue(f"{prefix} was already invoked; give each step a unique name")
             if (first.action, first.host) != (change.action, change.host):
                 raise InvalidValue(
-                    f"{subject} began as {first.action} of {first.host}, "
+                    f"{prefix} began as {first.action} of {first.host}, "
                     f"so it cannot complete as {change.action} of {change.host}"
                 )
             if {earlier.type, op.type} == {"ok", "fail"}:
                 raise InvalidValue(
-                    f"{subject} completed twice, as {earlier.type!r} and then as {op.type!r}; "
+                    f"{prefix} completed twice, as {earlier.type!r} and then as {op.type!r}; "
                     "it can have only one outcome"
                 )
         self._changes[change.change].append(op)

@@ -1,21 +1,21 @@
-"""Who the primary is, and which replicas could replace it, as facts (docs/checking.md, "Primaries").
+"""Facts about which server is the primary, and which replicas could replace it (docs/checking.md, "Primaries").
 
-The model.  In a run with `replication`, one member at a time is the primary.  It is *lost* while it is offline, does
-not lead, or is cut off from enough deciders to depose it.
+In a run with `replication`, one member at a time is the primary. The primary is *lost* while it is offline, does not
+lead, or is isolated from enough coordinators to be deposed.
 
-    primary     it was promoted last.  That holds while it is lost too, until another member takes over
-    caught-up   a replica has followed the primary for `settle_s`, with no fault on itself or on that link
-    standby     in synchronous mode, a replica has followed the primary lately, and so may be the synchronous one
-    diverged    it may hold writes that the new primary lacks, and the settings forbid rewinding it
+    primary     the member that was promoted last. It stays the primary while lost, until another member takes over
+    caught-up   a replica has followed the primary for `settle_s`, with no fault on the replica or on that link
+    standby     in synchronous mode, a replica has followed the primary recently, and so may be the synchronous standby
+    diverged    a member may hold writes that the new primary does not have, and the settings forbid rewinding it
 
 The rules:
 
-1.  A replica that begins to lead was promoted.  Any other member that leads takes over only from a lost primary, so an
-    old primary that returns as one does not.  With a lock, neither does one that has merely not stepped down yet.
-2.  What a replica was when the primary was lost, it stays for as long as that lasts.  But a fault on the replica ends
-    `caught-up`.  So does the return of a decider that is no store: it may not know the replicas, or find them stale.
-3.  Deciders promote the most advanced replica.  So one that they could have chosen has not diverged, unless the old
-    primary still led.  Any other member may have, until it follows a primary again.
+1.  A replica that begins to lead was promoted. Any other member that leads takes over only from a lost primary, so an
+    old primary that returns as primary does not take over. With a lock, neither does one that has not stepped down yet.
+2.  While the primary is lost, each replica keeps the status that it had. But a fault on the replica ends `caught-up`.
+    So does the restart of a coordinator that is not a DCS, because it may not know the replicas or find them stale.
+3.  Coordinators promote the most advanced replica. So a replica that they could have chosen has not diverged, unless
+    the old primary was still leading. Any other member may have diverged, until it follows a primary again.
 
     n1            leads -----------| killed
     n2            follows -----------|            leads ------>
@@ -29,18 +29,18 @@ from collections.abc import Iterator
 from typing import Final
 
 from onethrone.checker.facts.fact import IMPAIRING, ON_LINKS, Extent, Fact, Rows
-from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span, Timeline, sweep, union
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span, StepFunction, sweep, union
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.replication import Replication
 
 KINDS: Final = ("primary", "caught-up", "standby", "diverged")
 POLL_NS: Final = 2_000_000_000
-"""By how much polls may misplace a change of role."""
+"""The maximum error in the time of a role change that is observed by polling."""
 
 
 def facts(table: Table) -> Rows:
-    """Yields the facts above."""
+    """Yields the facts `primary`, `caught-up`, `standby` and `diverged`, or nothing in a run without replication."""
     if (settings := table.run.replication) is None:
         return
     for since, until, primary in primaries(table):
@@ -55,23 +55,28 @@ def facts(table: Table) -> Rows:
 
 
 @derived
-def primaries(table: Table) -> Timeline[str]:
-    """Returns the primary at each instant, by rule 1; empty before the first."""
+def primaries(table: Table) -> StepFunction[str]:
+    """Returns the primary at each instant, or "" before the first primary.
+
+    The primary changes when a replica is promoted, or when another member leads while the primary is lost.
+    """
     changes, voters = [(-FOREVER, "")], table.run.voters
     holds_lock = table.run.replication is not None and table.run.replication.holds_lock
     promotions = {time: host for host in voters for time in _promotions(table, host)}
     able = sweep({host: ALWAYS - lost(table, host) for host in voters}, frozenset)
     for time in sorted({*promotions, *able.times}):
-        (since, primary), rivals = changes[-1], [(_leads_since(table, host, time), host) for host in able.at(time)]
+        since, primary = changes[-1]
+        rivals = [(_leads_since(table, host, time), host) for host in able.at(time)]
         heirs = [(began, host) for began, host in rivals if began >= since or not holds_lock]
         if time in promotions:
             changes.append((time, promotions[time]))
         elif heirs and primary not in able.at(time):
             changes.append((time, max(heirs)[1]))
-    return Timeline(changes)
+    return StepFunction(changes)
 
 
 def _promotions(table: Table, host: str) -> Iterator[int]:
+    """Yields the times at which a host began to lead after its current process had reported being a replica."""
     follows, assumed, stopped = (table.when(kind, of=host).recorded for kind in ("follows", "assumed", "stopped"))
     for since, until in table.when("leads", of=host).recorded.gaps(-FOREVER, FOREVER):
         started_at = max([since, *(end for _, end in stopped.overlapping(since, until))])
@@ -80,12 +85,13 @@ def _promotions(table: Table, host: str) -> Iterator[int]:
 
 
 def _leads_since(table: Table, host: str, time: int) -> int:
+    """Returns the start of the leadership that a host has at `time`. The host must be leading then."""
     return table.when("leads", of=host).recorded.overlapping(time, time + 1)[0][0]
 
 
 @derived
 def lost(table: Table, host: str) -> Intervals:
-    """Returns when a member is lost, if it is the primary."""
+    """Returns the times at which a host could not serve as primary: it is offline, not leading, or isolated."""
     coordinators = table.run.coordinators
     needed = max(1, min(len(coordinators), table.run.coordinators_needed))
     dropped_links = sweep({other: _bad_link(table, host, other, "drops") for other in coordinators}, len)
@@ -96,12 +102,13 @@ def lost(table: Table, host: str) -> Intervals:
 
 
 def _bad_link(table: Table, host: str, other: str, *kinds: str) -> Intervals:
+    """Returns when a fault effect of one of these kinds may be on the link between two hosts, in either direction."""
     return union(extent.may for fact, extent in table.rows(*kinds) if {fact.host, fact.peer} == {host, other})
 
 
 @derived
 def _following(table: Table, host: str, primary: str) -> Intervals:
-    """A server that answers no poll is assumed to follow, which shows nothing."""
+    """Returns the times at which `host` reported following `primary`, except while its state was only assumed."""
     reported = union(
         following.recorded & leading.recorded
         for leads, leading in table.rows("leads")
@@ -113,17 +120,17 @@ def _following(table: Table, host: str, primary: str) -> Intervals:
 
 @derived
 def _as_replica(table: Table, settings: Replication, host: str, primary: str) -> dict[str, Intervals]:
-    """When a member is `caught-up` and a `standby`, if the other is the primary."""
+    """Returns when `host` is `caught-up` and when it is a `standby`, under those keys, as a replica of `primary`."""
     following, away = _following(table, host, primary), lost(table, primary)
     impaired = table.when(*IMPAIRING, of=host).may
     watchers = frozenset(() if settings.holds_lock else table.run.coordinators) - {primary}
     restarts = [span for watcher in watchers for span in table.when("down", "paused", of=watcher).may]
     setbacks = impaired | Intervals((until, until + 1) for _, until in restarts if until < FOREVER)
-    hindered = setbacks | _bad_link(table, host, primary, *ON_LINKS)
+    interrupted = setbacks | _bad_link(table, host, primary, *ON_LINKS)
     caught_up: list[Span] = []
-    for since, until in following - hindered:
+    for since, until in following - interrupted:
         if (settled_at := since + round(settings.settle_s * 1e9)) < until:
-            kept_until = _while_lost(away, until, 0 if until in hindered else POLL_NS)
+            kept_until = _while_lost(away, until, 0 if until in interrupted else POLL_NS)
             caught_up.append((settled_at, min(kept_until, setbacks.first_from(until))))
     lately = ((since, min(FOREVER, until + table.run.convergence_ns)) for since, until in following)
     standby = [(since, _while_lost(away, until, 0)) for since, until in lately if settings.synchronous]
@@ -131,12 +138,19 @@ def _as_replica(table: Table, settings: Replication, host: str, primary: str) ->
 
 
 def _while_lost(away: Intervals, time: int, slack_ns: int) -> int:
-    """Applies rule 2 to something that would end at this time."""
+    """Extends the end `time` of a replica's status for as long as the primary is lost, and returns the new end.
+
+    `away` are the times at which the primary is lost. A loss that begins up to `slack_ns` after `time` counts too.
+    """
     return max([time, *(until for _, until in away.overlapping(time, time + slack_ns + 1))])
 
 
 def _may_diverge(table: Table, settings: Replication, host: str, promoted_at: int) -> bool:
-    """Applies rule 3."""
+    """Returns True if `host` may hold writes that the primary promoted at `promoted_at` does not have.
+
+    Coordinators promote the most advanced replica, so a replica that they could have chosen cannot be ahead, unless the
+    old primary was still leading.
+    """
     before = promoted_at - 1
     if not (old := primaries(table).at(before)):
         return False
@@ -147,11 +161,15 @@ def _may_diverge(table: Table, settings: Replication, host: str, promoted_at: in
 
 
 def _others(table: Table, host: str) -> Iterator[str]:
+    """Yields all members and coordinators except `host`."""
     return (other for other in (*table.run.voters, *table.run.coordinators) if other != host)
 
 
 def _rejoined_at(table: Table, host: str, time: int) -> int:
-    """A replica that has diverged may stream for an instant, each time that it tries."""
+    """Returns when a host next became primary or steadily followed the primary, from `time` on, or else `FOREVER`.
+
+    Following only briefly does not count, because a diverged replica may stream for an instant each time that it tries.
+    """
     for since, until, primary in primaries(table).within(time, FOREVER):
         if primary == host:
             return since

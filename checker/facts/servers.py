@@ -1,22 +1,22 @@
-"""What servers report about themselves, as facts.
+"""Turns the servers' reports about themselves into facts.
 
     stopped       its process does not run
     booting       it runs, and has not reported a state since it started
-    absent        either of these.  The others have to do without it
+    absent        it is stopped or booting, so the other servers have to do without it
     leads         it leads, and serves.  The fact has its epoch
     follows       it follows, and is in sync.  The fact has its leader and epoch, as far as it names them
     established   it says that a quorum has acknowledged its epoch
     joined        it leads, follows or observes
-    assumed       it has stopped showing its state
-    broken        its disk fails, is full, or may have held a sync for longer than the time of failure detection
+    assumed       it has stopped reporting its state, so the previous state is assumed
+    broken        its disk fails, is full, or may have delayed a sync for longer than the failure detection time
     crashed       it is absent, and no verified fault explains that
     recovering    it has not rejoined since a fault changed its data.  `recoveries` also has `changed` and `suspect`
 
 The rules:
 
-1.  A report holds until the host's next one.  It may hold from its earliest time to the latest time of the next, and
-    surely holds from its latest time to the earliest time of the next.
-2.  A killed server cannot report its death, and some do not report their start.  The nemesis's `ok` then stands in.
+1.  A report holds until the host's next report. It possibly holds from its earliest time to the latest time of the
+    next, and certainly holds from its latest time to the earliest time of the next.
+2.  A killed server cannot report its death, and some do not report their start.  The nemesis's `ok` is used instead.
 3.  A state that follows a `stopped` is a late line of the old process.
 
     reports      FOLLOWING     stopped        started    LOOKING     FOLLOWING
@@ -51,17 +51,17 @@ _ETERNITY = Op(-1, FOREVER, "controller", "info", "end")
 
 
 def may_follow(follower: LeaderRef, leader: LeaderRef) -> bool:
-    """Whether a server that reports `follower` may be following `leader`.  An unreported field matches anything."""
+    """Returns True if a server that names the leader `follower` may be following `leader`. None matches anything."""
     return follower[0] in (None, leader[0]) and (leader[1] is None or follower[1] in (None, leader[1]))
 
 
 def is_following(follows: Fact, leads: Fact) -> bool:
-    """The same as `may_follow`, for facts."""
+    """Returns True if the fact `follows` is compatible with the leader and epoch in `leads`. Missing fields match."""
     return follows.peer in ("", leads.host) and (leads.epoch is None or follows.epoch in (None, leads.epoch))
 
 
 def facts(table: Table) -> Rows:
-    """Yields the facts that follow from each host's reports alone."""
+    """Yields the facts about each server's process and role, such as `stopped`, `leads` and `follows`."""
     for host in table.run.ensemble:
         ends: dict[Fact, list[tuple[Op, Op]]] = defaultdict(list)
         began: dict[Fact, Op] = {}
@@ -78,7 +78,11 @@ def facts(table: Table) -> Rows:
 
 
 def _between(pairs: list[tuple[Op, Op]]) -> Extent:
-    """Applies rule 1.  A state that took no time may still have held for an instant."""
+    """Returns when a fact holds, given pairs of the op that begins it and the op that ends it.
+
+    Clock errors narrow the certain times and widen the possible times. A state of zero length may still have held for
+    an instant.
+    """
     recorded = Intervals([(first.time, last.time) for first, last in pairs])
     if all(first.time < last.time and not (first.time_error or last.time_error) for first, last in pairs):
         return Extent.exactly(recorded)
@@ -90,7 +94,7 @@ def _between(pairs: list[tuple[Op, Op]]) -> Extent:
 
 
 def _changes(table: Table, host: str) -> Iterator[tuple[Op, list[Fact]]]:
-    """Yields each report of a host, with all that holds after it."""
+    """Yields each report of a host with the facts that hold after it, plus placeholders for the start and end."""
     stopped, booting = ([Fact("absent", host), Fact(kind, host)] for kind in ("stopped", "booting"))
     reports, runs = _with_kills(table, host), True
     ran_before = table.run.ensemble[host].role != "spare" and not (reports and reports[0].f == "started")
@@ -106,6 +110,7 @@ def _changes(table: Table, host: str) -> Iterator[tuple[Op, list[Fact]]]:
 
 
 def _roles(host: str, state: State, run: RunOp) -> list[Fact]:
+    """Returns the facts that one state report implies, such as `leads` or `follows`."""
     roles = []
     if state.has_joined:
         roles.append(Fact("joined", host))
@@ -121,7 +126,7 @@ def _roles(host: str, state: State, run: RunOp) -> list[Fact]:
 
 
 def _widened(reports: list[Op]) -> list[Op]:
-    """A report that is dated after a later one of its host has a greater error than it states."""
+    """Returns one host's reports, with a larger clock error on each report that is dated after the next one."""
     widened = list(reports)
     for position in reversed(range(len(reports) - 1)):
         op, later = widened[position : position + 2]
@@ -131,7 +136,11 @@ def _widened(reports: list[Op]) -> list[Op]:
 
 
 def _with_kills(table: Table, host: str) -> list[Op]:
-    """Applies rule 2.  A state that may be from after the restart is taken to be."""
+    """Returns a host's reports, with a `stopped` and a `restarted` op inserted for each kill that the host did not
+    report.
+
+    A state that may date from after the restart is assumed to do so.
+    """
     reports, down = _widened(table.by_host("state", "started", "stopped")[host]), table.when("down", of=host)
     stops = Intervals((op.earliest, op.latest + 1) for op in reports if op.f == "stopped")
     for since, until in down.may:
@@ -155,7 +164,10 @@ def _with_kills(table: Table, host: str) -> list[Op]:
 
 
 def broken_disks(table: Table) -> Rows:
-    """Yields `broken`.  A slow disk states its size, and the delays of several add up."""
+    """Yields the fact `broken` for each disk that fails, is full, or delays syncs beyond the failure detection time.
+
+    Only a slow disk states a size. The delays of several faults on one disk add up.
+    """
     detection_ns = table.run.detection_ns
     for disk, _ in table.rows("disk"):
         broken, slow = Fact("broken", disk.host), {}
@@ -169,7 +181,10 @@ def broken_disks(table: Table) -> Rows:
 
 
 def crashes(table: Table) -> Rows:
-    """Yields `crashed`.  It lasts until the server reports a state again, or a verified fault keeps it down."""
+    """Yields the fact `crashed` for the times at which a server is absent and no verified fault explains it.
+
+    A crash lasts until the server reports a state again, or until a verified fault keeps it down.
+    """
     explained: dict[str, list[Intervals]] = defaultdict(list)
     for fault in table.faults:
         for fact, extent in large_effects(table.root, fault).items():
@@ -181,7 +196,8 @@ def crashes(table: Table) -> Rows:
                 explained[fact.host].append(_our_stops(table, fact.host, extent.may))
     for fact, (_, absent, _) in table.rows("absent"):
         stopped, down = (table.when(kind, of=fact.host).sure for kind in ("stopped", "down"))
-        ran_at, ours = stopped.spans[0][1] if -FOREVER in stopped else -FOREVER, union(explained[fact.host])
+        ran_at = stopped.spans[0][1] if -FOREVER in stopped else -FOREVER  # before its first start, it has not crashed
+        ours = union(explained[fact.host])
         # A restart may be quicker than the clock's error, or show only in its `started`.
         quick = [span for span in absent.spans[1:] if not (stopped.overlapping(*span) or ours.touches(*span))]
         spans = [
@@ -193,14 +209,17 @@ def crashes(table: Table) -> Rows:
 
 
 def _our_stops(table: Table, host: str, during: Intervals) -> Intervals:
-    """A server whose program we killed may end with it, and is restarted as a whole when that fault ends."""
+    """Returns the times at which a server was absent because we asked it to stop at some point in `during`.
+
+    If we kill one of a server's programs, the whole server is restarted when that fault ends. That is not a crash.
+    """
     asked = [op for op in table.by_host("stopped").get(host, ()) if op.value.asked and op.time in during]
     absent = table.when("absent", of=host).may
     return Intervals(span for op in asked for span in absent.overlapping(op.earliest, op.latest + 1))
 
 
 def is_same_process(table: Table, one: Op, later: Op) -> bool:
-    """Whether two reports are of one server, which neither stopped nor started between them."""
+    """Returns True if two reports come from the same server, and it did not stop or start between them."""
     lives = _lives(table, str(one.process))
     was_killed = table.when("down", of=str(one.process)).sure.within(one.latest, later.earliest)
     return lives[one.index] == lives.get(later.index) and not was_killed
@@ -208,8 +227,9 @@ def is_same_process(table: Table, one: Op, later: Op) -> bool:
 
 @derived
 def _lives(table: Table, host: str) -> dict[int, int]:
+    """Maps the index of each report of a host to the number of starts and stops so far, to identify its process."""
     reports = table.by_host(*REPORTS)[host]
-    lives = accumulate(int(op.f in ("started", "stopped")) for op in reports)
+    lives = accumulate(1 if op.f in ("started", "stopped") else 0 for op in reports)
     return {op.index: life for op, life in zip(reports, lives, strict=True)}
 
 
@@ -242,10 +262,12 @@ def new_servers(table: Table) -> list[Op]:
 
 
 def recoveries(table: Table) -> Rows:
-    """Yields `recovering`, and two facts about the server's data.
+    """Yields the facts `recovering`, `changed` and `suspect` for the servers whose data a fault or a repair changed.
 
-    Its data is `changed` until it is repaired, or replaced with the server.  It is `suspect` while it is changed, and
-    is corrupt or the server has not been back for `boot_s`.  A server that drops out alone then is recovering again.
+    A server's data is `changed` until it is repaired or the server is replaced. Changed data is `suspect` if it is
+    corrupt, or until the server has been back for `boot_s`. If only this server drops out in that time, it is
+    `recovering`
+    again.
     """
     for fault in table.faults:
         for fact, extent in fault.effects.items():
@@ -257,10 +279,12 @@ def recoveries(table: Table) -> Rows:
 
 
 def _rejoined_at(table: Table, host: str, time: int) -> int:
+    """Returns when a server next began to lead, follow or observe, from `time` on, or `FOREVER` if it never did."""
     return next((since for since, _ in table.when("joined", of=host).recorded if since >= time), FOREVER)
 
 
 def _recovery(table: Table, host: str, changing: Intervals, corrupts: bool) -> Rows:
+    """Yields the facts `recovering`, `changed` and `suspect` for one data fault that is active during `changing`."""
     restarts = (changing & table.when("absent", of=host).recorded).spans
     since = (restarts or changing.spans)[0][0]
     renewals = [*table.by_host("repaired")[host], *(op for op in new_servers(table) if op.process == host)]
@@ -280,7 +304,10 @@ def _recovery(table: Table, host: str, changing: Intervals, corrupts: bool) -> R
 
 
 def _others_go_on(table: Table, host: str, time: int) -> bool:
-    """Whether another server goes on leading, and nobody else loses its role, for the time of failure detection."""
+    """Returns True if `host` dropped out alone at `time`, without being killed or partitioned.
+
+    That is, another server keeps leading and no other server loses its role, for one failure detection time.
+    """
     until, others = time + table.run.detection_ns, frozenset(table.run.ensemble) - {host}
     ends = (end for other in others for _, end in table.when("joined", of=other).recorded.overlapping(time, until))
     is_led = not table.when("leads", of=others).recorded.gaps(time, until)

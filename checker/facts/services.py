@@ -1,22 +1,23 @@
-"""Services, and whom their failures put in doubt (docs/checking.md, "Services").
+"""Supporting services, and the uncertainty that their failures cause (docs/checking.md, "Services").
 
-The model.  A host with the role `service` runs something beside the servers, such as a proxy.  No promise is about it.
-Its *users* are the hosts that depend on it or were seen to connect to it, also through other services.
+A host with the role `service` runs something other than a server, such as a proxy. No guarantee applies to it. Its
+*users* are the hosts that depend on it or were seen to connect to it, directly or through other services.
 
-    service-down    the service has exited by itself, and has not started again
+    service-down    the service has exited on its own, and has not started again
 
 The rules:
 
-1.  While a service is down, and for one bound after that, the waits and the exits of its users are in doubt.
-2.  The same holds while a fault has an effect on the service, or on a user's link to it.  Nothing says how much a user
-    needs it, so even a verified fault neither convicts nor acquits.  A decider is the exception: what a fault on it
-    means is known (`checker.facts.conditions`).
-3.  A history of version 0.4 states neither users nor restarts.  There, an exit concerns everybody until the end.
-4.  A service in a restart loop is in the headline.  If it never stayed up, and uses the servers, they were tested
-    without what they are there for, so the run is unknown.  A single one that exits with 0 is taken for a job.
+1.  While a service is down, and for one failover deadline afterward, the waits and exits of its users are uncertain.
+2.  The same holds while a fault affects the service, or a user's link to it. We do not know how much a user needs the
+    service, so even a verified fault leaves the result open. Coordinators are the exception, because the meaning of a
+    fault on a coordinator is known (`checker.facts.conditions`).
+3.  A history of version 0.4 records neither users nor restarts. There, an exit affects all hosts until the end.
+4.  The headline mentions a service that is in a restart loop. If the service uses the servers and never stayed up, the
+    servers were tested without their real workload, so the run is inconclusive. If there is only one such service and
+    it exits with 0, it is assumed to be a one-off job.
 
-    proxy         exits        starts
-    doubt    |------|------------|---- one bound ----|
+    proxy                exits        starts
+    uncertain    |------|------------|---- one deadline ----|
 """
 
 from __future__ import annotations
@@ -32,13 +33,13 @@ from onethrone.checker.results import Reason, format_duration
 from onethrone.checker.schema import End, RestartLoop, ServiceEnd
 
 NOTICE_NS: Final = 5 * 10**9
-"""For how long a service may have been failing when we hear of its exit."""
+"""How long a service may already have been failing when its exit is reported."""
 STAYED_UP_S: Final = 10
 """Seconds after which a service counts as having started.  Docker's restart policies use the same."""
 
 
 def facts(table: Table) -> Rows:
-    """Yields `service-down`.  A service that the run does not declare has its name for a host."""
+    """Yields the fact `service-down` for each exit of a service. An undeclared service's name is used as its host."""
     hosts = {entry.name or host: host for host, entry in table.run.services.items()}
     starts: dict[str, int] = {}
     for op in reversed(table.ops("service-exited", "service-started")):
@@ -52,7 +53,10 @@ def facts(table: Table) -> Rows:
 
 @derived
 def users(table: Table, host: str) -> frozenset[str]:
-    """Returns a host, and all that use it.  Candidates use their store, and members their deciders."""
+    """Returns `host` and all hosts that use it, directly or indirectly.
+
+    Candidates always use their lock service, and members use their coordinators.
+    """
     run, found = table.run, {host}
     uses = {(op.value.host, op.value.to) for op in table.ops("connected")}
     uses.update((candidate, voter) for candidate in run.candidates for voter in run.voters)
@@ -60,14 +64,15 @@ def users(table: Table, host: str) -> frozenset[str]:
         (voter, coordinator) for voter in run.voters for coordinator in run.coordinators if coordinator in run.services
     )
     for service, entry in run.services.items():
-        uses.update((user, service) for user in (run.ensemble if entry.used_by is None else entry.used_by))
+        declared_users = list(run.ensemble) if entry.used_by is None else entry.used_by
+        uses.update((user, service) for user in declared_users)
     while more := {user for user, used in uses if used in found} - found:
         found |= more
     return frozenset(found)
 
 
 def uncertainties(table: Table) -> Iterator[Uncertainty]:
-    """Applies the rules."""
+    """Yields an uncertainty for the users of each down or faulted service, lasting one extra failover deadline."""
     run = table.run
     deadline_ns = run.lease.failover_deadline_ns if run.lease else run.convergence_ns
     for reason, times, hosts in _failures(table):
@@ -76,12 +81,15 @@ def uncertainties(table: Table) -> Iterator[Uncertainty]:
 
 
 def _failures(table: Table) -> Iterator[tuple[Reason, Intervals, frozenset[str] | None]]:
+    """Yields the reason, the times and the affected hosts (None for all) of each exit of a service or fault on one."""
     names = {host: entry.name or host for host, entry in table.run.services.items()}
     for fact, extent in table.rows("service-down"):
         reason = Reason("service-exited", f"the service {names.get(fact.host, fact.host)} had exited unexpectedly")
         yield reason, extent.may, users(table, fact.host) if fact.host in names else None
     names = {host: name for host, name in names.items() if host not in table.run.coordinators}
-    for fact, extent in table.rows(*ON_HOSTS, *ON_LINKS) if names else ():
+    if not names:
+        return
+    for fact, extent in table.rows(*ON_HOSTS, *ON_LINKS):
         for service, user in ((fact.host, fact.peer or fact.host), (fact.peer, fact.host)):
             if service in names and user in users(table, service):
                 reason = Reason("service-faulted", f"a fault had hit the service {names[service]} or a link to it")
@@ -89,7 +97,7 @@ def _failures(table: Table) -> Iterator[tuple[Reason, Intervals, frozenset[str] 
 
 
 def reasons(table: Table) -> Iterator[Reason]:
-    """Applies rule 4."""
+    """Yields an inconclusive reason if services that use the servers kept exiting and never stayed up."""
     loops = {name: loop for name, loop in _loops(table.end).items() if loop.longest_up_s < STAYED_UP_S}
     loops = {name: loop for name, loop in loops.items() if loop.uses_servers}
     if len(loops) > 1 or any(not loop.succeeded for loop in loops.values()):
@@ -104,11 +112,12 @@ def reasons(table: Table) -> Iterator[Reason]:
 
 
 def _loops(end: End | None) -> dict[str, RestartLoop]:
+    """Returns the restart loops that the `end` op records, by service name."""
     return {name: one.loop for name, one in end.services.items() if one.loop} if end else {}
 
 
 def describe_loops(end: End | None) -> str:
-    """Returns a clause for the headline; or nothing."""
+    """Returns a clause such as "proxy was in a restart loop (5 restarts)", or "" if no service was in one."""
     if not (loops := _loops(end)):
         return ""
     restarts = plural(sum(loop.restarts for loop in loops.values()), "restart")
@@ -116,11 +125,12 @@ def describe_loops(end: End | None) -> str:
 
 
 def describe(end: End | None) -> str:
-    """Returns sentences on the services and the set-up; or nothing."""
+    """Returns the summary's sentences about supporting services and the setup, or "" if there is nothing to say."""
     return " ".join(_sentences(end)) if end else ""
 
 
 def _sentences(end: End) -> Iterator[str]:
+    """Yields sentences that list the services, their unexpected exits, the setup time and the exits during setup."""
     if end.services:
         yield f"Supporting services (not checked): {join_with_and(list(end.services))}."
     yield from (f"The service {_describe_exits(name, one)}." for name, one in end.services.items() if one.exits)
@@ -132,6 +142,7 @@ def _sentences(end: End) -> Iterator[str]:
 
 
 def _describe_exits(name: str, service: ServiceEnd) -> str:
+    """Returns a clause that says how often a service exited, what it last logged, and whether it was restarted."""
     fate = "was restarted" if service.restarted else "stayed down"
     words = f" ({service.last_line[:200]!r})" if service.last_line else ""
     return f"{name} exited unexpectedly {plural(service.exits, 'time')}{words} and {fate}"

@@ -1,14 +1,14 @@
-"""Hosts that were short of CPU time, as facts (docs/checking.md, "Starved hosts").
+"""Facts about hosts that were short of CPU time (docs/checking.md, "CPU starvation").
 
-The model.  A *period* lasts from a host's `starved` to its `recovered`.  The host may have lost all of it, and is known
-to have lost only the first part:
+A *period* of CPU starvation lasts from a host's `starved` to its `recovered`.  The host may have lost all of it, and is
+known to have lost only the first part:
 
     ops      starved   late ..... late      one second on time     recovered
     sure        |<------------------>|
     may         |<--------------------------------------------------->|
 
 That is the fact `starved`.  It is also `stalled` if a delay was long enough to trip the system's failure detector.
-A host that only *stood still*, as a suspended one does, lost its delay and no more.
+A host that was only suspended (`stood_still`) lost exactly the reported delay.
 """
 
 from __future__ import annotations
@@ -27,7 +27,9 @@ RECOVERY_NS = 1_000_000_000
 
 
 class Period(NamedTuple):
-    """A period of one host.  All times are in ns."""
+    """A period in which one host was short of CPU time. `earliest` and `latest` allow for clock errors. Times are in
+    ns.
+    """
 
     host: str
     since: int
@@ -37,10 +39,11 @@ class Period(NamedTuple):
     reported_ns: int | None
     """The longest delay that was reported."""
     stood_still: bool
+    """Whether the whole host was suspended, rather than busy."""
 
     @property
     def delay_ns(self) -> int:
-        """The longest delay; the period's length if none was reported."""
+        """The longest reported delay, or the length of the period if no delay was reported."""
         return self.until - self.since if self.reported_ns is None else self.reported_ns
 
     @property
@@ -51,7 +54,7 @@ class Period(NamedTuple):
 
 @derived
 def periods(table: Table) -> list[Period]:
-    """Returns the periods of all hosts."""
+    """Returns the periods of CPU starvation of all hosts."""
     found = []
     for host, reports in table.by_host("starved", "recovered").items():
         starved: list[Op] = []
@@ -67,6 +70,7 @@ def periods(table: Table) -> list[Period]:
 
 
 def _period(host: str, starved: list[Op], recovered: Op | None) -> Period:
+    """Builds a period from a host's `starved` reports and the `recovered` report that ends them, if there is one."""
     since, earliest = starved[0].time, min(op.earliest for op in starved)
     until, latest = (max(since, recovered.time), recovered.latest) if recovered else (FOREVER, FOREVER)
     delays = [*(op.value.late_ns for op in starved), recovered.value.longest_ns if recovered else None]
@@ -75,7 +79,7 @@ def _period(host: str, starved: list[Op], recovered: Op | None) -> Period:
 
 
 def facts(table: Table) -> Rows:
-    """Yields `starved` and `stalled`."""
+    """Yields the fact `starved` for each period, and also `stalled` if the delay could trigger the failure detector."""
     for period in periods(table.root):
         lost_until = period.delay_ends
         if not period.stood_still:
@@ -91,7 +95,7 @@ def facts(table: Table) -> Rows:
 
 
 def near(table: Table, hosts: frozenset[str], since: int, until: int) -> list[Period]:
-    """Returns the periods of these hosts that may overlap a span, in ns, in the order of their ends."""
+    """Returns these hosts' periods of CPU starvation that may overlap `since` to `until`, sorted by their ends."""
     if not table.when("starved", of=hosts).may.overlapping(since, until):
         return []
     found = [one for one in periods(table.root) if one.host in hosts and one.earliest < until and one.latest > since]
@@ -99,7 +103,11 @@ def near(table: Table, hosts: frozenset[str], since: int, until: int) -> list[Pe
 
 
 def may_have_lost(starved: list[Period], since: int, until: int) -> Intervals:
-    """Returns as much of a span, in ns, as can have been lost in these periods."""
+    """Returns the times that the hosts may have lost to these periods of starvation, for a wait from `since` to
+    `until`.
+
+    A busy host may have lost its whole period, but a suspended host only the reported delay.
+    """
     lost = Intervals((one.earliest, one.latest) for one in starved if not one.stood_still)
     for period in (one for one in starved if one.stood_still):
         rest = Intervals(lost.gaps(max(since, period.earliest), min(until, period.latest)))
@@ -108,7 +116,7 @@ def may_have_lost(starved: list[Period], since: int, until: int) -> Intervals:
 
 
 def notes(table: Table) -> list[str]:
-    """Returns a sentence for each host that was starved."""
+    """Returns a sentence for each host that was short of CPU time, saying how often and for how long."""
     sentences = []
     for host in sorted({period.host for period in periods(table)}):
         own = [period for period in periods(table) if period.host == host]

@@ -1,19 +1,19 @@
-"""The table of facts: all that a promise may know about a run (docs/checking.md, "The model").
+"""The table of facts: everything that a guarantee can know about a run (docs/checking.md, "The model").
 
-The model.  Each `Fact` *surely* holds at some times, and *may* hold at more.  Clock errors, faults without an answer
-and starved hosts only move these two apart.  What cannot be put that way, such as lost reports, is a `Uncertainty`: a
-span of time in which certain proofs do not count.
+Each `Fact` certainly holds at some times (`sure`), and possibly holds at more times (`may`). Clock errors, unanswered
+faults and CPU-starved hosts only widen the gap between the two. Anything that cannot be expressed that way, such as
+lost reports, is an `Uncertainty`: a span of time in which certain proofs do not count.
 
     ops                  invoke    ok     n1 LOOKING ± error     invoke    ok
-    n1 is cut off  may     |-----------------------------------------------|
+    n1 isolated    may     |-----------------------------------------------|
                    sure            |-------------------------------|
     n1 leads       may   ---------------------------|
                    sure  -------------------|
 
 The rules:
 
-1.  `checker.facts.loading` fills a table from the whole history, with hindsight.  Nothing changes it afterwards.
-2.  A promise is a pure function of a table.  What several promises need is a function too, marked `derived`.
+1.  `checker.loading` fills a table from the whole history, with hindsight.  Nothing changes it afterwards.
+2.  A guarantee's check is a pure function of a table. Shared calculations are pure functions too, cached by `derived`.
 3.  Each group has a table of its own, with the run's facts and those of its members' states.  In a run without groups,
     that is the run's table.
 """
@@ -28,9 +28,9 @@ from operator import attrgetter
 from typing import Any, TypeVar, cast
 
 from onethrone.checker.facts.fact import Extent, Fact, Proof, Rows, Uncertainty, View
-from onethrone.checker.facts.faults import Fault
-from onethrone.checker.facts.intervals import FOREVER, Intervals, Timeline, sweep
-from onethrone.checker.facts.record import Record
+from onethrone.checker.facts.faults import RecordedFault
+from onethrone.checker.facts.intervals import FOREVER, Intervals, StepFunction, sweep
+from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.history import Op
 from onethrone.checker.schema import End, RunOp
 
@@ -44,7 +44,10 @@ V = TypeVar("V")
 
 
 def derived(function: F) -> F:
-    """Decorates a pure function of a table and of hashable, positional arguments, so that it is computed only once."""
+    """Caches the results of a pure function in the table that is its first argument.
+
+    All other arguments must be positional and hashable.
+    """
 
     @functools.wraps(function)
     def lookup(table: Table, *arguments: Any) -> Any:
@@ -61,15 +64,15 @@ class Table:
 
     Attributes:
         record: The whole history.
-        run: The value of its first op, as this group sees it.
+        run: The settings in the history's first op, adapted to this group.
         events: The typed ops of hosts, nemesis and controller, sorted by time, without the states of other groups.
         faults: The run's faults, in the order of their starts.
         group: The name of the group; None for the run's table.
         root: The run's table.
-        groups: In the run's table, that of each group.  Without groups, it has only itself, under None.
+        groups: In the run's table, the table of each group. Without groups, it holds only the run's table, under None.
     """
 
-    def __init__(self, record: Record, run: RunOp, events: list[Op], faults: list[Fault]) -> None:
+    def __init__(self, record: HistoryRecord, run: RunOp, events: list[Op], faults: list[RecordedFault]) -> None:
         self.record = record
         self.run = run
         self.events = events
@@ -85,7 +88,7 @@ class Table:
     # ---- facts ----
 
     def add(self, rows: Rows) -> None:
-        """Adds facts, or more times at which they hold.  Only for `checker.facts.loading`."""
+        """Adds facts to the table, or adds times to facts that it already has. Only `checker.loading` may call this."""
         extents: dict[Fact, list[Extent]] = defaultdict(list)
         for fact, extent in rows:
             if extent.may:
@@ -96,12 +99,12 @@ class Table:
         self._unions.clear()
 
     def rows(self, *kinds: str) -> Iterator[tuple[Fact, Extent]]:
-        """Yields the facts of these kinds, each with when it holds."""
+        """Yields the facts of these kinds, each with the times at which it holds."""
         for kind in kinds:
             yield from self._facts[kind].items()
 
     def when(self, *kinds: str, of: str | frozenset[str] | None = None) -> Extent:
-        """Returns when a fact of one of these kinds holds: `of` one host, of any of several, or of anybody."""
+        """Returns when any fact of these kinds holds. `of` limits this to one host or to a set of hosts."""
         if (kinds, of) not in self._unions:
             hosts = {of} if isinstance(of, str) else of
             extents = [extent for fact, extent in self.rows(*kinds) if hosts is None or fact.host in hosts]
@@ -109,18 +112,20 @@ class Table:
         return self._unions[kinds, of]
 
     def hosts(self, kind: str, since: int = -FOREVER, until: int = FOREVER) -> list[str]:
-        """Returns the hosts for which a fact of this kind may hold within a span, in the order of their sids."""
+        """Returns the hosts for which a fact of this kind may hold between two times, sorted by server ID."""
         hosts = {fact.host for fact, extent in self.rows(kind) if extent.may.overlapping(since, until)}
         return sorted(hosts, key=self.run.sid)
 
-    def timeline(self, kinds: Iterable[str], view: View, function: Callable[[frozenset[Fact]], V]) -> Timeline[V]:
-        """Returns, for every instant, a function of the facts of these kinds that hold then."""
+    def timeline(self, kinds: Iterable[str], view: View, function: Callable[[frozenset[Fact]], V]) -> StepFunction[V]:
+        """Returns a step function whose value at each instant is `function` applied to the facts of these kinds that
+        hold.
+        """
         return sweep({fact: extent.seen(view) for fact, extent in self.rows(*kinds)}, function)
 
     def uncertainty(
         self, proofs: Collection[Proof], hosts: Collection[str], since: int, until: int
     ) -> Uncertainty | None:
-        """Returns the first doubt about such a proof that touches a span; None if the proof stands."""
+        """Returns the first uncertainty that affects these proofs for these hosts between two times, or None."""
         near = (
             uncertainty
             for uncertainty in self.uncertainties
@@ -132,11 +137,12 @@ class Table:
 
     @derived
     def ops(self, *names: str) -> list[Op]:
-        """Returns the `events` of hosts and controller whose `f` is one of these."""
+        """Returns the events of the hosts and the controller that have one of these names (`f`), sorted by time."""
         return [self.events[at] for at in sorted(at for name in names for at in self._positions[name])]
 
     @functools.cached_property
     def _positions(self) -> dict[str, list[int]]:
+        """Maps each op name (`f`) to the positions of those ops in `events`, leaving out the ops of the nemesis."""
         positions = defaultdict(list)
         for position, op in enumerate(self.events):
             if op.process != "nemesis":
@@ -145,33 +151,36 @@ class Table:
 
     @derived
     def by_host(self, *names: str) -> dict[str, list[Op]]:
-        """Returns the same for each host of the ensemble, in that host's own order."""
+        """Maps each host of the cluster to its events with one of these names (`f`), in that host's own order."""
         reports: dict[Any, list[Op]] = {host: [] for host in self.run.ensemble}
         for op in self.ops(*names):
             reports[op.process].append(op)
         return reports
 
     def report_at(self, host: str, time: int) -> Op | None:
-        """Returns the host's last `state`, `started` or `stopped` up to this time."""
+        """Returns the host's last `state`, `started` or `stopped` op at or before `time`, or None."""
         return last_until(self.by_host("state", "started", "stopped")[host], time)
 
     def ops_around(self, since: int, until: int) -> list[int]:
-        """Returns the indexes of the events that begin and end a span."""
+        """Returns the indexes of the last event at or before `since` and of the first event at or after `until`, if
+        any.
+        """
         first = last_until(self.events, since) or self.record.first
         position = bisect_right(self.events, until - 1, key=attrgetter("time"))
         return [first.index, *(op.index for op in self.events[position : position + 1] if op.f != "end")]
 
-    def faults_at(self, time: int) -> list[Fault]:
+    def faults_at(self, time: int) -> list[RecordedFault]:
         """Returns the faults that may be active at this time."""
         return [self.faults[position] for position in self.root._active_faults.at(time)]
 
     @functools.cached_property
-    def _active_faults(self) -> Timeline[list[int]]:
+    def _active_faults(self) -> StepFunction[list[int]]:
+        """The positions in `faults` of the faults that may be active at each instant."""
         return sweep({n: Intervals([(fault.since, fault.until)]) for n, fault in enumerate(self.faults)}, sorted)
 
     @property
     def end(self) -> End | None:
-        """The value of the last op; None if the history was cut off."""
+        """The value of the `end` op, or None if the history is truncated or still growing."""
         return None if self.record.end is None else cast(End, self.record.end.value)
 
     @functools.cached_property
@@ -184,30 +193,35 @@ class Table:
     # ---- times ----
 
     @functools.cached_property
-    def phases(self) -> Timeline[str]:
-        """The phase of the run; empty before the first."""
-        return Timeline([(-FOREVER, ""), *((op.time, op.value.phase) for op in self.ops("phase"))])
+    def phases(self) -> StepFunction[str]:
+        """The phase of the run at each instant, or "" before the first phase."""
+        return StepFunction([(-FOREVER, ""), *((op.time, op.value.phase) for op in self.ops("phase"))])
 
     @functools.cached_property
     def started_at(self) -> int:
-        """When the first voter ran, and the group existed."""
+        """The first time at which a voter was running and the group existed."""
         voters = self.run.voters
         first = next((op.time for op in self.events if op.f in ("started", "state") and op.process in voters), FOREVER)
         return max([first, *(op.time for op in self.ops("group") if op.value.group == self.group)])
 
     @functools.cached_property
     def shutdown_at(self) -> int:
-        """When the phase `end` began; `FOREVER` if it never did."""
+        """When the phase `end` began, or `FOREVER` if it never did."""
         return next((since for since, _, phase in self.phases if phase == "end"), FOREVER)
 
     @functools.cached_property
     def last_time(self) -> int:
-        """The greatest `time` of the run's events."""
-        return max([0, *(op.time for op in self.record.events)]) if self.root is self else self.root.last_time
+        """The time of the run's latest event."""
+        if self.root is not self:
+            return self.root.last_time
+        return max([0, *(op.time for op in self.record.events)])
 
     @functools.cached_property
     def horizon(self) -> int:
-        """The time after which missing reports prove nothing, because they were in flight when the history was cut."""
+        """The time after which a missing report proves nothing, because it may have been in flight.
+
+        This is `FOREVER` unless the history is truncated.
+        """
         heal_after_s = self.run.heal_after_s
         in_flight_s = IN_FLIGHT_S if heal_after_s is None else 2 * heal_after_s + GIVE_UP_S
         if self.end or self.record.known_until is not None:
@@ -228,11 +242,11 @@ class Table:
 
     @functools.cached_property
     def checked_until(self) -> int:
-        """The time after which no bound runs."""
+        """The time after which deadlines are no longer checked."""
         return min(self.horizon, self.stopping_at)
 
 
 def last_until(ops: list[Op], time: int) -> Op | None:
-    """Returns the last of these sorted ops whose `time` is not after this one."""
+    """Returns the last of these time-sorted ops that is at or before `time`, or None if there is none."""
     position = bisect_right(ops, time, key=attrgetter("time"))
     return ops[position - 1] if position else None

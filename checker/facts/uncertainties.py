@@ -1,7 +1,7 @@
-"""What a history lacks, and which proofs that puts in doubt (docs/checking.md, "Doubts").
+"""Finds the defects of a history, and the proofs that they make uncertain (docs/checking.md, "Uncertainty").
 
-A run with missing events is never valid.  It is still invalid if a violation's own proof does not need them: two
-leaders of one epoch stay two, whatever else was lost.  But nobody is convicted of not reporting something.
+A run with missing events never passes. It still fails if the proof of a violation does not need those events: two
+leaders of one epoch remain two leaders, whatever else was lost. But no server is blamed for not reporting something.
 """
 
 from __future__ import annotations
@@ -20,12 +20,15 @@ from onethrone.checker.results import Reason
 ALL_PROOFS: tuple[Proof, ...] = get_args(Proof)
 DISK_LIED = Reason("data-fault", "an injected disk fault lost synced data")
 WHY_CHARS = 200
-"""Maximum number of characters that a verdict spends on why a line could not be used."""
+"""Maximum length of the explanation, in a verdict, of why a line could not be parsed."""
 
 
 @derived
 def defects(table: Table) -> list[Uncertainty]:
-    """Returns what is wrong with the history itself.  Each of these also makes the run unknown."""
+    """Returns an uncertainty for each defect of the history itself, such as missing or reordered events.
+
+    Each defect also makes the run inconclusive.
+    """
     found = [
         Uncertainty(Reason("events-missing", why, (host,)), ("absence", "wait"), hosts=frozenset([host]))
         for host, why in _missing_events(table).items()
@@ -39,22 +42,28 @@ def defects(table: Table) -> list[Uncertainty]:
             f"some ops are out of order according to their host's clock: {[op.index for op in late[:10]]}",
         )
         found.append(Uncertainty(reason, ("order", "absence", "wait"), hosts=frozenset(str(op.process) for op in late)))
-    for host, why in table.end.impaired.items() if table.end else ():
+    if table.end is None:
+        return found
+    for host, why in table.end.impaired.items():
         if host in table.run.ensemble:
             found.append(Uncertainty(Reason("hindered", why, (host,)), ("wait",), hosts=frozenset([host])))
-    for host, error in table.end.own_errors.items() if table.end else ():
+    for host, error in table.end.own_errors.items():
         # What the server reported is still true.  But its silence, its lateness or its exit may be our doing.
         found.append(Uncertainty(Reason("own-error", error, (host,)), ("absence", "exit", "wait")))
-    for host, why in table.end.disturbed.items() if table.end else ():
+    for host, why in table.end.disturbed.items():
         since = next((_affects_from(table, fault.ops[0]) for fault in table.faults if fault.f == "clock"), -FOREVER)
         if any(not op.value.asked and op.time < since for op in table.by_host("stopped")[host]):
-            since = -FOREVER  # that may be the instrument's doing, which was then no clock
+            since = -FOREVER  # the server exited before any clock fault, so something else of ours may have caused that
         found.append(Uncertainty(Reason("disturbed", why, (host,)), ALL_PROOFS, since))
     return found
 
 
 def uncertainties(table: Table) -> Iterator[Uncertainty]:
-    """Yields the doubts of a group.  A wait depends on every voter and candidate, whoever has to meet its bound."""
+    """Yields the uncertainties of a group: defects of the history, lost synced data, and voters that have not reported
+    yet.
+
+    A wait depends on every voter and candidate, so a defect on any of them makes the waits of all hosts uncertain.
+    """
     contenders = [*table.hosts("voter"), *table.hosts("undecided"), *table.run.candidates]
     for uncertainty in defects(table.root):
         yield uncertainty
@@ -73,12 +82,13 @@ def uncertainties(table: Table) -> Iterator[Uncertainty]:
 
 
 def _affects_from(table: Table, invoke: Op) -> int:
-    """The least `time`, in ns, of a report that may have happened after this op."""
+    """Returns the lowest timestamp, in ns, of any event that may really have happened after `invoke`."""
     later = (op.time for op in table.root.record.events if op.index > invoke.index and op.latest >= invoke.time)
     return min([invoke.time, *later])
 
 
 def _missing_events(table: Table) -> dict[str, str]:
+    """Maps each host whose events were lost or could not be parsed to a message that says so."""
     unreadable: dict[str, list[Op]] = {}
     for op in table.record.remarks:
         if op.f == "unreadable":
@@ -97,13 +107,14 @@ def _missing_events(table: Table) -> dict[str, str]:
 
 
 def _describe_unreadable(host: str, ops: list[Op]) -> str:
+    """Returns a message that counts a host's unparsable lines and gives the reason for the first of them."""
     why = ops[0].value.get("why") if isinstance(ops[0].value, dict) else None
     detail = f" ({textwrap.shorten(why, WHY_CHARS, placeholder='...')})" if why and isinstance(why, str) else ""
     return f"{plural(len(ops), 'line')} from {host} could not be parsed{detail}"
 
 
 def _out_of_order(table: Table) -> Iterator[Op]:
-    """Yields the ops whose `time` sorts them behind a later op by their own host's clock."""
+    """Yields the ops that sort after an op of the same host although that host's own clock says they came first."""
     for group in [table, *(one for one in table.groups.values() if one is not table)]:
         reached: dict[object, int] = {}
         for op in group.events:

@@ -37,18 +37,18 @@ from onethrone.checker.history import Op
 from onethrone.checker.schema import InvalidValue
 
 LISTED_MAX: Final = 100
-"""Maximum number of values that a finding names.  The others are counted."""
+"""Maximum number of values that a finding lists. Any further values are only counted."""
 
 
 class Listing(NamedTuple):
-    """A `read-all` that has ended."""
+    """A completed `read-all`, which lists all values on one server."""
 
     invoke: Op
     answer: Op
     values: Intervals
-    """The numbers that it returned.  Those of an `info` only show progress, and prove nothing."""
+    """The values that the read returned. If it ended as `info`, they only show progress, and prove nothing."""
     lacking: list[int]
-    """The values that clients had tried to create, and that an `ok` did not return, in order."""
+    """For a successful read, the values that clients had tried to create and that it did not return, in order."""
 
 
 class Phantom(NamedTuple):
@@ -59,7 +59,7 @@ class Phantom(NamedTuple):
     sample: list[int]
 
 
-class Loss(NamedTuple):
+class LostValues(NamedTuple):
     """The `ok` of a final read, and the values that are lost on its server, in order."""
 
     read: Op
@@ -81,12 +81,12 @@ class StaleRead(NamedTuple):
 
 
 class Values:
-    """What became of each value, and of each read.
+    """The outcome of every write and every read in the workload of unique values.
 
     Attributes:
         tried: By value, the first op of its `create`.
         acknowledged: By value, the first `ok` of its `create`.
-        failed: Likewise, the first `fail`.
+        failed: By value, the first `fail` of its `create`.
         commits: By value, the op that committed it.
         listings: Each `read-all` that has both its ops.
         phantoms: The reads of values that nobody had tried to create.
@@ -123,6 +123,7 @@ class Values:
                     self.stale.append(StaleRead(invoke, ok, oldest, self.commits[oldest]))
 
     def _add_creates(self, ops: list[Op]) -> None:
+        """Records which values were tried, acknowledged and refused, from the `create` ops, or raises InvalidValue."""
         for op in ops:
             value = op.value
             if type(value) is not int or value < 0:
@@ -141,18 +142,23 @@ class Values:
             raise InvalidValue(f"{message}; it can have only one outcome", now.index)
 
     def _add_listings(self, ops: list[Op]) -> None:
+        """Pairs the `read-all` ops with their answers, and records the results in `listings`."""
         invokes = {}
         for op in ops:
             if op.type == "invoke":
                 invokes[op.process, op.server] = op
                 continue
-            listed = _parse_ranges(op) if op.type == "ok" or isinstance(op.value, list) else Intervals()
+            has_values = op.type == "ok" or isinstance(op.value, list)
+            listed = _parse_ranges(op) if has_values else Intervals()
             lacking = self._add_list(op, listed) if op.type == "ok" else []
             if invoke := invokes.pop((op.process, op.server), None):
                 self.listings.append(Listing(invoke, op, listed, lacking))
 
     def _add_list(self, ok: Op, listed: Intervals) -> list[int]:
-        """Returns the tried values that it lacks."""
+        """Records the values that a successful `read-all` returned as committed, or as phantoms if nobody wrote them.
+
+        Returns the values that clients had tried to create by then and that the read did not return.
+        """
         self.answered += 1
         later = takewhile(lambda value: self.tried[value].index > ok.index, reversed(self.tried))
         tried = self._all_tried - as_ranges(later)
@@ -167,6 +173,7 @@ class Values:
         return list(_numbers(tried - listed))
 
     def _add_reads(self, ops: list[Op]) -> None:
+        """Pairs the single-value `read` ops with their answers, and records the outcome of each read."""
         invokes: dict[object, Op] = {}
         for op in ops:
             if op.type == "invoke":
@@ -177,6 +184,9 @@ class Values:
                 self.unanswered.append((invokes.pop(op.process), op))
 
     def _add_answer(self, invoke: Op | None, ok: Op) -> None:
+        """Records a successful `read` as fresh, stale, mixed up, a phantom, or the first proof that its value is
+        committed.
+        """
         key, result = ok.value if type(ok.value) is list and len(ok.value) == 2 else (None, None)
         if type(key) is not int or key < 0:
             raise InvalidValue(f"the value of 'read' must be [key, result], not {ok.value!r}", ok.index)
@@ -200,17 +210,19 @@ class Values:
 
 
 def as_ranges(numbers: Iterable[int]) -> Intervals:
-    """Returns a set of numbers as spans."""
+    """Returns a set of integers as half-open ranges, such as (1, 4) for 1, 2 and 3."""
     members = set(numbers)
     successors = {number + 1 for number in members}
     return Intervals(zip(sorted(members - successors), sorted(successors - members), strict=True))
 
 
 def _numbers(ranges: Intervals) -> Iterator[int]:
+    """Yields every integer in these half-open ranges, in order."""
     return chain.from_iterable(range(*span) for span in ranges)
 
 
 def _parse_ranges(ok: Op) -> Intervals:
+    """Returns the values in the answer to a `read-all` as half-open ranges. Raises InvalidValue if malformed."""
     try:
         ranges = msgspec.convert(ok.value, list[tuple[int, int]])
     except msgspec.ValidationError as error:
@@ -228,13 +240,13 @@ def _parse_ranges(ok: Op) -> Intervals:
 
 @derived
 def of(table: Table) -> Values:
-    """Returns what became of each value.  Raises InvalidValue if a client's op is malformed."""
+    """Returns the outcome of every write and read in the run. Raises InvalidValue if a client's op is malformed."""
     return Values(clients.by_name(table))
 
 
 @derived
 def final_reads(table: Table) -> list[Listing]:
-    """Returns the final reads, whatever their outcome."""
+    """Returns each `read-all` that a member answered during or after a full recovery, whether or not it succeeded."""
     return [
         read
         for read in of(table).listings
@@ -245,7 +257,7 @@ def final_reads(table: Table) -> list[Listing]:
 
 @derived
 def last_reads(table: Table) -> dict[str, list[Listing]]:
-    """Returns them by server, without those of a test's checkpoint that more faults followed."""
+    """Returns the final reads by server, leaving out those at a test's checkpoint that more faults followed."""
     fault_phase_index = max((op.index for op in table.ops("phase") if op.value.phase == "storm"), default=-1)
     reads: dict[str, list[Listing]] = {}
     for read in final_reads(table):
@@ -255,26 +267,27 @@ def last_reads(table: Table) -> dict[str, list[Listing]]:
 
 
 def read_at_the_end(table: Table) -> list[str]:
-    """Returns the servers of which one of the `last_reads` is `ok`."""
+    """Returns the servers from which a final read succeeded after the last fault phase."""
     return sorted(host for host, reads in last_reads(table).items() if any(one.answer.type == "ok" for one in reads))
 
 
 @derived
-def losses(table: Table) -> list[Loss]:
-    """Returns the final reads that have lost values."""
-    is_dirty = table.run.dirty_reads or table.run.replication  # any replica may be ahead of the one that is promoted
+def losses(table: Table) -> list[LostValues]:
+    """Returns each final read that is missing committed values, along with those values."""
+    # With replication, a value that was only read may come from a replica that is ahead of the next primary.
+    is_dirty = table.run.dirty_reads or table.run.replication
     return list(_missing(table, of(table).acknowledged if is_dirty else of(table).commits))
 
 
 @derived
 def lost(table: Table) -> set[int]:
-    """Returns the values that are lost on some server."""
+    """Returns the committed values that are missing from at least one final read."""
     return {value for loss in losses(table) for value in loss.values}
 
 
 @derived
 def dirty(table: Table) -> set[int]:
-    """Returns the values that were only read and then vanished, which `dirty_reads` allows."""
+    """Returns the values that were read but never acknowledged and then disappeared, where the system allows that."""
     vanished = (value for loss in _missing(table, of(table).commits) for value in loss.values)
     return {value for value in vanished if value not in of(table).acknowledged} - lost(table)
 
@@ -290,16 +303,18 @@ def repeats(table: Table) -> Iterator[tuple[Op, list[int]]]:
             yield read, written
 
 
-def _missing(table: Table, commits: dict[int, Op]) -> Iterator[Loss]:
+def _missing(table: Table, commits: dict[int, Op]) -> Iterator[LostValues]:
+    """Yields each final read that lacks values which were committed, according to `commits`, before the read began."""
     for invoke, answer, _, lacking in final_reads(table):
         if values := [value for value in lacking if commits.get(value, invoke).index < invoke.index]:
-            yield Loss(answer, values)
+            yield LostValues(answer, values)
 
 
 def count_exposed(table: Table, ops: Iterable[Op], *, before_ns: int = 0, after_ns: int = 0) -> int:
-    """Counts the ops that met a verified fault, or came this close to one.  Only those test a promise.
+    """Counts the ops that happened during a verified fault, or up to `before_ns` before or `after_ns` after it.
 
-    A fault lasts from the `ok` of its start to that of its stop.  A request, such as to step down, lasts an instant.
+    Only such ops put a guarantee to the test. A fault lasts from the `ok` of its start to the `ok` of its stop. A
+    request, such as to step down, lasts an instant.
     """
     spans = []
     for fault in table.faults:

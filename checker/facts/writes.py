@@ -1,7 +1,8 @@
-"""When clients tried to write, and when they succeeded.
+"""Works out when clients tried to write, and when they succeeded.
 
-Only the class of an op matters here (`checker.facts.clients`), so every workload has these facts.  An *attempt* is a
-write, or a writer's failed connection.  A conditional write that was refused (`fail`) is none: it shows nothing.
+Only the class of an op matters here (`checker.facts.clients`), so this works for every workload. An *attempt* is a
+write, or a writer's failed connection. A conditional write that was refused (`fail`) is not an attempt, because a
+healthy cluster may refuse it too.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.results import Reason
 
 GAP_NS: Final = 1_000_000_000
-"""Acknowledgements that are at most this far apart, and at most the time of failure detection, leave no gap."""
+"""Acknowledgments count as continuous service if they are at most this, and one failure detection time, apart."""
 
 _time = attrgetter("time")
 
@@ -32,12 +33,15 @@ class Attempt(NamedTuple):
 
     @property
     def is_ok(self) -> bool:
-        """Whether it was acknowledged."""
+        """Whether the write was acknowledged."""
         return self.answer is not None and self.answer.type == "ok"
 
 
 def _paired(ops: Iterable[Op], last_index: int = FOREVER) -> Iterator[Attempt]:
-    """Pairs each `invoke` up to this index with its answer.  If a process has several open, the value decides."""
+    """Yields each `invoke` paired with its answer, and stops once all invokes up to `last_index` are answered.
+
+    If a process has several open requests, an answer is matched by its value.
+    """
     waiting: dict[object, list[Op]] = {}
     for op in ops:
         key = (op.process, op.f)
@@ -55,6 +59,7 @@ def _paired(ops: Iterable[Op], last_index: int = FOREVER) -> Iterator[Attempt]:
 
 @derived
 def _writes(table: Table) -> list[Op]:
+    """Returns the ops of all writes to this group, in history order, except conditional writes that were refused."""
     if table is not table.written:
         return []
     conditional = clients.of_class(table, "conditional")
@@ -64,6 +69,7 @@ def _writes(table: Table) -> list[Op]:
 
 @derived
 def _ops(table: Table) -> list[Op]:
+    """Returns the ops of all attempts to write to this group, including failed connections, in history order."""
     if table is not table.written or (table.run.workload and not _writes(table)):  # its clients may be readers
         return []
     return clients.merged([_writes(table), clients.of_class(table, "connect")])
@@ -71,6 +77,7 @@ def _ops(table: Table) -> list[Op]:
 
 @derived
 def _invokes(table: Table) -> list[Op]:
+    """Returns the `invoke` of each attempt to write, sorted by time."""
     return sorted([op for op in _ops(table) if op.type == "invoke"], key=_time)
 
 
@@ -91,7 +98,7 @@ def served(table: Table) -> Intervals:
 
 @derived
 def load(table: Table) -> Intervals:
-    """Returns when writers were at work: from their first op on, except from a final read to their next `invoke`."""
+    """Returns the times at which writers were active: from their first op on, except in pauses for final reads."""
     if not (ops := _ops(table)):
         return Intervals()
     breaks = [
@@ -102,11 +109,12 @@ def load(table: Table) -> Intervals:
 
 
 def _from(ops: list[Op], index: int) -> Iterator[Op]:
+    """Yields the ops whose index is at least `index`, from a list in history order."""
     return (ops[position] for position in range(bisect_left(ops, index, key=attrgetter("index")), len(ops)))
 
 
 def attempts(table: Table, since: int, until: int) -> list[Attempt]:
-    """Returns the attempts that began within a span, in ns, in that order."""
+    """Returns the attempts to write that began between `since` and `until`, in ns, sorted by their start."""
     first, end = (bisect_left(_invokes(table), time, key=_time) for time in (since, until))
     if not (indexes := {op.index for op in _invokes(table)[first:end]}):
         return []
@@ -115,9 +123,10 @@ def attempts(table: Table, since: int, until: int) -> list[Attempt]:
 
 
 def longest_wait(table: Table, since: int, until: int) -> Span | None:
-    """Returns the longest part of a span in which clients waited for a write to succeed; None if they sent none.
+    """Returns the longest span between two times in which clients waited for a write to succeed, or None without
+    writes.
 
-    They wait from when a write is sent or a request goes wrong, until an acknowledgement or the final reads.
+    A wait begins when a write is sent or a request fails. It ends with an acknowledgment, or with the final reads.
     """
     if not _writes(table):
         return None
@@ -128,7 +137,7 @@ def longest_wait(table: Table, since: int, until: int) -> Span | None:
     longest, began, under_way = (0, since), FOREVER, 0
     for op in ops:
         if op.f in names:
-            under_way += 1 if op.type == "invoke" else -1 if under_way else 0
+            under_way = under_way + 1 if op.type == "invoke" else max(0, under_way - 1)
         if op.type == "ok" or (op.f == clients.FINAL_READ and not under_way):
             if op.time - began > longest[0]:
                 longest = max(longest, _clipped(began, op.time, since, until))
@@ -140,26 +149,27 @@ def longest_wait(table: Table, since: int, until: int) -> Span | None:
 
 
 def longest_wait_of_application(table: Table) -> int | None:
-    """Returns the longest time, in ns, in which the application's client tried in vain; None if there is none."""
+    """Returns the application client's longest wait for a write to succeed, in ns, or None if it never wrote."""
     return max((until - since for since, until in waits_of_application(table)), default=None)
 
 
 def waits_of_application(table: Table) -> list[Span]:
-    """Returns each time from a try of the application's client until its next acknowledgement, or its last op."""
+    """Returns the spans from each write of the application's client until its next acknowledgment, or its last op."""
     ends, began = dict[int, int](), FOREVER
     for op in (op for op in _writes(table) if op.via):
         began = min(began, op.time)
         ends[began] = op.time
-        began = FOREVER if op.type == "ok" else began
+        if op.type == "ok":
+            began = FOREVER
     return list(ends.items())
 
 
 def _clipped(began: int, ended: int, since: int, until: int) -> tuple[int, int]:
-    """The length and the start of the part of a wait that lies in a span."""
+    """Clips the wait from `began` to `ended` to the span from `since` to `until`, and returns its length and start."""
     return min(ended, until) - max(began, since), max(began, since)
 
 
 def none_acknowledged(table: Table) -> Reason:
-    """Returns the reason of a run in which no write succeeded, with the last error."""
+    """Returns the inconclusive reason for a run in which no write succeeded, quoting the clients' last error."""
     error = next((f"; clients got {op.error[:200]!r}" for op in reversed(_ops(table)) if op.error), "")
     return Reason("no-writes", f"no write was acknowledged{error}")

@@ -1,4 +1,5 @@
-"""The promises, one module each.  Each states its rules, and docs/checking.md, "What must hold", lists them.
+"""The guarantees, one per module. Each module states its rules, and docs/checking.md, "Guarantees", lists them all.
 
-`interface` says what each module declares, and `leadership` has what `evidence` and `leader_history` share.
+`checker.interface` defines what each module declares. `commitments` is not a guarantee: it has the code that `epochs`,
+`votes` and `stored` share.
 """

@@ -1,26 +1,26 @@
-"""Promise `availability`: a healthy majority acknowledges a write within the bound plus the clients' timeout.
+"""Guarantee `availability`: a healthy majority acknowledges a write within the deadline plus the clients' timeout.
 
-Roles are what servers say of themselves; this promise asks the clients (docs/checking.md, "availability").
-`checker.waits` measures it:
+Roles are only what servers say about themselves. This guarantee goes by what the clients see (docs/checking.md,
+"availability"). `checker.waits` measures the duty:
 
-    due     while the healthy majority stays the same, writers are at work, and no fault keeps them from its leader
-    met     when any server of the group acknowledges a write
+    applies   while the healthy majority stays the same, writers are active, and no fault keeps them from its leader
+    is met    when any server of the group acknowledges a write
 
     writes      ok  ok  ok  x  x  x  x  x  x  x  x              x  x  ok  ok
-    harsh                 |<----------------------------------------->|
-    mild                    |<---------------->|               |<-->|
+    worst case            |<----------------------------------------->|
+    best case               |<---------------->|               |<-->|
 
 The rules:
 
-1.  The mild reading counts only the time in which clients kept trying through a member of the majority; where
-    followers may refuse them, through its leader.
-2.  One outage is one finding.  So a time without a leader that is a violation by itself does not count again.
-3.  A run is valid only if each recovery phase ended with an acknowledged write.
-4.  A custom workload may write rarely, and find its connection dead long after a fault.  So a time without a write
-    makes the run unknown only if two tries through one server failed after the majority's bound for converging.
-5.  A leader that steps down on request starts the clock again.  One that falls by itself, or stays, does not.
-6.  Nothing is due while a primary may lack the replicas that its settings require.
-7.  The application's client has a duty and a bound of its own (`checker.application`).
+1.  The best case counts only the time in which clients kept trying through a member of the majority. If followers may
+    refuse writes, the clients must have tried the leader.
+2.  One outage is one finding. So a time without a leader that is already a violation does not count again.
+3.  A run passes only if each recovery phase ended with an acknowledged write.
+4.  A custom workload may write rarely, and find its connection dead long after a fault. So a time without a write makes
+    the run inconclusive only if two attempts through one server failed after the failover deadline had passed.
+5.  The timer restarts when a leader steps down on request, but not when it loses leadership on its own or stays leader.
+6.  There is no duty while a primary may have fewer replicas than its settings require.
+7.  The application's client has its own duty and deadline (`checker.application`).
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ from onethrone.checker.dns_outages import dns_outage
 from onethrone.checker.facts import clients, dns, members, replicas, writes
 from onethrone.checker.facts.conditions import (
     NOBODY,
-    Majority,
+    HealthyMajority,
     certain_majority,
     conditions,
     expected_majority,
     parties,
 )
 from onethrone.checker.facts.fact import EFFECTS, Uncertainty, View
-from onethrone.checker.facts.intervals import Intervals, Timeline, union
+from onethrone.checker.facts.intervals import Intervals, StepFunction, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees import convergence
@@ -49,9 +49,9 @@ from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, Violation, not_reported, seconds
+from onethrone.checker.results import Reason, Result, ViolationRecord, not_reported, seconds
 from onethrone.checker.schema import RunOp
-from onethrone.checker.waits import Duty, Wait, measure
+from onethrone.checker.waits import Duty, DutyWait, measure
 
 RECOVERY_NAMES: Final = {"majority": "majority recovery", "everyone": "full recovery"}
 RECENT_NS: Final = 2_000_000_000
@@ -61,37 +61,37 @@ FEW_TRIES: Final = Reason("few-tries", "clients did not keep trying on the serve
 CHANGING: Final = Reason("uncertain", "a membership change was pending at the time")
 
 
-class Failure(NamedTuple):
-    """An attempt that did not succeed, and the time in which its client waited, in ns."""
+class FailedAttempt(NamedTuple):
+    """An attempt to write that did not succeed, and the time during which its client waited, in ns."""
 
     since: int
     until: int
     op: Op
     counts: bool
-    """Whether it had to succeed, and its client did not stand still."""
+    """Whether the attempt should have succeeded, and the client itself was not stalled."""
 
 
 def deadline_ns(run: RunOp) -> int:
-    """Returns the bound of the promise."""
+    """Returns the longest time that a healthy majority may go without acknowledging a write."""
     return max(run.convergence_ns, round((run.deadlines.availability_s or 0) * 1e9)) + run.client_timeout_ns
 
 
 def recent_ns(run: RunOp) -> int:
-    """Returns how long before the end of a recovery phase its last write may be."""
+    """Returns how long before the end of a recovery phase the last acknowledged write may have happened."""
     return max(run.client_timeout_ns, RECENT_NS)
 
 
 def check(table: Table) -> Result:
-    """Judges the gaps between acknowledged writes, and the ends of the recovery phases."""
+    """Checks the gaps between acknowledged writes, and that each recovery phase ended with an acknowledged write."""
     if not writes.load(table):
         return not_reported(GUARANTEE.name, _why_no_writes(table))
     findings, stats = Findings(table, GUARANTEE.name), {"deadline_s": seconds(deadline_ns(table.run))}
     if not writes.served(table):
-        untested = "no write was acknowledged"  # which `durability` says, if it is judged
+        # If `durability` is checked, it already gives this as a reason for an inconclusive run.
         is_news = "durability" in table.run.unchecked and (not table.run.workload or clients.of_class(table, "write"))
-        return findings.result(stats, [writes.none_acknowledged(table)] if is_news else [], untested)
-    duties = list(_mild_duties(table))
-    waits = measure(table, duties, [*_harsh_duties(table, "sure"), *_harsh_duties(table, "may")])
+        return findings.result(stats, [writes.none_acknowledged(table)] if is_news else [], "no write was acknowledged")
+    duties = list(_best_case_duties(table))
+    waits = measure(table, duties, [*_worst_case_duties(table, "sure"), *_worst_case_duties(table, "may")])
     for wait in waits.overdue:
         _report_violation(table, findings, wait)
     spans = [(wait.since + table.run.convergence_ns, wait.until) for wait, _ in waits.unclear]
@@ -104,7 +104,7 @@ def check(table: Table) -> Result:
         for reason, span in uncertainties
         if _has_tried(table, *span)
     ]
-    untested = uncertainties[0][0].message if uncertainties and not reasons else ""
+    untested = uncertainties[0][0].message if uncertainties and not reasons else None
     if not uncertainties and not table.phases.where(RECOVERY_NAMES.get) & certain_majority(table).where():
         untested = "no recovery phase had a healthy majority"
     reasons += _check_application(table, findings)
@@ -115,11 +115,14 @@ def check(table: Table) -> Result:
 
 
 def _check_application(table: Table, findings: Findings) -> list[Reason]:
-    """Applies rule 7."""
+    """Adds a violation for each time the application could not write although the primary accepted writes.
+
+    Returns the inconclusive reasons for the waits that only possibly missed the application's deadline.
+    """
     waits = measure(table, *application.duties(table))
     for wait in waits.overdue:
-        ops = [answer or invoke for invoke, answer in application.failures(table, wait.since, wait.until)]
-        failures = [Failure(op.time, op.time, op, counts=True) for op in ops]
+        ops = [answer or invoke for invoke, answer in application.failed_attempts(table, wait.since, wait.until)]
+        failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
         message = (
             f"no write through {ops[0].via} succeeded for {seconds(wait.until - wait.since)} s "
             f"({wait.describe_deadline()}), although {replicas.primaries(table).at(wait.since)} was accepting writes "
@@ -129,15 +132,19 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
     return waits.reasons("did not serve any of the application's writes")
 
 
-# ---- the two readings ------------------------------------------------------------------------------------------------
+# ---- the best and the worst case -------------------------------------------------------------------------------------
 
 
-def certain_duties(table: Table) -> Iterator[tuple[Majority, Duty]]:
-    """Yields the times in which a majority surely had to serve.  Trying a change of members does not end one."""
+def certain_duties(table: Table) -> Iterator[tuple[HealthyMajority, Duty]]:
+    """Yields each period in which a healthy majority certainly had to accept writes, along with that majority.
+
+    A pending membership change does not end such a period.
+    """
     return _duties(table, certain_majority(table).map(lambda one: one and one._replace(undecided=NOBODY)), "may")
 
 
-def _mild_duties(table: Table) -> Iterator[Duty]:
+def _best_case_duties(table: Table) -> Iterator[Duty]:
+    """Yields the duties to accept writes in the best case, where times without client attempts are uncertain."""
     for majority, duty in certain_duties(table):
         uncertainties = list(gray_faults.uncertainties(table, majority, duty.since, duty.until))
         for since, until in writes.served(table).gaps(duty.since, duty.until):
@@ -146,11 +153,18 @@ def _mild_duties(table: Table) -> Iterator[Duty]:
         yield duty._replace(met=_met(table), uncertainties=uncertainties)
 
 
-def _harsh_duties(table: Table, faults: View) -> Iterator[Duty]:
+def _worst_case_duties(table: Table, faults: View) -> Iterator[Duty]:
+    """Yields the duties to accept writes in the worst case, using the given view of the faults."""
     return (duty._replace(met=_met(table)) for _, duty in _duties(table, expected_majority(table, faults), "sure"))
 
 
-def _duties(table: Table, majorities: Timeline[Majority | None], isolation: View) -> Iterator[tuple[Majority, Duty]]:
+def _duties(
+    table: Table, majorities: StepFunction[HealthyMajority | None], isolation: View
+) -> Iterator[tuple[HealthyMajority, Duty]]:
+    """Yields a duty for each period in which a majority could accept writes and clients could reach it.
+
+    Each duty comes with its majority. `isolation` selects the view of the faults that isolate clients.
+    """
     for since, until, majority in majorities.within(table.started_at, min(table.shutdown_at, table.stopping_at)):
         if majority and not majority.is_read_only:
             for span in _reachable(table, majority.hosts, isolation).within(since, until):
@@ -159,12 +173,13 @@ def _duties(table: Table, majorities: Timeline[Majority | None], isolation: View
 
 @derived
 def _met(table: Table) -> Intervals:
+    """Returns the times that reset the timer: acknowledged writes, requested handovers, and reported outages."""
     outages = Intervals((wait.since, wait.until) for wait in convergence.measured(table).overdue)
     return writes.served(table) | outages | Intervals((time, time + 1) for time in _handovers(table))
 
 
 def _handovers(table: Table) -> Iterator[int]:
-    """Applies rule 5: yields when a leader gave way to a request, in ns."""
+    """Yields the times, in ns, at which a leader stepped down because the nemesis asked it to."""
     for request in (fault for fault in table.faults if fault.is_request):
         first, answer = request.steps[0]
         deadline = (answer or first).time + table.run.detection_ns
@@ -175,16 +190,19 @@ def _handovers(table: Table) -> Iterator[int]:
 
 @derived
 def _reachable(table: Table, hosts: frozenset[str], view: View) -> Intervals:
-    """When writers were at work, and no fault kept them from a leader among these hosts."""
+    """Returns the times at which writers were active, and no fault kept them from a leader among these hosts."""
     isolation = [(fact.host, extent.seen(view)) for fact, extent in table.rows("no-clients") if fact.host in hosts]
-    hindered = union(times & table.when("leads", of=host).may for host, times in isolation)
+    blocked = union(times & table.when("leads", of=host).may for host, times in isolation)
     if table.group is not None and len(table.run.voters) < len(table.run.ensemble):
-        hindered |= table.when(*EFFECTS).may  # values go to all groups in turn, and others may have no majority
-    return writes.load(table) - hindered
+        blocked |= table.when(*EFFECTS).may  # values go to all groups in turn, and others may have no majority
+    return writes.load(table) - blocked
 
 
 def _idle_times(table: Table, since: int, until: int) -> Iterator[Uncertainty]:
-    """Applies rule 1 to a gap between writes.  A system may also refuse writes while it changes its members."""
+    """Yields uncertainties for the parts of a gap between writes in which clients did not keep trying.
+
+    The start of a membership change is an uncertainty too, because a system may refuse writes during one.
+    """
     for op in members.changes(table).invokes.values():
         if since < op.time < until:
             yield Uncertainty(CHANGING, ("wait",), op.time, op.time + 1)
@@ -195,7 +213,8 @@ def _idle_times(table: Table, since: int, until: int) -> Iterator[Uncertainty]:
     yield from (Uncertainty(FEW_TRIES, ("wait",), *gap) for gap in trying.gaps(since, until))
 
 
-def _failures(table: Table, since: int, until: int) -> list[Failure]:
+def _failures(table: Table, since: int, until: int) -> list[FailedAttempt]:
+    """Returns the attempts to write that began between `since` and `until` and were not acknowledged."""
     failures, timeout_ns = [], table.run.client_timeout_ns
     for invoke, answer in (attempt for attempt in writes.attempts(table, since, until) if not attempt.is_ok):
         took_ns = max(0, answer.time - invoke.time) if answer else timeout_ns
@@ -203,14 +222,15 @@ def _failures(table: Table, since: int, until: int) -> list[Failure]:
         had_to_succeed = must_serve(table, op.server, invoke.time) and must_serve(
             table, op.server, min(end, until - 1), has_led=True
         )
-        failures.append(Failure(invoke.time, end, op, had_to_succeed and took_ns <= 2 * timeout_ns))
+        failures.append(FailedAttempt(invoke.time, end, op, had_to_succeed and took_ns <= 2 * timeout_ns))
     return failures
 
 
 def must_serve(table: Table, server: str | None, time: int, *, has_led: bool = False) -> bool:
-    """Whether a write through this server has to succeed at this time, in ns.  None means any voter.
+    """Returns True if a write through `server` must succeed at `time`, in ns. A `server` of None means any voter.
 
-    `has_led`: it was the leader when the write came.  Losing the lead within a healthy majority is no excuse.
+    `has_led` says that the server was the leader when the write arrived. Losing leadership within a healthy majority
+    does not entitle it to fail the write.
     """
     majority = certain_majority(table).at(time)
     if majority is None or majority.is_read_only or time in table.when("no-clients", of=server).may:
@@ -225,7 +245,7 @@ def must_serve(table: Table, server: str | None, time: int, *, has_led: bool = F
 
 
 def _has_tried(table: Table, since: int, until: int) -> bool:
-    """Whether clients wanted to write in a span without a write.  Custom and simulated ones may idle."""
+    """Returns True if clients were trying to write during a span without writes, rather than being idle."""
     if not table.run.workload:
         return table.run.client_timeout_s is not None or _has_failed(table, since, until)
     majorities, deadline = certain_majority(table), table.run.convergence_ns
@@ -235,6 +255,7 @@ def _has_tried(table: Table, since: int, until: int) -> bool:
 
 
 def _has_failed(table: Table, since: int, until: int) -> bool:
+    """Returns True if a write, or a connection that should have succeeded, began and failed between these times."""
     return any(
         one.until <= until and (one.counts or clients.class_of(one.op.f, table.run) != "connect")
         for one in _failures(table, since, until)
@@ -242,7 +263,11 @@ def _has_failed(table: Table, since: int, until: int) -> bool:
 
 
 def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]]:
-    """Applies rule 3.  The write may also come later, under the same majority; or earlier, if none has failed since."""
+    """Yields a reason, and the span without writes, for each recovery phase that did not end with an acknowledged
+    write.
+
+    A later write under the same majority counts too. So does an earlier write, if no attempt has failed since.
+    """
     majorities = certain_majority(table).map(lambda one: one and one._replace(undecided=NOBODY, lingering=NOBODY))
     served, duties = writes.served(table), [duty for _, duty in _duties(table, majorities, "may")]
     phases = {phase: (since, until) for since, until, phase in table.phases if phase in RECOVERY_NAMES}
@@ -252,9 +277,8 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
         reason = Reason("no-recovery", f"no write was acknowledged at the end of the {RECOVERY_NAMES[phase]} phase")
         duty = next((duty for duty in reversed(duties) if duty.since < ended), None)
         if duty is None or duty.until < began:
-            if not table.when("no-clients").may.overlapping(began, ended) and not writes.load(table).touches(
-                began, ended
-            ):
+            were_clients_isolated = table.when("no-clients").may.overlapping(began, ended)
+            if not were_clients_isolated and not writes.load(table).touches(began, ended):
                 yield reason, (began, ended)
             continue
         since = max(duty.since, min(duty.until, ended) - recent_ns(table.run))
@@ -268,6 +292,7 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
 
 
 def _why_no_writes(table: Table) -> str:
+    """Returns a message that explains why the history has no writes to check."""
     if clients.of_class(table, "conditional") and table is table.written:
         return "all writes were conditional, and all were rejected"
     custom = [f.removeprefix(PREFIX) for f in clients.by_name(table) if f.startswith(PREFIX)]
@@ -277,9 +302,10 @@ def _why_no_writes(table: Table) -> str:
     return f"none of your operations ({', '.join(custom[:5])}) is known to be a write; {advice}"
 
 
-def _report_violation(table: Table, findings: Findings, wait: Wait) -> None:
+def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
+    """Adds a `not-serving` violation for an overdue wait, with the clients' most common error."""
     failures = [one for one in _failures(table, wait.since, wait.until) if one.counts]
-    gray, hosts = gray_faults.beside(table, wait), sorted(wait.duty.hosts, key=table.run.sid)
+    gray, hosts = gray_faults.faults_near_majority(table, wait), sorted(wait.duty.hosts, key=table.run.sid)
     message = (
         f"{', '.join(hosts)} did not acknowledge any write for {seconds(wait.until - wait.since)} s"
         f"{f' with {gray_faults.describe(gray)}' if gray else ''} ({wait.describe_deadline()}), "
@@ -288,22 +314,25 @@ def _report_violation(table: Table, findings: Findings, wait: Wait) -> None:
     findings.add_wait(NOT_SERVING, message, _proof(failures), wait, gray)
 
 
-def _proof(failures: list[Failure]) -> list[int]:
+def _proof(failures: list[FailedAttempt]) -> list[int]:
+    """Returns the op indexes of the first and last failed attempts, and of the first with the most common error."""
     return [one.op.index for one in (*failures[:1], *failures[-1:], *_most_common(failures)[:1])]
 
 
-def _most_common(failures: list[Failure]) -> list[Failure]:
-    """Those that count, and have the most frequent error."""
+def _most_common(failures: list[FailedAttempt]) -> list[FailedAttempt]:
+    """Returns the attempts that should have succeeded and failed with the most common error."""
     errors = Counter(one.op.error for one in failures if one.counts and one.op.error)
     return [one for error, _ in errors.most_common(1) for one in failures if one.counts and one.op.error == error]
 
 
-def _describe_error(failures: list[Failure]) -> str:
+def _describe_error(failures: list[FailedAttempt]) -> str:
+    """Returns a clause such as "; clients got 'timeout' (3 times)" for the most common error, or "" without errors."""
     same = _most_common(failures)
     return f"; clients got {str(same[0].op.error)[:ERROR_CHARS]!r} ({plural(len(same), 'time')})" if same else ""
 
 
-def _dns_outages(table: Table, duty: Duty) -> Iterator[Violation]:
+def _dns_outages(table: Table, duty: Duty) -> Iterator[ViolationRecord]:
+    """Yields a DNS outage record for each gap between writes that exceeds the deadline and overlaps a DNS allowance."""
     for gap in duty.met.gaps(duty.since, duty.until):
         if gap[1] - gap[0] > duty.deadline_ns and dns.allowances(table, duty.hosts).overlapping(*gap):
             faults = dns.causes(table, duty.hosts, *gap)

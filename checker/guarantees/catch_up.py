@@ -1,28 +1,29 @@
-"""Promise `catch-up`: after full recovery, each member that served reads before serves what the others hold.
+"""Guarantee `catch-up`: after full recovery, each member that served reads before serves up-to-date reads again.
 
-A replica can follow its leader and yet never apply another entry.  Only its clients see that (docs/checking.md,
-"catch-up").  `checker.waits` measures it, for each member:
+A replica can follow its leader and yet never apply another entry. Only its clients notice that (docs/checking.md,
+"catch-up"). `checker.waits` measures a duty for each member:
 
-    due     in the last full recovery and after it, while no fault is active and the member has joined a converged group
-    met     from its first final read on; or from a read that found the last value from before that time, or a later one
+    applies   from the last full recovery on, while no fault is active and the member has joined a converged group
+    is met    from its first successful final read, or from a read that finds the last value written before the duty
+              began, or a later value
 
     reads of n2     ok  ok |  x  x  x  x  x  x      x  x  x  x  x  x
     values listed          |        10 10 40        40 40 40 40 40 40
-    harsh         healed ->|  |<------------------------------------>|
-    mild                   |              |<------------------------>|
+    worst case    healed ->|  |<------------------------------------>|
+    best case              |              |<------------------------>|
 
 The rules:
 
-1.  A *miss* is a read or a connection that did not succeed, or a read that lacked a value older than the clients'
-    timeout.  A final read that lacks values is left to `durability`.  If that is not judged, or only judges a
-    primary, it is a miss as long as the leader lists them.  Nobody misses a write that the primary has lost.
-2.  Both clocks run from the first miss to the last.  The mild one starts again where clients stopped asking, and when
-    the member visibly *gains*: it lists more values than before, or finds one as new as a value that it had missed.
-    While nothing is due, the harsh one only stops.
-3.  A member that has not caught up by its last final read makes the run unknown, even within the bound.
-4.  With `leader_reads`, a member need not serve unless the history shows that followers do.  And it may refuse its
-    final read if exactly one server answered, and it has no other miss.
-5.  It is tested only if some final read succeeded.  Otherwise the client may be at fault.
+1.  A *miss* is a failed read or connection, or a read that did not find a value older than the clients' timeout. A
+    final read with missing values is left to `durability`. If that is not checked, or checks only the primary, the read
+    is a miss as long as the leader has those values. A write that the primary has lost cannot be missed.
+2.  The timer runs from the first miss to the last. In the best case it restarts where clients stopped asking, and when
+    the member visibly makes progress: it lists more values than before, or finds a value as new as one that it had
+    missed. In the worst case, it only pauses while the duty does not apply.
+3.  A member that has not caught up by its last final read makes the run inconclusive, even within the deadline.
+4.  With `leader_reads`, a member need not serve reads unless the history shows that followers do. It may also refuse
+    its final read if exactly one server answered, and it has no other miss.
+5.  The guarantee is tested only if some final read succeeded. Otherwise the client may be at fault.
 """
 
 from __future__ import annotations
@@ -44,10 +45,10 @@ from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.results import Reason, Result, not_reported, seconds
 from onethrone.checker.schema import RunOp
-from onethrone.checker.waits import Duty, Wait, measure
+from onethrone.checker.waits import Duty, DutyWait, measure
 
 DEADLINE_MIN_NS: Final = 10_000_000_000
-"""Short timeouts make an election faster, but not the copying of data."""
+"""The shortest deadline for catching up. Short timeouts speed up an election, but not the copying of data."""
 GAINING: Final = Reason("catching-up", "it was visibly still catching up")
 INTERRUPTED: Final = Reason("catching-up", "it had to rejoin or a new leader was elected during that time")
 FEW_READS: Final = Reason("catching-up", "clients did not keep reading from it")
@@ -61,12 +62,12 @@ class Miss(NamedTuple):
 
 
 def deadline_ns(run: RunOp) -> int:
-    """Returns the bound of the promise."""
+    """Returns how long a member may take to catch up after all faults are healed."""
     return max(DEADLINE_MIN_NS, run.convergence_ns + run.client_timeout_ns)
 
 
 def check(table: Table) -> Result:
-    """Judges the misses of each member."""
+    """Checks that each member served up-to-date reads within the deadline after all faults were healed."""
     if not values.read_at_the_end(table):
         return not_reported(GUARANTEE.name, "no final read succeeded")
     findings, reasons, longest_s = Findings(table, GUARANTEE.name), [], 0.0
@@ -76,7 +77,7 @@ def check(table: Table) -> Result:
             continue
         asked = _due(table, host).within(misses[0].invoke.time, min(met_at, max(one.answer.time for one in misses)))
         uncertainties = list(_uncertainties(table, host, misses))
-        mild = [
+        best_case = [
             Duty(
                 frozenset([host]),
                 *span,
@@ -86,9 +87,12 @@ def check(table: Table) -> Result:
             )
             for span in asked
         ]
-        breaks = [Uncertainty(INTERRUPTED, ("wait",), one.until, later.since) for one, later in pairwise(mild)]
-        harsh = [one._replace(until=mild[-1].until, paused=ALWAYS - asked, uncertainties=breaks) for one in mild[:1]]
-        waits = measure(table.written, mild, harsh)
+        breaks = [Uncertainty(INTERRUPTED, ("wait",), one.until, later.since) for one, later in pairwise(best_case)]
+        worst_case = []
+        if best_case:  # a single duty, whose timer only pauses between the best-case duties
+            whole = best_case[0]._replace(until=best_case[-1].until, paused=ALWAYS - asked, uncertainties=breaks)
+            worst_case.append(whole)
+        waits = measure(table.written, best_case, worst_case)
         for wait in waits.overdue:
             _report_violation(findings, wait, misses)
         reasons += waits.reasons("did not serve up-to-date reads")
@@ -99,25 +103,31 @@ def check(table: Table) -> Result:
 
 
 def _leaders(table: Table, since: int, until: int) -> frozenset[str]:
-    """The servers from which a member has to catch up during this span."""
+    """Returns the servers that may have led between two times, from which a member has to catch up."""
     return frozenset(table.written.hosts("leads", since, until))
 
 
 @derived
 def _recovery(table: Table) -> Span:
-    """The last time from the start of a full recovery on."""
+    """Returns the span that begins with the run's last full recovery and includes the shutdown, if that follows."""
     return max(table.phases.where(lambda phase: phase in ("everyone", "end")), default=(FOREVER, FOREVER))
 
 
 @derived
 def _due(table: Table, host: str) -> Intervals:
+    """Returns the times during the last full recovery at which a member had rejoined, with no fault, and had to catch
+    up.
+    """
     group = table.written
     joined = group.when("joined", of=host).sure.within(*_recovery(table)) & converged(group, "recorded", "recorded")
     return joined - group.when(*EFFECTS).may - group.when("no-clients", "outsider", "suspect", "diverged", of=host).may
 
 
 def _must_serve(table: Table, host: str, before: Op) -> bool:
-    """Whether the host answered a read before this op, and rule 4 does not exempt it."""
+    """Returns True if a host has to serve reads, which requires that it answered a read earlier than the op `before`.
+
+    With `leader_reads`, the history must also show that followers serve reads.
+    """
     reads = clients.of_class(table, "read")
     if not any(op.server == host and op.type == "ok" and op.index < before.index for op in reads):
         return False
@@ -126,7 +136,10 @@ def _must_serve(table: Table, host: str, before: Op) -> bool:
 
 @derived
 def _followers_serve(table: Table) -> bool:
-    """A polled server reports its role late, so a read counts only if it is far from each of its leaderships."""
+    """Returns True if some server answered a read correctly while it was clearly not the leader.
+
+    A polled server reports its role late, so a read counts only if it is far from all of that server's leaderships.
+    """
     margin_ns = deadline_ns(table.run)
     return not all(
         table.written.when("leads", of=op.server).may.touches(op.time - margin_ns, op.time + margin_ns)
@@ -138,7 +151,7 @@ def _followers_serve(table: Table) -> bool:
 
 
 def _misses(table: Table, host: str) -> tuple[list[Miss], int]:
-    """The misses of a member until it had caught up, in order; and that time, in ns."""
+    """Returns the requests that a member failed to serve before it caught up, and when it did (`FOREVER` if never)."""
     due, known = _due(table, host), values.of(table)
     failed = [one for one in _failures(table) if one.invoke.server == host and one.invoke.time in due]
     may_refuse = table.run.leader_reads and len(values.read_at_the_end(table)) == 1
@@ -154,7 +167,9 @@ def _misses(table: Table, host: str) -> tuple[list[Miss], int]:
 
 @derived
 def _failures(table: Table) -> list[Miss]:
-    """Rule 1, for all servers from the start of the recovery on."""
+    """Returns the failed connections and the failed, stale or incomplete reads of all servers since full recovery
+    began.
+    """
     known, (since, until) = values.of(table), _recovery(table)
     lost = {value for loss in failover_cost.losses(table) for value in loss.values} if table.run.replication else ()
     stale = (one for one in known.stale if one.ok.f == "read" and one.value not in lost)
@@ -169,6 +184,10 @@ def _failures(table: Table) -> list[Miss]:
 
 
 def _is_complete(table: Table, read: values.Listing) -> bool:
+    """Returns True if a final read succeeded and shows no replica lag.
+
+    Missing values count as lag only if the leader has them and `durability` does not check this server.
+    """
     if read.answer.type != "ok" or not ("durability" in table.run.unchecked or table.run.replication):
         return read.answer.type == "ok"
     lost = (value for loss in values.losses(table) if loss.read is read.answer for value in loss.values)
@@ -178,18 +197,19 @@ def _is_complete(table: Table, read: values.Listing) -> bool:
 
 
 def _has_missed_its_last(table: Table, host: str, misses: list[Miss]) -> bool:
+    """Returns True if the host's last final read is among its `misses`."""
     return any(Miss(read.invoke, read.answer) in misses for read in values.last_reads(table).get(host, [])[-1:])
 
 
 def _hits(table: Table, host: str, since: int) -> list[tuple[Op, int]]:
-    """The host's reads that found their value from this time on, each with when that was committed."""
+    """Returns the host's reads from `since` on that found their value, each with when that value was committed."""
     known = values.of(table)
     later = known.fresh[bisect_left(known.fresh, since, key=attrgetter("time")) :]
     return [(op, known.commits[op.value[0]].time) for op in later if op.server == host]
 
 
 def _gains(table: Table, host: str, since: int) -> Iterator[int]:
-    """Yields the times at which the host visibly had more than before."""
+    """Yields the times at which a host visibly made progress: it listed more values, or found a new enough value."""
     lists = [read for read in values.last_reads(table).get(host, ()) if isinstance(read.answer.value, list)]
     yield from (later.answer.time for earlier, later in pairwise(lists) if later.values - earlier.values)
     stale = [
@@ -205,7 +225,10 @@ def _gains(table: Table, host: str, since: int) -> Iterator[int]:
 
 
 def _uncertainties(table: Table, host: str, misses: list[Miss]) -> Iterator[Uncertainty]:
-    """Rule 2.  Clients may pause for half the bound, and while a final read of another server holds them up."""
+    """Yields the times that do not count in the best case: until a host's last progress, and while nobody read from it.
+
+    Clients may pause for half the deadline, and while a final read from another server holds them up.
+    """
     since, pause_ns = misses[0].invoke.time, deadline_ns(table.run) // 2
     yield from (Uncertainty(GAINING, ("wait",), since, time) for time in _gains(table, host, since))
     requests = [*misses, *(Miss(read.invoke, read.answer) for read in values.final_reads(table))]
@@ -215,7 +238,8 @@ def _uncertainties(table: Table, host: str, misses: list[Miss]) -> Iterator[Unce
     )
 
 
-def _report_violation(findings: Findings, wait: Wait, misses: list[Miss]) -> None:
+def _report_violation(findings: Findings, wait: DutyWait, misses: list[Miss]) -> None:
+    """Adds a `not-caught-up` violation for an overdue wait, with the clients' last error."""
     (host,) = wait.duty.hosts
     answers = [one.answer for one in misses if one.invoke.time <= wait.until and one.answer.time >= wait.since]
     error = next((f"; clients got {op.error[:200]!r}" for op in reversed(answers) if op.error), "")

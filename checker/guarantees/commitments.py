@@ -1,17 +1,18 @@
-"""What a server has to remember, for the promises `epochs`, `votes` and `stored`.
+"""Decides which epochs and votes a server has to remember, for the guarantees `epochs`, `votes` and `stored`.
 
-The model.  A *commitment* is an epoch, or a vote in an epoch, that a server reported or had on its disk.  A later one
-has to *keep* it: it has a higher epoch, or the same epoch and the same vote.  Only the reports of one server are
-compared, in its own order.  A member that is added with empty data is a new server.
+A *commitment* is an epoch, or a vote in an epoch, that a server reported or had on its disk. Each later commitment has
+to *keep* it, by having a higher epoch, or the same epoch and the same vote. Only the reports of one server are
+compared, in that server's own order. A member that is added with empty data counts as a new server.
 
-A line in a log may precede the sync, so a correct server that dies may lose what it has only logged.  The rules:
+A server may log a commitment before syncing it, so a correct server that dies may lose what it has only logged.
+The rules:
 
-1.  A commitment binds the process that made it.  It outlasts the process if it was read from the disk, or if the system
-    reports only what it has stored or sent (`RunOp.binding_reports`).
-2.  It also does if another server *witnessed* it before it was lost.  That server voted for this one in the epoch, or
-    followed it.  Or it won the epoch, and lists this server's vote or had no quorum without it: the others voted
-    differently, or were down, paused or cut off throughout the election.
-3.  Any other loss makes the promise unknown if the server had time for the sync.  Otherwise it is no finding.
+1.  A commitment binds the process that made it. It also binds later processes if it was read from the disk, or if the
+    system reports only what it has stored or sent (`RunOp.binding_reports`).
+2.  It also binds later processes if another server *relied on* it before it was lost. That server voted for this one in
+    the epoch, or followed it. Or it won the epoch, and lists this server's vote or had no quorum without it, because
+    the others voted differently or were down, paused or isolated throughout the election.
+3.  Any other loss makes the guarantee inconclusive if the server had time to sync. Otherwise it is ignored.
 
     n1 logs a vote for n2 in 5, dies, and then votes for n3 in 5     n2 won 5:    a double vote; n3 voted for itself
                                                                      nobody won:  n1 may never have sent the first
@@ -40,11 +41,11 @@ UNWITNESSED = Reason(
 )
 
 SYNC_NS = 1_000_000_000
-"""The time that a healthy server gets for a sync, unless its failure detection takes longer."""
+"""The time that a healthy server is allowed for a sync, unless its failure detection time is longer."""
 
 
 class Commitment(Granted):
-    """The vote in an `op`.  A mere epoch is a vote for nobody."""
+    """An epoch or a vote that a server reported in `op`. An epoch alone is represented as a vote for "nobody"."""
 
     op: Op
 
@@ -55,7 +56,7 @@ class Commitment(Granted):
 
 
 def commitment_in(op: Op, field: str) -> Commitment | None:
-    """Returns the commitment in a field of a report, such as `granted` or `accepted_epoch`, if it has that field."""
+    """Returns the epoch or vote in a report's `field`, such as `granted` or `accepted_epoch`, or None if unset."""
     if (value := getattr(op.value, field, None)) is None:
         return None
     return Commitment(value.epoch, value.to, op) if field == "granted" else Commitment(value, "nobody", op)
@@ -63,7 +64,10 @@ def commitment_in(op: Op, field: str) -> Commitment | None:
 
 @derived
 def by_server(table: Table) -> list[list[Op]]:
-    """Returns the reports of each server, without the states that only repeat the epochs and the vote."""
+    """Returns one list of reports per server, leaving out states that only repeat the previous epochs and vote.
+
+    A member that is added again with empty data gets a new list.
+    """
     servers: list[list[Op]] = []
     new_starts = {op.index for op in new_servers(table) if op.f == "started"}
     unowned = {op.index for op in new_servers(table) if op.f == "stored"}  # the disk may have been emptied already
@@ -84,16 +88,17 @@ def by_server(table: Table) -> list[list[Op]]:
 # ---- losses ----------------------------------------------------------------------------------------------------------
 
 
-class Loss(NamedTuple):
-    """A commitment that was `lost`, and the `later` one that shows it."""
+class LostCommitment(NamedTuple):
+    """An epoch or vote that a server `lost`, and the `later` one that shows the loss."""
 
     lost: Commitment
     later: Commitment
     witness: Op | None = None
+    """The report of another server that relied on the lost commitment, if the proof needs one."""
     is_proven: bool = True
 
     def report(self, findings: Findings, kind: ViolationType, message: str, **numbers: int) -> None:
-        """Adds it to the findings of a promise."""
+        """Adds this loss to `findings` as a violation of type `kind`, or as inconclusive if the loss is not proven."""
         op = self.later.op
         if self.witness is not None:
             message += f", although {self.witness.process} had relied on it (op {self.witness.index})"
@@ -101,28 +106,35 @@ class Loss(NamedTuple):
         findings.append(finding, ("presence", "order"), None if self.is_proven else UNWITNESSED)
 
 
-def find_loss(table: Table, held: list[Commitment], later: Commitment, are_binding: bool) -> Loss | None:
-    """Applies the rules to the commitments that a server `held`, oldest first.  Returns the newest that counts."""
+def find_loss(table: Table, held: list[Commitment], later: Commitment, are_binding: bool) -> LostCommitment | None:
+    """Returns the newest of the `held` commitments that `later` wrongly fails to keep, or None if there is none.
+
+    `held` is sorted oldest first. `are_binding` says that the system reports only what it has stored or sent. If no
+    loss is proven, this returns an unproven loss, provided that the server had time to sync the commitment.
+    """
     if not held or later.keeps(held[-1]):
         return None
     lost = list(takewhile(lambda earlier: not later.keeps(earlier), reversed(held)))
     for earlier in lost:
         if are_binding or earlier.op.f == "stored" or is_same_process(table, earlier.op, later.op):
-            return Loss(earlier, later)
+            return LostCommitment(earlier, later)
         for witness in _witnesses(table, earlier):
             if witness.latest < later.op.earliest or later.contradicts(earlier):  # else it may have committed anew
-                return Loss(earlier, later, witness)
-    return next((Loss(earlier, later, is_proven=False) for earlier in lost if _had_time(table, earlier.op)), None)
+                return LostCommitment(earlier, later, witness)
+    return next(
+        (LostCommitment(earlier, later, is_proven=False) for earlier in lost if _had_time(table, earlier.op)), None
+    )
 
 
 def hold(held: list[Commitment], later: Commitment) -> None:
-    """Adds a commitment, and drops those that it does not keep, so that one loss is one finding."""
+    """Appends `later` to `held`, dropping the commitments that it does not keep, so each loss is reported once."""
     while held and not later.keeps(held[-1]):
         held.pop()
     held.append(later)
 
 
 def _had_time(table: Table, op: Op) -> bool:
+    """Returns True if a server stayed healthy for long enough after this report to sync it to disk."""
     until = op.latest + max(SYNC_NS, table.run.detection_ns)
     return not table.when(*IMPAIRING, "starved", of=str(op.process)).may.overlapping(op.latest, until)
 
@@ -132,6 +144,7 @@ def _had_time(table: Table, op: Op) -> bool:
 
 @derived
 def _states_by_epoch(table: Table) -> dict[int, list[Op]]:
+    """Maps each epoch to the state reports that mention it, as the server's epoch, accepted epoch or vote."""
     states = defaultdict(list)
     for op in table.ops("state"):
         state = op.value
@@ -141,7 +154,10 @@ def _states_by_epoch(table: Table) -> dict[int, list[Op]]:
 
 
 def _witnesses(table: Table, commitment: Commitment) -> Iterator[Op]:
-    """Applies rule 2."""
+    """Yields the reports of other servers that relied on a commitment, which proves that it was sent.
+
+    Such a server voted for the commitment's owner, followed it, or won the epoch with the help of its vote.
+    """
     run, host, epoch = table.run, str(commitment.op.process), commitment.epoch
     states, sid = _states_by_epoch(table).get(epoch, []), run.sid(host)
     votes = [vote for op in states if (vote := commitment_in(op, "granted")) and vote.epoch == epoch]
@@ -162,7 +178,7 @@ def _witnesses(table: Table, commitment: Commitment) -> Iterator[Op]:
 
 
 def _out_of_reach(table: Table, leader: str, since: int, until: int) -> set[str]:
-    """The servers from which the leader surely received nothing in a span."""
+    """Returns the servers from which `leader` certainly received nothing between `since` and `until`."""
     rows = table.rows("down", "paused", "stopped", "drops")
     facts = [fact for fact, extent in rows if not extent.sure.gaps(since, until + 1)]
     return {fact.peer or fact.host for fact in facts if fact.kind != "drops" or fact.host == leader}

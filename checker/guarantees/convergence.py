@@ -1,26 +1,27 @@
-"""Promise `convergence`: a healthy majority has one leader within a stated bound (docs/checking.md, "convergence").
+"""Guarantee `convergence`: a healthy majority agrees on a leader in time (docs/checking.md, "convergence").
 
-This is the liveness that ZAB and Raft promise to a connected majority (sections 2 and 5.6 of the Raft paper), with a
-deadline.  `checker.waits` measures it:
+This is the liveness that ZAB and Raft guarantee to a connected majority (sections 2 and 5.6 of the Raft paper), with a
+deadline. `checker.waits` measures the duty:
 
-    due     while the healthy majority stays the same (`checker.facts.conditions`)
-    met     while one member leads, and the others follow it
+    applies   while the healthy majority stays the same (`checker.facts.conditions`)
+    is met    while one member leads, and the others follow it
 
-    due       |------------------ n1, n2, n3 ---------------------|
+    duty      |------------------ n1, n2, n3 ---------------------|
     met              |====================|             |=========|
     waits     |<---->|                    |<----------->|
 
 The rules:
 
-1.  The mild reading has a duty only where the majority is certain, and takes every role that may hold.  The harsh one
-    takes the sure roles, both with and without the faults that are in doubt.
-2.  A *brief* leadership only stops the clock.  It ends within the time of failure detection, with no write
-    acknowledged, and neither a fault nor the end of the run cut it short.  The same holds for a replica that follows a
-    lasting primary so briefly, whatever that acknowledges: one that has diverged does, each time that it tries.
-3.  A run is valid only if each server booted within `boot_s`, and the majority converged in both recovery phases.
-4.  Where the settings rule out a failover, no retry can succeed.  The bound then covers only a first attempt.
+1.  The best case has a duty only where the majority is certain, and accepts every role that possibly holds. The worst
+    case accepts only the roles that certainly hold, and is measured both with and without the uncertain faults.
+2.  A *brief* leadership only pauses the timer. A leadership is brief if it ends within the failure detection time
+    without an acknowledged write, and neither a fault nor the end of the run ended it. The same goes for a replica that
+    follows a stable primary that briefly, even if the primary acknowledges writes: a diverged replica does so each time
+    that it tries.
+3.  A run passes only if each server booted within `boot_s`, and the majority converged in both recovery phases.
+4.  If the settings make a failover impossible, no retry can succeed. The deadline then covers only a first attempt.
 
-The waits beside something gray belong to `gray-failures`.
+Waits during a gray failure are checked by `gray-failures` instead.
 """
 
 from __future__ import annotations
@@ -28,10 +29,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from onethrone.checker import account, dns_outages, failovers, gray_faults, reported_errors, witnesses
+from onethrone.checker import cross_checks, dns_outages, failovers, gray_faults, reported_errors, run_stats
 from onethrone.checker.facts import dns, replicas, sizes, writes
 from onethrone.checker.facts.conditions import (
-    Majority,
+    HealthyMajority,
     PrimaryConditions,
     certain_majority,
     conditions,
@@ -47,7 +48,7 @@ from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, 
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, seconds
 from onethrone.checker.schema import RunOp
-from onethrone.checker.waits import Duty, Measurement, Wait, measure
+from onethrone.checker.waits import Duty, DutyWait, WaitMeasurement, measure
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 RECOVERY_PHASES: Final = {
@@ -58,33 +59,38 @@ RECOVERY_PHASES: Final = {
 }
 """The two phases that end a run, each with the reason to give if no convergence was seen in it."""
 FIRST_ATTEMPT_NS: Final = 30_000_000_000
-"""Time for a first attempt at a failover, after the loss was noticed.  It would show that a setting was misread."""
+"""Time allowed for one attempt at a failover that the settings seem to rule out, in case we misread a setting."""
 
 
 def check(table: Table) -> Result:
-    """Judges the times in which a healthy majority was apart, the boots, and the recovery phases."""
+    """Checks the waits for a leader outside gray failures, the boot times, and the two recovery phases."""
     findings = Findings(table, GUARANTEE.name)
     stats, reasons = check_waits(table, findings, NO_LEADER, is_gray=False)
-    stats |= {"failovers": failovers.among_servers(table), **account.stats(table)}
-    untested = "" if stats["proving"] else "no majority stayed healthy for long enough to elect a leader"
+    stats |= {"failovers": failovers.count_among_servers(table), **run_stats.stats(table)}
+    untested = None if stats["proving"] else "no majority stayed healthy for long enough to elect a leader"
     result = findings.result(stats, [*reasons, *_slow_boots(table), *_missing_recoveries(table)], untested)
-    result.dns_outages = list(dns_outages.of_leaders(table))
+    result.dns_outages = list(dns_outages.leadership_outages(table))
     return result
 
 
 def check_waits(
     table: Table, findings: Findings, kind: ViolationType, is_gray: bool
 ) -> tuple[dict[str, Any], list[Reason]]:
-    """Adds the overdue waits that were beside something gray, or the others.  Returns their stats and their doubts."""
+    """Adds a violation of type `kind` for each overdue wait for a leader, and returns statistics and inconclusive
+    reasons.
+
+    `is_gray` selects either the waits during a gray failure, or all other waits.
+    """
     waits, unclear = measured(table)
-    own = Measurement(
+    own = WaitMeasurement(
         [wait for wait in waits if _is_gray(table, wait) == is_gray],
         [(wait, uncertainty) for wait, uncertainty in unclear if _is_gray(table, wait) == is_gray],
     )
     for wait in own.overdue:
         _report_violation(table, findings, kind, wait)
-    duties = [duty for duty in mild_duties(table) if _is_gray(table, duty) == is_gray]
-    proving = sum(bool(duty.met or duty.paused) or duty.until - duty.since > duty.deadline_ns for duty in duties)
+    duties = [duty for duty in best_case_duties(table) if _is_gray(table, duty) == is_gray]
+    # A period proves something if it had a leader, or if it lasted long enough to require one.
+    proving = sum(1 for duty in duties if duty.met or duty.paused or duty.until - duty.since > duty.deadline_ns)
     stats = {
         "deadline_s": seconds(table.run.convergence_ns),
         "windows": len(duties),
@@ -95,30 +101,33 @@ def check_waits(
     return stats, own.reasons("did not agree on a leader")
 
 
-def _is_gray(table: Table, span: Wait | Duty) -> bool:
+def _is_gray(table: Table, span: DutyWait | Duty) -> bool:
+    """Returns True if a gray failure could interfere with the healthy majority at any time during a wait or duty."""
     parts = certain_majority(table).within(span.since, span.until)
     return any(majority.is_gray for _, _, majority in parts if majority)
 
 
-# ---- the two readings ------------------------------------------------------------------------------------------------
+# ---- the best and the worst case -------------------------------------------------------------------------------------
 
 
 @derived
-def measured(table: Table) -> Measurement:
-    """Returns the waits for a leader, beside something gray or not."""
-    return measure(table, mild_duties(table), [*_harsh_duties(table, "sure"), *_harsh_duties(table, "may")])
+def measured(table: Table) -> WaitMeasurement:
+    """Measures all waits for a leader, with or without a gray failure, in the best and in the worst case."""
+    return measure(
+        table, best_case_duties(table), [*_worst_case_duties(table, "sure"), *_worst_case_duties(table, "may")]
+    )
 
 
 @derived
-def mild_duties(table: Table) -> list[Duty]:
-    """Returns the times in which a majority surely had to have a leader."""
+def best_case_duties(table: Table) -> list[Duty]:
+    """Returns a duty for each period in which a healthy majority certainly had to have a leader."""
     duties = []
     for since, until, majority in certain_majority(table).within(table.started_at, table.stopping_at):
         if majority:
             duty = _duty(table, majority, since, until, "sure", "may")
             long = [gap for gap in duty.met.gaps(since, until) if gap[1] - gap[0] > duty.deadline_ns]
             uncertainties = [
-                uncertainty for gap in long for uncertainty in witnesses.of_a_leader(table, majority, *gap)
+                uncertainty for gap in long for uncertainty in cross_checks.evidence_of_leader(table, majority, *gap)
             ]
             duties.append(
                 duty._replace(uncertainties=[*uncertainties, *gray_faults.uncertainties(table, majority, since, until)])
@@ -126,26 +135,35 @@ def mild_duties(table: Table) -> list[Duty]:
     return duties
 
 
-def _harsh_duties(table: Table, faults: View) -> Iterator[Duty]:
+def _worst_case_duties(table: Table, faults: View) -> Iterator[Duty]:
+    """Yields a duty for each period longer than the deadline in which a majority possibly had to have a leader."""
     for since, until, majority in expected_majority(table, faults).within(table.started_at, table.stopping_at):
         if majority and until - since > deadline_ns(table.run, majority):
             yield _duty(table, majority, since, until, faults, "sure")
 
 
-def _duty(table: Table, majority: Majority, since: int, until: int, faults: View, roles: View) -> Duty:
+def _duty(table: Table, majority: HealthyMajority, since: int, until: int, faults: View, roles: View) -> Duty:
+    """Builds a majority's duty to have a leader between two times, using the given views of faults and roles.
+
+    A brief leadership only pauses the timer, and does not meet the duty.
+    """
     led = converged(table, faults, roles).within(since, until)
     brief = Intervals(span for span in led if since < span[0] and span[1] < until and _is_brief(table, roles, *span))
     return Duty(majority.hosts, since, until, deadline_ns(table.run, majority), led - brief, brief)
 
 
-def deadline_ns(run: RunOp, majority: Majority | None) -> int:
-    """Returns for how long this majority may have no leader, by rule 4."""
+def deadline_ns(run: RunOp, majority: HealthyMajority | None) -> int:
+    """Returns how long this majority may go without a leader, which is capped if the settings rule out a failover."""
     if majority and majority.is_ruled_out:
         return min(run.convergence_ns, 2 * run.detection_ns + FIRST_ATTEMPT_NS)
     return run.convergence_ns
 
 
 def _is_brief(table: Table, view: View, since: int, until: int) -> bool:
+    """Returns True if a leadership from `since` to `until` collapsed too quickly to count as having a leader.
+
+    That is the case if it ended within the failure detection time, acknowledged no write, and was not ended by the run.
+    """
     lasting_at = since + table.run.detection_ns
     return not (
         until >= lasting_at
@@ -155,14 +173,17 @@ def _is_brief(table: Table, view: View, since: int, until: int) -> bool:
 
 
 def _primary_stays(table: Table, since: int, until: int) -> bool:
-    """Whether a primary led before this span, and after it."""
+    """Returns True if the primary kept leading from just before `since` until just after `until`."""
     primary = replicas.primaries(table).at(since) if table.run.replication else ""
     return bool(primary) and not table.when("leads", of=primary).recorded.gaps(since - 1, until + 1)
 
 
 @derived
 def _interventions(table: Table, view: View) -> Intervals:
-    """When the run itself ended leaderships.  That is sure only for a verified fault, and for at most one bound."""
+    """Returns the times at which the run itself may have ended a leadership, by starting a fault or shutting down.
+
+    In the view "sure", only verified faults count, each for at most one failover deadline.
+    """
     starts = [
         (step.first.time, step.answer.time + 1 if step.answer else fault.until)
         for fault in table.faults
@@ -179,22 +200,24 @@ def _interventions(table: Table, view: View) -> Intervals:
 
 
 def boots(table: Table, host: str) -> Iterator[Intervals]:
-    """Yields, for each boot of a server, the time that counts against `boot_s`."""
-    explained = table.when(*ON_HOSTS, "unknown", "outsider", of=host).sure | dns.hindered(table, host)
+    """Yields, for each boot of a host's server, the times that count against the boot deadline."""
+    explained = table.when(*ON_HOSTS, "unknown", "outsider", of=host).sure | dns.boot_delays(table, host)
     for span in table.when("booting", of=host).recorded.within(table.started_at, table.stopping_at):
         yield Intervals(explained.gaps(*span)) - _gave_up(table, host)
 
 
 @derived
 def _gave_up(table: Table, host: str) -> Intervals:
-    """When a server has not rejoined with the data that a fault or a failover left it.  Nothing says that it must."""
+    """Returns the times at which a server had not rejoined after a data fault or a divergence, which is allowed."""
     damaged = table.when("recovering", of=host).sure & table.when("changed", of=host).sure
     return damaged | table.when("diverged", of=host).sure
 
 
 def _slow_boots(table: Table) -> Iterator[Reason]:
+    """Yields an inconclusive reason for each server that ran past the boot deadline without reporting its state."""
     deadline = f"boot deadline {seconds(table.run.boot_deadline_ns)} s"
-    for host in table.run.ensemble if table.group is None else table.run.voters:
+    hosts = list(table.run.ensemble) if table.group is None else table.run.voters
+    for host in hosts:
         boot_ns = max((boot.length_ns for boot in boots(table, host)), default=0)
         if boot_ns > table.run.boot_deadline_ns:
             yield Reason(
@@ -203,12 +226,16 @@ def _slow_boots(table: Table) -> Iterator[Reason]:
 
 
 def has_recovered(table: Table, phase: str) -> bool:
-    """Whether a majority was seen to converge in this recovery phase, after the last fault that started in it."""
+    """Returns True if a majority agreed on a leader in this recovery phase, after the last fault that started in it."""
     return any(not starved for starved in _recoveries(table, phase)) or _is_spared(table, phase)
 
 
 def _is_spared(table: Table, phase: str) -> bool:
-    """Whether a primary had nothing to show.  No schedule knows which replica is stale, or is the standby."""
+    """Returns True if a primary with replicas need not show a majority recovery, because the faults did not allow one.
+
+    A schedule cannot know which replica is stale or is the standby, so it may leave no healthy majority, or only a gray
+    one.
+    """
     if phase != "majority" or table.run.replication is None:
         return False
     ends = [until - 1 for _, until in _after_last_fault(table, phase)]
@@ -217,7 +244,11 @@ def _is_spared(table: Table, phase: str) -> bool:
 
 
 def _recoveries(table: Table, phase: str) -> Iterator[list[str]]:
-    """Yields, for each such time, the members whose reports prove nothing, since they were starved all along."""
+    """Yields a list for each time that a healthy majority had converged in this recovery phase, after its last fault.
+
+    The list has the members that were short of CPU time throughout, and whose reports therefore prove nothing. So an
+    empty list means a proven recovery.
+    """
     for since, until in _after_last_fault(table, phase):
         for start, end, majority in certain_majority(table).within(since, until):
             if majority is None or majority.gray:
@@ -236,6 +267,7 @@ def _recoveries(table: Table, phase: str) -> Iterator[list[str]]:
 
 
 def _after_last_fault(table: Table, phase: str) -> Iterator[Span]:
+    """Yields, for each occurrence of a phase, the span from its last fault, membership change or repair to its end."""
     starts = [op for fault in table.faults for op in fault.ops if (op.type, op.value.step) == ("invoke", "start")]
     starts += [op for op in table.ops("reconfigure", "repaired") if op.type == "invoke" or op.f == "repaired"]
     for since, until, name in table.phases:
@@ -245,6 +277,7 @@ def _after_last_fault(table: Table, phase: str) -> Iterator[Span]:
 
 
 def _missing_recoveries(table: Table) -> Iterator[Reason]:
+    """Yields inconclusive reasons for each recovery phase in which the cluster was not seen to recover."""
     for phase, message in RECOVERY_PHASES.items():
         if not has_recovered(table, phase):
             for hosts in list(_recoveries(table, phase))[-1:]:
@@ -257,9 +290,10 @@ def _missing_recoveries(table: Table) -> Iterator[Reason]:
 # ---- a violation in words --------------------------------------------------------------------------------------------
 
 
-def _report_violation(table: Table, findings: Findings, kind: ViolationType, wait: Wait) -> None:
+def _report_violation(table: Table, findings: Findings, kind: ViolationType, wait: DutyWait) -> None:
+    """Adds a violation for an overdue wait for a leader, describing each server's state when the deadline passed."""
     time, duty, members = wait.overdue_at, wait.duty, sorted(wait.duty.hosts, key=table.run.sid)
-    now, gray = conditions(table, "sure").at(time), gray_faults.beside(table, wait)
+    now, gray = conditions(table, "sure").at(time), gray_faults.faults_near_majority(table, wait)
     is_apart = now.majority is not None and not now.majority.gray
     leading = [host for host in members if time in table.when("established", of=host).recorded]
     if is_apart:
@@ -267,7 +301,8 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     else:
         roles = _describe(table, sorted(now.voters, key=table.run.sid), time)
     problem = "did not agree on a leader" if is_apart else "had no leader"
-    if brief := sum(not _primary_stays(table, *span) for span in duty.paused.overlapping(wait.since, wait.until)):
+    brief = sum(1 for span in duty.paused.overlapping(wait.since, wait.until) if not _primary_stays(table, *span))
+    if brief:
         problem = "had no stable leader"
         roles = f"{plural(brief, 'leader')} lost leadership within {seconds(table.run.detection_ns)} s; {roles}"
     failover = _failover_numbers(now, duty.hosts) if isinstance(now, PrimaryConditions) else {}
@@ -276,9 +311,10 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     roles = _describe(table, members, time) if lost else roles
     if obstacle := describe_obstacle(failover):
         roles += f"; the configuration makes failover impossible: {obstacle}"
-    for host in members if table.run.replication else ():
-        if errors := reported_errors.repeated(table.record.remarks, host, wait.since, wait.until):
-            roles += f"; {host} kept logging {reported_errors.quote(errors)}"
+    if table.run.replication:
+        for host in members:
+            if errors := reported_errors.recurring_errors(table.record.remarks, host, wait.since, wait.until):
+                roles += f"; {host} kept logging {reported_errors.quote(errors)}"
     edges = table.ops_around(wait.since, wait.until)
     message = (
         f"{f'with {gray_faults.describe(gray)}, ' if gray else ''}{outage} for "
@@ -295,33 +331,36 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
 
 
 def _failover_numbers(now: PrimaryConditions, hosts: frozenset[str]) -> dict[str, int]:
-    """Those of a wait for a promotion; or else how many replicas have to follow."""
+    """Returns the numbers for a violation in a cluster with a primary, whose healthy majority is `hosts`.
+
+    If a promotion was due, they count the eligible replicas, and the coordinators if those are too few. Otherwise they
+    count the replicas that had to follow.
+    """
     if not now.primary or now.primary in hosts:
         return {"replicas": len(hosts) - 1}
-    coordinators = {
-        "coordinators": len(now.rules.coordinators - {now.primary}),
-        "coordinators_needed": now.rules.coordinators_needed,
-    }
-    return {"eligible": len(hosts.difference(now.settings.ineligible))} | (
-        coordinators if now.lacks_coordinators else {}
-    )
+    numbers = {"eligible": len(hosts.difference(now.settings.ineligible))}
+    if now.lacks_coordinators:
+        numbers["coordinators"] = len(now.rules.coordinators - {now.primary})
+        numbers["coordinators_needed"] = now.rules.coordinators_needed
+    return numbers
 
 
-def describe_obstacle(numbers: Mapping[str, float]) -> str:
-    """Returns which settings rule out every failover, given the numbers of a violation; or nothing."""
+def describe_obstacle(numbers: Mapping[str, float]) -> str | None:
+    """Returns a clause that says which setting made a failover impossible, given a violation's numbers, or None."""
     if "coordinators_needed" in numbers:
         left = plural(int(numbers["coordinators"]), "coordinator")
         return f"the quorum is {numbers['coordinators_needed']}, with only {left} left"
-    return "no replica is eligible for promotion" if numbers.get("eligible") == 0 else ""
+    return "no replica is eligible for promotion" if numbers.get("eligible") == 0 else None
 
 
-def _was_elected(table: Table, wait: Wait) -> bool:
-    """A promotion ends the duty of the replicas."""
+def _was_elected(table: Table, wait: DutyWait) -> bool:
+    """Returns True if a wait ended because a leader was elected or a replica was promoted."""
     promotions = (since for _, extent in table.rows("primary") for since, _ in extent.sure)
     return wait.until in wait.duty.met or wait.until in promotions
 
 
-def _ending(table: Table, wait: Wait) -> str:
+def _ending(table: Table, wait: DutyWait) -> str:
+    """Returns a phrase that says how a wait ended, such as "until a leader was elected"."""
     if _was_elected(table, wait):
         return "until a leader was elected"
     if wait.until == table.checked_until:
@@ -330,6 +369,7 @@ def _ending(table: Table, wait: Wait) -> str:
 
 
 def _describe_members(table: Table, members: list[str], leading: list[str], time: int) -> str:
+    """Describes why `members` had no common leader at `time`: none or several led, or some did not follow."""
     if len(leading) != 1:
         head = f"{len(leading)} of them claim to be leader" if leading else "none of them is leader"
         return f"{head}: {_describe(table, members, time)}"
@@ -340,7 +380,7 @@ def _describe_members(table: Table, members: list[str], leading: list[str], time
 
 
 def _describe(table: Table, hosts: Iterable[str], time: int) -> str:
-    """Servers, grouped by state: "n1, n2 are LOOKING; n3 is down"."""
+    """Describes the states of these servers at `time`, such as "n1, n2 are LOOKING; n3 is down"."""
     by_state: dict[str, list[str]] = {}
     for host in hosts:
         by_state.setdefault(_describe_state(table, host, time), []).append(host)
@@ -348,6 +388,7 @@ def _describe(table: Table, hosts: Iterable[str], time: int) -> str:
 
 
 def _describe_state(table: Table, host: str, time: int) -> str:
+    """Describes one server's state at `time`, such as "down" or "FOLLOWING n1 in epoch 3"."""
     report, words = table.report_at(host, time), table.run.words
     if time in table.when("stopped", of=host).recorded:
         return "down"
@@ -366,6 +407,7 @@ def _describe_state(table: Table, host: str, time: int) -> str:
 
 
 def _no_leader(of: Phrases) -> str:
+    """Describes the impact of the worst violation, such as "No leader for 12 s despite a healthy majority"."""
     if obstacle := describe_obstacle(of.worst.numbers):
         return (
             f"No {of.words.leader} for {of.duration}, because the configuration makes failover impossible: {obstacle}"
@@ -384,12 +426,17 @@ def _no_leader(of: Phrases) -> str:
 
 
 def _held(summary: GuaranteeSummary) -> str:
+    """Returns the summary's clause for a run in which every healthy majority had a leader in time."""
     deadline_s = summary.result.stats["deadline_s"]
     return f"every healthy majority had a {summary.words.leader} within the deadline of {deadline_s} s"
 
 
 def _went_without_leader(result: Result) -> bool:
-    """A system that does not claim the promise may report no followers.  That alone does not break it."""
+    """Returns True if the cluster really had no leader for longer than the deadline, or never had one.
+
+    This decides whether to warn if the guarantee is not enforced. Such a system may simply not report its followers,
+    which does not deserve a warning.
+    """
     stats = result.stats
     if "longest_boot_s" not in stats:  # it never had a leader
         return True
@@ -425,7 +472,7 @@ GUARANTEE = Guarantee(
         "proving": "periods long enough to check",
         "short": "periods too short to check",
         "longest_without_leader_s": "longest time counted against the deadline",
-        **account.LABELS,
+        **run_stats.LABELS,
         "led_s": "time with a leader",
         "waiting_s": "time electing or joining a leader",
         "faulted_s": "time without a healthy majority",

@@ -1,19 +1,21 @@
-"""Promise `durability`: a value that was acknowledged, or read as committed, is in every final read.
+"""Guarantee `durability`: a value that was acknowledged, or read as committed, is in every final read.
 
-It follows from ZAB's and Raft's promise that a committed entry survives every change of leader.  `checker.facts.values`
-defines the terms (docs/checking.md, "durability").
+In ZAB and Raft, a committed entry survives every leader change. `checker.facts.values` defines the terms
+(docs/checking.md, "durability").
 
 The rules:
 
 1.  No value is lost on any server.
-2.  No read returns a value whose create ended as `fail`.  With `dirty_reads`, that holds only for later final reads.
-3.  No read returns a value that nobody had tried to create, or another value than it asked for.
-4.  It is unknown if no write was acknowledged, or if a voter has no final read.  With `leader_reads` a voter may refuse
-    (`fail`), provided that exactly one server answered.  One that never rejoined after a data fault needs none.
-5.  It is tested only by writes that were acknowledged during a fault, or just before one.
-6.  No final read lists a value twice.  A client may also repeat values, as when its pages overlap.  So this is proof
-    only if most of those writes may have been retried: they got no answer, or a late one.  Otherwise it is unknown.
-7.  With `replication`, only the primary's final read counts, and it may lack as much as `schema.Deadlines` allows
+2.  No read returns a value whose create ended as `fail`. With `dirty_reads`, this applies only to later final reads.
+3.  No read returns a value that nobody had tried to create, or a different value than it asked for.
+4.  The result is inconclusive if no write was acknowledged, or if a voter has no final read. With `leader_reads`, a
+    voter may refuse the read (`fail`) if exactly one server answered. A voter that never rejoined after a data fault
+    needs no final read.
+5.  The guarantee is tested only by writes that were acknowledged during a fault, or just before one.
+6.  No final read lists a value twice. But the reading client may repeat values too, such as when its pages overlap. So
+    duplicates are a violation only if most of those writes may have been retried, because they got a late answer or
+    none. Otherwise the result is inconclusive.
+7.  With `replication`, only the primary's final read counts, and it may miss as many writes as the run's limits allow
     (`checker.failover_cost`).
 """
 
@@ -24,13 +26,12 @@ from collections.abc import Iterator
 from statistics import median
 from typing import Any, Final
 
-from onethrone.checker import account, failover_cost
+from onethrone.checker import failover_cost, fault_impact, run_stats
 from onethrone.checker.facts import replicas, values, writes
 from onethrone.checker.facts.fact import Proof
-from onethrone.checker.facts.forgetting import impact
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
-from onethrone.checker.facts.values import LISTED_MAX, Loss
+from onethrone.checker.facts.values import LISTED_MAX, LostValues
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
@@ -39,7 +40,7 @@ from onethrone.checker.results import Reason, Result
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 FRESH_NS: Final = 5_000_000_000
-"""A write meets a fault that begins this soon after it.  It may still be only in memory: ext4 commits every 5 s."""
+"""A fault that begins this soon after a write tests it. The write may be only in memory: ext4 commits every 5 s."""
 PROVEN_MAX: Final = 10
 """Maximum number of lost values for which a violation also names the ops that committed them."""
 LATE_FACTOR: Final = 10
@@ -48,15 +49,18 @@ UNEXPOSED: Final = f"no write was acknowledged during a fault or in the {FRESH_N
 
 
 def check(table: Table) -> Result:
-    """Judges what reads returned, and what the final ones lack."""
+    """Checks for lost writes, duplicated writes, and reads of values that were never successfully written."""
     findings, known = Findings(table, GUARANTEE.name), values.of(table)
     for are_fault_impact in (False, True):
-        (_add_primary_loss if table.run.replication else _add_losses)(
-            table, findings, list(_losses(table, are_fault_impact))
-        )
+        losses = list(_losses(table, are_fault_impact))
+        if table.run.replication:
+            _add_primary_loss(table, findings, losses)
+        else:
+            _add_losses(table, findings, losses)
     _add_bad_reads(table, findings)
     _add_duplicates(table, findings)
-    reasons = [*([] if known.acknowledged else [writes.none_acknowledged(table.written)]), *_unread(table)]
+    reasons = [] if known.acknowledged else [writes.none_acknowledged(table.written)]
+    reasons += _unread(table)
     exposed = values.count_exposed(table, known.acknowledged.values(), before_ns=FRESH_NS)
     stats: dict[str, Any] = {
         "creates": len(known.tried),
@@ -65,21 +69,29 @@ def check(table: Table) -> Result:
         "reads": known.answered,
         "servers_read_at_the_end": values.read_at_the_end(table),
     }
-    if table.run.replication and failover_cost.is_counted(table):
+    if table.run.replication and failover_cost.has_final_primary_read(table):
         stats["lost"] = len({value for loss in failover_cost.losses(table) for value in loss.values})
     if dirty := values.dirty(table):
         stats["dirty_reads"] = len(dirty)
-    return findings.result(stats | account.write_stats(table.written), reasons, "" if exposed or reasons else UNEXPOSED)
+    return findings.result(
+        stats | run_stats.write_stats(table.written), reasons, None if exposed or reasons else UNEXPOSED
+    )
 
 
-def _losses(table: Table, are_fault_impact: bool) -> Iterator[Loss]:
-    """Yields the part of each loss that data faults explain, or else the rest."""
-    for read, lost in failover_cost.losses(table) if table.run.replication else values.losses(table):
-        if part := [value for value in lost if bool(impact.causes_of_loss(table, read, value)) == are_fault_impact]:
-            yield Loss(read, part)
+def _losses(table: Table, are_fault_impact: bool) -> Iterator[LostValues]:
+    """Yields each final read with its lost values: those that data faults explain if `are_fault_impact`, or else the
+    rest.
+    """
+    losses = failover_cost.losses(table) if table.run.replication else values.losses(table)
+    for read, lost in losses:
+        if part := [
+            value for value in lost if bool(fault_impact.causes_of_loss(table, read, value)) == are_fault_impact
+        ]:
+            yield LostValues(read, part)
 
 
-def _add_losses(table: Table, findings: Findings, losses: list[Loss]) -> None:
+def _add_losses(table: Table, findings: Findings, losses: list[LostValues]) -> None:
+    """Adds a `lost-write` finding for each final read that is missing committed values."""
     known = values.of(table)
     in_all = {value for loss in losses for value in loss.values}
     reads_differ = all(len(loss.values) < len(in_all) for loss in losses)
@@ -98,16 +110,20 @@ def _add_losses(table: Table, findings: Findings, losses: list[Loss]) -> None:
             first=lost[0],
             only_read=len(set(lost).difference(known.acknowledged)) or None,
             acknowledged=len(known.acknowledged),
-            diverged=int(2 * len(lost_everywhere) <= len(in_all)) or None,
+            diverged=1 if 2 * len(lost_everywhere) <= len(in_all) else None,
             lost_in_all=len(in_all) if reads_differ else None,
             only_read_in_all=len(in_all.difference(known.acknowledged)) if reads_differ else None,
         )
-        causes = {cause for value in lost for cause in impact.causes_of_loss(table, read, value)}
+        causes = {cause for value in lost for cause in fault_impact.causes_of_loss(table, read, value)}
         findings.append(finding, ["presence"], causes=causes)
 
 
-def _add_primary_loss(table: Table, findings: Findings, losses: list[Loss]) -> None:
-    """Applies rule 7.  The proof has the longest window, and the next write that lasted: its server lacked them."""
+def _add_primary_loss(table: Table, findings: Findings, losses: list[LostValues]) -> None:
+    """Adds one `lost-write` finding for the writes that the final primary is missing, unless the run's limits allow
+    them.
+
+    The proof cites the longest window of lost writes, and the next write that survived, whose server did not have them.
+    """
     known, deadlines, lost = values.of(table), table.run.deadlines, {value for loss in losses for value in loss.values}
     if not (windows := failover_cost.windows(table, lost)) or table.run.replication is None:
         return
@@ -121,11 +137,10 @@ def _add_primary_loss(table: Table, findings: Findings, losses: list[Loss]) -> N
         return
     direct = [ok for ok in window.acknowledgements if ok.server]  # a write through a proxy does not show who lost it
     first, last = window.acknowledgements[0], (direct or window.acknowledgements)[-1]
-    kept, advice = (
-        failover_cost.next_kept(table, window, lost),
-        failover_cost.advice(table.run.replication.loss_setting),
-    )
-    advice = failover_cost.OWN_LOSS if failover_cost.is_own_loss(table, window, lost) else advice
+    kept = failover_cost.next_surviving_write(table, window, lost)
+    advice = failover_cost.advice(table.run.replication.loss_setting)
+    if failover_cost.was_lost_in_restart(table, window, lost):
+        advice = failover_cost.OWN_LOSS
     limit = "".join(f"; the limit is {name} = {limit:g}" for name, (_, limit) in stated.items())
     message = (
         f"the final read from the {table.run.words.leader} {read.server} (op {read.index}) is missing "
@@ -134,30 +149,34 @@ def _add_primary_loss(table: Table, findings: Findings, losses: list[Loss]) -> N
     )
     numbers = {"lost": len(lost), "acknowledged": len(known.acknowledged), "first": first.value, "last": last.value}
     numbers |= {"windows": len(windows), "window_s": window.length_s, "next_kept": kept and kept.value}
-    numbers["diverged"] = int(failover_cost.has_diverged(table, lost)) or None
+    numbers["diverged"] = 1 if failover_cost.has_diverged(table, lost) else None
     ops = [op.index for op in (read, first, last, kept) if op]
-    causes = {cause for value in lost for cause in impact.causes_of_loss(table, read, value)}
+    causes = {cause for value in lost for cause in fault_impact.causes_of_loss(table, read, value)}
     finding = findings.new(LOST_WRITE, message, ops, [str(read.server)], read.time, **numbers)
     findings.append(finding, ["presence"], causes=causes)
 
 
 def _add_bad_reads(table: Table, findings: Findings) -> None:
+    """Adds a finding for each read that returned a wrong value, or a value whose write failed or never happened."""
+
     def add(kind: ViolationType, text: str, op: Op, total: int, first: int, *rests_on: Proof) -> None:
         message, servers = f"{text} (op {op.index})", [op.server] if op.server else []
         findings.add(kind, message, [op.index], servers, op.time, rests_on=rests_on, values=total, first=first)
 
     for op, failed in _aborted(table):
-        subject = f"{_listed(failed, len(failed))} {'was' if len(failed) == 1 else 'were'}"
-        add(ABORTED_READ, f"{subject} read although the write had definitely failed", op, len(failed), failed[0])
+        what = f"{_listed(failed, len(failed))} {'was' if len(failed) == 1 else 'were'}"
+        add(ABORTED_READ, f"{what} read although the write had definitely failed", op, len(failed), failed[0])
     for op in values.of(table).mixed_up:
         add(GARBAGE_READ, f"a read of {op.value[0]} returned {op.value[1]}", op, 1, op.value[1])
     for op, total, sample in values.of(table).phantoms:
         text = f"a read returned values that no client wrote: {_listed(sample, total)}"
         has_failed = not table.run.dirty_reads and any(value in values.of(table).failed for value in sample)
-        add(GARBAGE_READ, text, op, total, sample[0], "presence" if has_failed else "lines")  # no lost line undoes that
+        # A missing line could be the value's write. But that would not help if the write is known to have failed.
+        add(GARBAGE_READ, text, op, total, sample[0], "presence" if has_failed else "lines")
 
 
 def _add_duplicates(table: Table, findings: Findings) -> None:
+    """Adds a finding for each final read that listed values twice. It is inconclusive unless retries are likely."""
     known = values.of(table)
     for read, repeated in values.repeats(table):
         took_ns = {value: ok.time - known.tried[value].time for value, ok in known.acknowledged.items()}
@@ -175,12 +194,15 @@ def _add_duplicates(table: Table, findings: Findings) -> None:
             "repeated-values",
             "the writes were acknowledged promptly, so the duplicates may come from read_all rather than from retries",
         )
-        causes = impact.causes_of_disorder(table, [read], write.time)
+        causes = fault_impact.causes_of_disorder(table, [read], write.time)
         findings.append(finding, ["presence"], None if 2 * len(retried) > len(repeated) else uncertainty, causes)
 
 
 def _aborted(table: Table) -> Iterator[tuple[Op, list[int]]]:
-    """Yields each op that completes a proof against rule 2, which is a read or the `fail` after it, and the values."""
+    """Yields each op that proves that a failed write was read, along with the values concerned.
+
+    The op is the read or the write's `fail`, whichever came later.
+    """
     known = values.of(table)
     ops, proven = {}, defaultdict(list)
     for value in sorted(known.failed.keys() & known.commits.keys()):
@@ -197,16 +219,18 @@ def _aborted(table: Table) -> Iterator[tuple[Op, list[int]]]:
 
 
 def _unread(table: Table) -> Iterator[Reason]:
-    """Yields the reason for unknown if final reads are missing."""
+    """Yields an inconclusive reason if a server that needs a successful final read has none."""
     read = values.read_at_the_end(table)
     answers = {host: reads[-1].answer for host, reads in values.last_reads(table).items()}
-    exempt = {*read, *impact.never_rejoined(table.written), *table.hosts("undecided", FOREVER - 1)}
+    exempt = {*read, *fault_impact.never_rejoined(table.written), *table.hosts("undecided", FOREVER - 1)}
     exempt.update(table.run.without_data)
     if len(read) == 1 and table.run.leader_reads:
         exempt |= {host for host, answer in answers.items() if answer.type == "fail"}
     unread = [host for host in table.hosts("voter", FOREVER - 1) if host not in exempt]
     if table.run.replication:
-        unread = [] if failover_cost.is_counted(table) else [replicas.primaries(table).at(table.shutdown_at)]
+        unread = (
+            [] if failover_cost.has_final_primary_read(table) else [replicas.primaries(table).at(table.shutdown_at)]
+        )
     cause = next((f"; on {host}: {op.error}" for host in unread if (op := answers.get(host)) and op.error), "")
     if not read:
         yield Reason(
@@ -217,7 +241,7 @@ def _unread(table: Table) -> Iterator[Reason]:
 
 
 def _listed(first_values: list[int], total: int) -> str:
-    """Formats the first of `total` sorted values: "1-3, 7"."""
+    """Formats sorted values as ranges, such as "1-3, 7". It ends with "..." if `total` is more than can be listed."""
     runs = values.as_ranges(first_values[:LISTED_MAX])
     text = ", ".join(f"{first}" if first == end - 1 else f"{first}-{end - 1}" for first, end in runs)
     return f"{text}, ..." if total > LISTED_MAX else text
@@ -227,7 +251,10 @@ def _listed(first_values: list[int], total: int) -> str:
 
 
 def _lost_writes(of: Phrases) -> str:
-    """What any final read lacks.  The servers diverged if at least half of it is still on some server."""
+    """Describes the impact of lost writes, such as "Lost 37 of 530 acknowledged writes", over all final reads.
+
+    It says that the servers diverged if at least half of the lost values are still on some server.
+    """
     numbers = of.worst.numbers
     if "window_s" in numbers:
         lost, acknowledged, windows = (int(numbers[name]) for name in ("lost", "acknowledged", "windows"))
@@ -246,12 +273,13 @@ def _lost_writes(of: Phrases) -> str:
 
 
 def _values_read(of: Phrases) -> str:
-    """Counts each value once, although many reads may have returned it."""
+    """Returns a phrase such as "3 values" for the bad values that were read, counting repeated reads only once."""
     by_first = {violation.numbers.get("first"): int(violation.numbers.get("values", 1)) for violation in of.violations}
     return plural(sum(by_first.values()), "value")
 
 
 def _held(summary: GuaranteeSummary) -> str:
+    """Returns the summary's clause for a run in which durability held, with the number of writes that faults tested."""
     stats = summary.result.stats
     values = plural(stats["acknowledged"], "acknowledged write")
     if "lost" in stats:  # the headline says how many
@@ -260,11 +288,13 @@ def _held(summary: GuaranteeSummary) -> str:
 
 
 def _unharmed(summary: GuaranteeSummary) -> str:
+    """Returns "No acknowledged write was lost." for a run that failed otherwise, or "" if that could be misleading."""
     is_said = summary.is_violated("linearizable") or "lost" in summary.result.stats
     return "" if is_said else "No acknowledged write was lost."
 
 
 def _dirty_reads(summary: GuaranteeSummary) -> str:
+    """Returns a sentence about unacknowledged values that were read and later disappeared, or "" if there were none."""
     if not (count := summary.result.stats.get("dirty_reads")):
         return ""
     return f"Dirty reads: clients read {plural(count, 'unacknowledged value')} that later disappeared."

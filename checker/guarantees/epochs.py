@@ -1,4 +1,4 @@
-"""Promise `epochs`: a server's accepted and current epoch never decrease, and current never exceeds accepted.
+"""Guarantee `epochs`: a server's accepted and current epoch never decrease, and current never exceeds accepted.
 
 These are acceptedEpoch and currentEpoch in ZAB, and currentTerm in Raft.
 `checker.guarantees.commitments` says which of them a server has to remember when it dies.
@@ -7,8 +7,8 @@ The rules:
 
 1.  Neither epoch is lower than in an earlier `state` or `started`, or than on the disk before the last start.
 2.  In a report that has both, the current epoch is not above the accepted one.  A current epoch alone is accepted too.
-3.  A server that never reports either is judged by the `epoch` of its states, and only by the first after each restart.
-    Such an epoch always needs a witness.
+3.  If a server never reports either, the `epoch` of its first state after each restart is checked instead. A decrease
+    of that epoch is a violation only if another server had relied on the higher epoch.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees.commitments import (
     Commitment,
-    Loss,
+    LostCommitment,
     by_server,
     commitment_in,
     find_loss,
@@ -32,26 +32,27 @@ from onethrone.checker.results import Reason, Result
 
 
 def check(table: Table) -> Result:
-    """Follows the epochs of each server."""
+    """Checks that no server's epochs decrease, and that its current epoch never exceeds its accepted epoch."""
     findings, words, count = Findings(table, GUARANTEE.name), table.run.words, 0
     for reports in by_server(table):
         own = [op for op in reports if op.f in ("state", "started")]
         durable = [op for op in own if op.value.accepted_epoch is not None or op.value.current_epoch is not None]
         count += len(durable)
-        for kind in ("accepted", "current") if durable else ():
-            for loss in _decreases(table, reports, f"{kind}_epoch"):
-                _add_decrease(findings, words.durable_epoch(kind), loss)
-        for op in durable:
-            _compare_both(findings, op)
-        if not durable and GUARANTEE.name not in table.run.unchecked:
+        if durable:
+            for kind in ("accepted", "current"):
+                for loss in _decreases(table, reports, f"{kind}_epoch"):
+                    _add_decrease(findings, words.durable_epoch(kind), loss)
+            for op in durable:
+                _compare_both(findings, op)
+        elif GUARANTEE.name not in table.run.unchecked:
             for loss in _restarts_below(table, own):
                 _add_decrease(findings, words.epoch, loss)
     reasons = [] if count else [Reason("not-reported", "no server reported its epochs")]
     return findings.result({"reports": count}, reasons)
 
 
-def _decreases(table: Table, reports: list[Op], field: str) -> Iterator[Loss]:
-    """Applies rule 1 to one of the two epochs."""
+def _decreases(table: Table, reports: list[Op], field: str) -> Iterator[LostCommitment]:
+    """Yields each decrease of one server's `accepted_epoch` or `current_epoch`, whichever `field` names."""
     held: list[Commitment] = []
     on_disk, are_binding = None, table.run.binding_reports
     for op in reports:
@@ -71,12 +72,13 @@ def _decreases(table: Table, reports: list[Op], field: str) -> Iterator[Loss]:
 
 
 def _raise_to(held: list[Commitment], floor: Commitment | None) -> None:
+    """Appends `floor` to the `held` commitments, unless it is None or lower than the last of them."""
     if floor is not None and (not held or floor.keeps(held[-1])):
         held.append(floor)
 
 
-def _restarts_below(table: Table, reports: list[Op]) -> Iterator[Loss]:
-    """Applies rule 3."""
+def _restarts_below(table: Table, reports: list[Op]) -> Iterator[LostCommitment]:
+    """Yields each case in which a server's first `epoch` after a restart is lower than an epoch that it had before."""
     held: list[Commitment] = []
     for op in reports:
         if (reported := commitment_in(op, "epoch")) is None or op.value.epoch_inferred:
@@ -89,7 +91,8 @@ def _restarts_below(table: Table, reports: list[Op]) -> Iterator[Loss]:
         hold(held, reported)
 
 
-def _add_decrease(findings: Findings, noun: str, loss: Loss) -> None:
+def _add_decrease(findings: Findings, noun: str, loss: LostCommitment) -> None:
+    """Adds an `epoch-decreased` finding. `noun` is the system's word for the epoch, such as "term"."""
     old, new = loss.lost, loss.later
     message = (
         f"{new.op.process}'s {noun} decreased from {old.epoch} (op {old.op.index}) to {new.epoch} (op {new.op.index})"
@@ -98,6 +101,7 @@ def _add_decrease(findings: Findings, noun: str, loss: Loss) -> None:
 
 
 def _compare_both(findings: Findings, op: Op) -> None:
+    """Adds an `epoch-not-accepted` violation if a report's current epoch is above its accepted epoch."""
     host, accepted, current = str(op.process), op.value.accepted_epoch, op.value.current_epoch
     if accepted is not None and current is not None and current > accepted:
         message = f"{host} has current epoch {current}, above its accepted epoch {accepted} (op {op.index})"

@@ -1,17 +1,19 @@
-"""Promise `evidence`: every established leader shows the quorums that ZAB requires.
+"""Guarantee `evidence`: every established leader reports the quorums that ZAB requires.
 
-    votes            who voted for it                due once it is established, or if it showed any and then gave up
-    epoch_acks       who acknowledged its epoch      due once it is established
-    newleader_acks   who acknowledged NEWLEADER      due once it is established in phase `broadcast`
+    votes            who voted for it                required once it is established, or if it reported any and gave up
+    epoch_acks       who acknowledged its epoch      required once it is established
+    newleader_acks   who acknowledged NEWLEADER      required once it is established in phase `broadcast`
 
 The rules:
 
-1.  A leadership may show each kind in pieces, in any of its reports.  Together they have to be a quorum of some
-    configuration that is possible then.  A leader that may resume its epoch need not show them again.
-2.  Votes that it names once it is established count only if it showed none before: some servers then list their acks.
-3.  A vote for somebody else does not count.  Nor does one of an older round, unless the voter already follows or leads.
-4.  The promise is unknown if the leader had no time: the evidence became due in the last second of the history, or the
-    leader showed none of it and was killed, or paused and then killed, within a second.
+1.  A leader may report each kind of evidence in pieces, in any of its reports. Together the pieces must be a quorum of
+    some configuration that is possible at the time. A leader that may resume its epoch need not report them again.
+2.  Votes that a leader lists once it is established count only if it reported none before, because some servers list
+    their acks there.
+3.  A vote for another server does not count. Nor does a vote from an older round, unless the voter already follows or
+    leads.
+4.  The result is inconclusive if the leader had no time: the evidence became required in the last second of the
+    history, or the leader reported none of it and was killed, or paused and then killed, within a second.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 
 from onethrone.checker.facts.fact import Proof
-from onethrone.checker.facts.leaderships import Leadership, hosts_of, leaderships, quorum_at
+from onethrone.checker.facts.leaderships import ReportedLeadership, hosts_of, leaderships, quorum_at
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
@@ -32,17 +34,18 @@ LABELS = {"votes": "votes", "epoch_acks": "epoch acks", "newleader_acks": "NEWLE
 RESTS_ON: tuple[Proof, ...] = ("absence", "voters")
 
 GRACE_NS = 1_000_000_000
-"""Evidence that became due this shortly before the leader died, or the history ended, is not yet missing."""
+"""Evidence that became required this shortly before the leader died, or the history ended, does not count as missing.
+"""
 
 NON_VOTERS_MAX = 100
-"""Maximum number of sids of non-voters in a message."""
+"""Maximum number of non-voters whose server IDs a message lists."""
 
 Pieces = list[tuple[Op, Collection[int]]]
-"""The reports that show one kind of evidence, each with its sids."""
+"""The reports that contain one kind of evidence, each with the server IDs that it lists."""
 
 
 def check(table: Table) -> Result:
-    """Judges each leadership."""
+    """Checks that each leader reported a quorum of votes and acknowledgments."""
     findings, reasons = Findings(table, GUARANTEE.name), list[Reason]()
     proven_in: dict[tuple[str, int | None], set[str]] = defaultdict(set)
     for leadership in leaderships(table):
@@ -52,19 +55,26 @@ def check(table: Table) -> Result:
         proven.update(kind for kind, pieces in shown.items() if _is_quorum(table, pieces))
         if lacking := {kind: op for kind, op in _due(leadership, shown).items() if kind not in proven}:
             reasons += _check_evidence(table, findings, leadership, lacking, shown)
-    checked = sum(leadership.established is not None for leadership in leaderships(table))
+    checked = sum(1 for leadership in leaderships(table) if leadership.established is not None)
     if not checked:
         reasons.append(Reason("no-leader-ever", "no leader was elected, so there is no quorum to check"))
     return findings.result({"leaderships": checked}, reasons)
 
 
-def _shown(table: Table, leadership: Leadership) -> dict[str, Pieces]:
-    """Applies rules 2 and 3."""
+def _shown(table: Table, leadership: ReportedLeadership) -> dict[str, Pieces]:
+    """Returns the evidence that a leader reported, by kind.
+
+    This leaves out votes for other servers or from older rounds. If the leader reported votes before it was
+    established, it also leaves out the votes that it lists afterward.
+    """
     shown: dict[str, Pieces] = defaultdict(list)
     sid, established, has_all_votes = table.run.sid(leadership.host), leadership.established, False
     for op in leadership.reports:
-        has_all_votes |= op is established and "votes" in shown
-        for kind in LABELS if op.value.evidence else ():
+        if op is established and "votes" in shown:
+            has_all_votes = True
+        if not op.value.evidence:
+            continue
+        for kind in LABELS:
             sids = getattr(op.value.evidence, kind)
             if kind == "votes" and isinstance(sids, dict):
                 sids = [voter for voter, vote in sids.items() if _is_for(vote, sid, op.value)]
@@ -74,8 +84,8 @@ def _shown(table: Table, leadership: Leadership) -> dict[str, Pieces]:
 
 
 def _is_for(vote: CastVote, sid: int, state: State) -> bool:
-    """Whether this vote is for the leader `sid` in its round, as far as it says."""
-    if vote.leader is not None and str(vote.leader) != str(sid):  # a sid may stand in quotes
+    """Returns True unless a vote is known to be for a server other than `sid`, or from an older round than `state`."""
+    if vote.leader is not None and str(vote.leader) != str(sid):  # the server ID may be a string or a number
         return False
     if type(vote.round) is not int or state.round is None or vote.state in ("FOLLOWING", "LEADING"):
         return True
@@ -83,6 +93,7 @@ def _is_for(vote: CastVote, sid: int, state: State) -> bool:
 
 
 def _is_quorum(table: Table, pieces: Pieces) -> bool:
+    """Returns True if the servers listed in these reports together may have formed a quorum."""
     hosts: set[str] = set()
     for op, sids in pieces:
         hosts |= hosts_of(table, sids)
@@ -91,16 +102,20 @@ def _is_quorum(table: Table, pieces: Pieces) -> bool:
     return False
 
 
-def _due(leadership: Leadership, shown: Collection[str]) -> dict[str, Op]:
-    """The kinds that it has to show, each with the report since which it has to."""
+def _due(leadership: ReportedLeadership, shown: Collection[str]) -> dict[str, Op]:
+    """Returns the kinds of evidence that a leader has to report, each with the report from which it is required."""
     if (established := leadership.established) is None:
         return {"votes": leadership.reports[0]} if leadership.ended_by and "votes" in shown else {}
     serving = next((op for op in leadership.reports if op.value.established and op.value.phase == "broadcast"), None)
     return {"votes": established, "epoch_acks": established} | ({"newleader_acks": serving} if serving else {})
 
 
-def _had_no_time(table: Table, leadership: Leadership, due: Op, has_shown_some: bool) -> bool:
-    """Applies rule 4."""
+def _had_no_time(table: Table, leadership: ReportedLeadership, due: Op, has_shown_some: bool) -> bool:
+    """Returns True if the leader was killed, or the history ended, too soon after `due` for the evidence to be
+    reported.
+
+    A kill does not count if the leader had already reported some of that evidence (`has_shown_some`).
+    """
     if (end := leadership.ended_by) is None:
         return due.latest > min(table.horizon, table.last_time - GRACE_NS)
     if has_shown_some or end.f != "stopped" or end.value.how not in ("signal", "power"):
@@ -110,14 +125,18 @@ def _had_no_time(table: Table, leadership: Leadership, due: Op, has_shown_some: 
 
 
 def _check_evidence(
-    table: Table, findings: Findings, leadership: Leadership, lacking: dict[str, Op], shown: dict[str, Pieces]
+    table: Table, findings: Findings, leadership: ReportedLeadership, lacking: dict[str, Op], shown: dict[str, Pieces]
 ) -> Iterator[Reason]:
+    """Adds violations for the `lacking` kinds of evidence, or yields inconclusive reasons where the leader had no time.
+
+    This is a generator, so it adds nothing until it is consumed.
+    """
     host, missing = leadership.host, []
     for kind, op in lacking.items():
         if _had_no_time(table, leadership, op, kind in shown):
             leader = f"{host}, elected at op {op.index},"
-            subject = f"{leader} was killed before it" if leadership.ended_by else f"the history ends before {leader}"
-            yield Reason("evidence-pending", f"{subject} reported its {LABELS[kind]}", (host,))
+            clause = f"{leader} was killed before it" if leadership.ended_by else f"the history ends before {leader}"
+            yield Reason("evidence-pending", f"{clause} reported its {LABELS[kind]}", (host,))
         elif kind in shown:
             _add_too_few(table, findings, leadership, LABELS[kind], shown[kind])
         else:
@@ -128,7 +147,8 @@ def _check_evidence(
         findings.add(NO_EVIDENCE, message, [op.index], [host], op.time, rests_on=RESTS_ON, epoch=op.value.epoch)
 
 
-def _add_too_few(table: Table, findings: Findings, leadership: Leadership, label: str, pieces: Pieces) -> None:
+def _add_too_few(table: Table, findings: Findings, leadership: ReportedLeadership, label: str, pieces: Pieces) -> None:
+    """Adds a `no-quorum` violation for a leader whose votes or acknowledgments come from too few voters."""
     first = last = pieces[0][0]
     host, epoch, sids = leadership.host, leadership.epoch, set[int]()
     for op, more in pieces:
@@ -172,6 +192,6 @@ GUARANTEE = Guarantee(
     check=check,
     violation_types=(NO_QUORUM, NO_EVIDENCE),
     needs=("internals",),
-    warns_if_unenforced=lambda _: False,  # a system that does not claim it shows no evidence
+    warns_if_unenforced=lambda _: False,  # a system without this guarantee simply reports no evidence
     stat_labels={"leaderships": "leaders checked"},
 )

@@ -1,17 +1,17 @@
-"""Promise `gray-failures`: a healthy majority has a leader, even while something beside it half works.
+"""Guarantee `gray-failures`: a healthy majority has a leader, even while another server or a link is degraded.
 
-The rule (docs/checking.md, "gray-failures").  A member is *gray* while a verified fault impairs it and it still runs: a
-skewed clock, a failing disk.  A link is gray while it loses or delays too much (`checker.facts.sizes`), or is cut in
-one direction, on one port, or in a way that leaves a bridge.  The term is from Huang et al., "Gray Failure", HotOS '17.
+A member is *gray* while it still runs but a verified fault impairs it, such as a skewed clock or a failing disk. A link
+is gray while it loses or delays too many packets (`checker.facts.sizes`), or is partitioned in one direction, on one
+port, or in a way that leaves a bridge. The term is from Huang et al., "Gray Failure", HotOS '17.
 
-While a quorum of healthy voters still reach each other, some server must lead a quorum within the bound of
-`convergence`.  The leader and its followers may be gray themselves, and nobody else has to follow:
+While a quorum of healthy voters can still reach each other, some server must lead a quorum within the failover deadline
+(docs/checking.md, "gray-failures"). The leader and its followers may be gray themselves, and nobody else has to follow:
 
     n1 <- - - n3        n3 receives nothing from n1.  {n1, n2} and {n2, n3} are healthy majorities,
      \\       /          so any of the three may lead, as long as a server that it can talk with follows it.
       -- n2 --
 
-Everything else is as for `convergence`.  Many real systems do not keep this promise, and may say so
+Everything else works as in `convergence`. Many real systems violate this guarantee, and can declare that a known limit
 (`checker.gray_faults`).
 """
 
@@ -27,16 +27,17 @@ from onethrone.checker.wording import Phrases
 
 
 def check(table: Table) -> Result:
-    """Judges the times in which something gray was beside a healthy majority."""
+    """Checks the waits for a leader in which a degraded server or link could interfere with a healthy majority."""
     findings = Findings(table, GUARANTEE.name)
     stats, reasons = check_waits(table, findings, GRAY_OUTAGE, is_gray=True)
     untested = (
-        "" if stats["proving"] else "no server or link stayed degraded for long enough while a majority was healthy"
+        None if stats["proving"] else "no server or link stayed degraded for long enough while a majority was healthy"
     )
     return findings.result(stats, reasons, untested)
 
 
 def _no_leader(of: Phrases) -> str:
+    """Describes the impact of the worst `gray-outage`: how long there was no leader, and during which faults."""
     return f"No {of.words.leader} for {of.duration} with {describe(of.worst.faults, briefly=True)}"
 
 

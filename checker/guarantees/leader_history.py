@@ -1,4 +1,4 @@
-"""Promise `leader-history`: the history of an established leader is at least as good as that of some quorum.
+"""Guarantee `leader-history`: the log of an established leader is at least as up to date as the logs of some quorum.
 
 This is ZAB's discovery phase, and the election restriction in section 5.4.1 of the Raft paper.  It gives the
 leader every committed transaction, since a quorum has each and two quorums overlap.
@@ -6,16 +6,16 @@ leader every committed transaction, since a quorum has each and two quorums over
 A leader reports its `own` (current epoch, last zxid), and that pair for each of its `epoch_acks`.  The leader and the
 servers whose pair is not greater than its own have to be a quorum:
 
-    own (2, 7), acks {1: (2, 7), 2: (1, 9), 3: (2, 8)}      kept: 1 and 2 are a quorum of three
-    own (2, 7), acks {1: (2, 8), 2: (2, 7), 3: (2, 8)}      broken if 2 leads: 1 and 3 are better
+    own (2, 7), acks {1: (2, 7), 2: (1, 9), 3: (2, 8)}      fine: 1 and 2 are a quorum of three
+    own (2, 7), acks {1: (2, 8), 2: (2, 7), 3: (2, 8)}      a violation if 2 leads: 1 and 3 are ahead
 
-An unknown pair does not count against the leader.  Acks that are no quorum at all are a matter of `evidence`.  If only
+An unknown pair does not count against the leader.  Acks that are no quorum at all are left to `evidence`.  If only
 another report says that the leader is established, the proof needs all reports between the two.
 """
 
 from __future__ import annotations
 
-from onethrone.checker.facts.leaderships import Leadership, hosts_of, leaderships, quorum_at
+from onethrone.checker.facts.leaderships import ReportedLeadership, hosts_of, leaderships, quorum_at
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
@@ -25,7 +25,7 @@ from onethrone.checker.wording import Phrases, name_servers
 
 
 def check(table: Table) -> Result:
-    """Judges each report of an established leadership that has acks."""
+    """Compares each established leader's log position with the positions of the servers that acknowledged it."""
     findings, checked, has_acks = Findings(table, GUARANTEE.name), set(), False
     for leadership in leaderships(table):
         if (established := leadership.established) is None:
@@ -36,11 +36,14 @@ def check(table: Table) -> Result:
                 checked.add((leadership.host, leadership.epoch))
                 _compare(table, findings, leadership, op, established)
     reasons = [Reason("not-reported", "no leader reported its own log position")] if has_acks and not checked else []
-    untested = "" if has_acks else "no elected leader reported the log positions of its quorum"
+    untested = None if has_acks else "no elected leader reported the log positions of its quorum"
     return findings.result({"leaders_checked": len(checked)}, reasons, untested)
 
 
-def _compare(table: Table, findings: Findings, leadership: Leadership, op: Op, established: Op) -> None:
+def _compare(table: Table, findings: Findings, leadership: ReportedLeadership, op: Op, established: Op) -> None:
+    """Adds a `leader-behind` violation if `op` shows that the leader has a quorum only with servers that are ahead of
+    it.
+    """
     host, epoch, proof = leadership.host, leadership.epoch, op.value.evidence
     ahead = {table.run.host(sid): pair for sid, pair in sorted(proof.acked_histories().items()) if pair > proof.own}
     quorum, acks = quorum_at(table, op.time), hosts_of(table, proof.epoch_acks)
@@ -68,6 +71,7 @@ def _compare(table: Table, findings: Findings, leadership: Leadership, op: Op, e
 
 
 def _behind(of: Phrases) -> str:
+    """Describes the impact of `leader-behind` violations, such as "n2 became leader with an outdated log"."""
     leaders = name_servers(violation.leader or "" for violation in of.violations)
     return f"{leaders} became {of.words.leader} with an outdated log"
 

@@ -1,21 +1,21 @@
-"""Promise `linearizable`: the operations on a list take effect once each, in one order that agrees with real time.
+"""Guarantee `linearizable`: the operations on a list take effect once each, in one order that agrees with real time.
 
-The model.  Values are unique, and a list keeps their order (`checker.facts.lists`).  So the longest list that a client
-saw is the only order that could be right, and nothing has to be searched.  Each key is judged by itself, since
-linearizability is local (Herlihy and Wing, 1990).  Its first anomaly is its only finding.
+Values are unique, and a list preserves their order (`checker.facts.lists`). So the longest list that a client saw is
+the only order that could be right, and no search is needed. Each key is checked separately, since linearizability is
+local (Herlihy and Wing, 1990). Only the first anomaly of each key is reported.
 
 The rules:
 
-1.  Of any two lists, one is the beginning of the other.
-2.  A list has no value twice, and none whose append failed or was never tried.
-3.  The *place* of an append is that of its value, or else the end.  That of a read is just behind the last value that
-    it saw.  No operation has an earlier place than one that was answered before it began.
-4.  Unless the system also claims `linearizable-reads`, a read may be stale: it counts as begun before the run.  If it
-    may be dirty too, it is ignored.
+1.  Of any two observed lists, one is a prefix of the other.
+2.  A list contains no value twice, and no value whose append failed or was never tried.
+3.  The *place* of an append is the position of its value, or the end if nobody saw the value. The place of a read is
+    just after the last value that it saw. No operation has an earlier place than one that was answered before it began.
+4.  Unless the system also guarantees `linearizable-reads`, a read may be stale, so it is treated as if it began before
+    the run. If reads may be dirty too, they are ignored.
 
     n1   append 1 -> [1]      append 2 -> [1 2]
-    n2                           read -> [1]       read -> [1]         the second read breaks rule 3
-    n3                                             append 3 -> [1 3]   breaks rule 1
+    n2                           read -> [1]       read -> [1]         the second read began too late to miss 2
+    n3                                             append 3 -> [1 3]   conflicts with [1 2]
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from onethrone.checker import fault_impact
 from onethrone.checker.facts import clients, lists, values
-from onethrone.checker.facts.forgetting import impact
 from onethrone.checker.facts.intervals import FOREVER
-from onethrone.checker.facts.lists import Call
+from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
@@ -37,21 +37,21 @@ from onethrone.checker.schema import RunOp
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 TRIES_MIN: Final = 20
-"""If no list shows any of this many appends, the client does not work, and the promise is unknown."""
+"""If there are this many appends and no list shows any of them, the client is broken and the result inconclusive."""
 UNEXPOSED: Final = "no non-empty list was returned during or just after a fault"
 
 
 class Anomaly(NamedTuple):
-    """Why the calls on one key are not linearizable.  The first of `proof` is the call that shows the harm."""
+    """Evidence that the calls on one key are not linearizable. `proof` begins with the call that saw the error."""
 
     kind: ViolationType
     text: str
-    proof: list[Call]
+    proof: list[ListCall]
     numbers: dict[str, float]
 
 
 def check(table: Table) -> Result:
-    """Judges each key."""
+    """Checks that the appends and reads of each list are linearizable."""
     if GUARANTEE.name in table.run.unchecked:
         return Result(GUARANTEE.name, "unknown", checked=False)
     findings = Findings(table, GUARANTEE.name)
@@ -68,38 +68,47 @@ def check(table: Table) -> Result:
         error = next((f"; clients got {op.error[:200]!r}" for op in reversed(appends) if op.error), "")
         reasons.append(Reason("no-writes", f"none of {len(appends)} appended values appeared in any list{error}"))
     exposed = values.count_exposed(table, shown, after_ns=table.run.detection_ns)
-    acknowledged = sum(op.type == "ok" for op in appends)
+    acknowledged = sum(1 for op in appends if op.type == "ok")
     stats = {"keys": len(keys), "appends": len(appends), "acknowledged": acknowledged, "checked": len(shown)}
-    return findings.result(stats | {"exposed_to_fault": exposed}, reasons, "" if exposed or reasons else UNEXPOSED)
+    return findings.result(stats | {"exposed_to_fault": exposed}, reasons, None if exposed or reasons else UNEXPOSED)
 
 
-def as_guaranteed(calls: list[Call], run: RunOp) -> list[Call]:
-    """Applies rule 4."""
+def as_guaranteed(calls: list[ListCall], run: RunOp) -> list[ListCall]:
+    """Returns the calls, with reads weakened to what the system guarantees.
+
+    Without `linearizable-reads`, each read is treated as if it began before the run. Reads that may be dirty are
+    dropped.
+    """
     if "linearizable-reads" not in run.unchecked:
         return calls
-    reads = [Call(call.ops, 0, -FOREVER, call.until, call.seen) for call in calls if not call.value]
+    reads = [ListCall(call.ops, 0, -FOREVER, call.until, call.seen) for call in calls if not call.value]
     return [call for call in calls if call.value] + ([] if run.dirty_reads else reads)
 
 
 def _report_violation(table: Table, findings: Findings, key: int, anomaly: Anomaly, first_used: int) -> None:
+    """Adds a finding for the anomaly in the list `key`. `first_used` is the time of the list's first op, in ns."""
     kind, text, proof, numbers = anomaly
     ops = [op for call in proof for op in call.ops]
-    servers = [op.server for op in ([proof[0].last] if kind is STALE_LIST else ops) if op.server]
+    blamed_ops = [proof[0].last] if kind is STALE_LIST else ops
+    servers = [op.server for op in blamed_ops if op.server]
     time = max(op.time for op in ops if op.type != "info")
     finding = findings.new(kind, f"in list {key}, {text}", [op.index for op in ops], servers, time, key=key, **numbers)
     is_untried = kind is PHANTOM_APPEND and len(proof) == 1
-    causes = impact.causes_of_disorder(table, ops, first_used)
+    causes = fault_impact.causes_of_disorder(table, ops, first_used)
     findings.append(finding, ["presence", "lines"] if is_untried else ["presence"], causes=causes)
 
 
 # ---- one key ---------------------------------------------------------------------------------------------------------
 
 
-def first_anomaly(calls: list[Call]) -> Anomaly | None:
-    """Returns None if the calls on one key are linearizable.  It takes two sorts, and one pass over their lists."""
+def first_anomaly(calls: list[ListCall]) -> Anomaly | None:
+    """Returns the first anomaly in the calls on one key, or None if they are linearizable.
+
+    This takes two sorts, and one pass over the observed lists.
+    """
     appends = {call.value: call for call in calls if call.value}
     order: list[int] = []
-    witnesses: dict[int, Call] = {}  # by value, in that order, the first call that saw it
+    witnesses: dict[int, ListCall] = {}  # by value, in that order, the first call that saw it
     for call in sorted(calls, key=attrgetter("until")):
         seen = call.seen or []
         if seen[: len(order)] != order[: len(seen)]:
@@ -115,7 +124,8 @@ def first_anomaly(calls: list[Call]) -> Anomaly | None:
     return _against_real_time(calls, witnesses)
 
 
-def _bad_value(call: Call, value: int, appends: dict[int, Call], is_repeated: bool) -> Anomaly | None:
+def _bad_value(call: ListCall, value: int, appends: dict[int, ListCall], is_repeated: bool) -> Anomaly | None:
+    """Returns an anomaly if a value that `call` saw was never appended, failed to append, or is repeated, else None."""
     append, text = appends.get(value), f"{call.server} returned {value} (op {call.last.index})"
     if append is None:
         return Anomaly(PHANTOM_APPEND, f"{text}, which no client appended to it", [call], {"value": value})
@@ -128,7 +138,8 @@ def _bad_value(call: Call, value: int, appends: dict[int, Call], is_repeated: bo
     return None
 
 
-def _fork(call: Call, value: int, earlier: Call, rival: int) -> Anomaly:
+def _fork(call: ListCall, value: int, earlier: ListCall, rival: int) -> Anomaly:
+    """Returns the anomaly that `call` saw `value` at the list position where the call `earlier` had seen `rival`."""
     text = (
         f"{call.server} returned {value} (op {call.last.index}) at the position where "
         f"{earlier.server} had returned {rival} (op {earlier.last.index})"
@@ -136,12 +147,17 @@ def _fork(call: Call, value: int, earlier: Call, rival: int) -> Anomaly:
     return Anomaly(FORKED_LIST, text, [call, earlier], {"value": value, "rival": rival})
 
 
-def _against_real_time(calls: list[Call], witnesses: dict[int, Call]) -> Anomaly | None:
-    """Finds the pair that breaks rule 3 by the longest time."""
+def _against_real_time(calls: list[ListCall], witnesses: dict[int, ListCall]) -> Anomaly | None:
+    """Returns an anomaly if a call is ordered before one that finished before it began, or else None.
+
+    Of several such pairs, it picks the one that is furthest apart. `witnesses` maps each value, in list order, to the
+    first call that saw it.
+    """
+    # Appends get the odd places, so that a read fits between the last value that it saw and the next one.
     places = {value: 2 * position + 1 for position, value in enumerate(witnesses)}
 
-    def place(call: Call) -> tuple[int, int]:
-        # Calls that share a place are in the order of their starts, so they never accuse each other.
+    def place(call: ListCall) -> tuple[int, int]:
+        # Calls that share a place are in the order of their starts, so they never conflict with each other.
         return places.get(call.value, FOREVER) if call.value else 2 * len(call.seen or ()), call.since
 
     latest, worst, age_ns = None, None, 0
@@ -153,8 +169,8 @@ def _against_real_time(calls: list[Call], witnesses: dict[int, Call]) -> Anomaly
     return _too_late(*worst, witnesses) if worst else None
 
 
-def _too_late(late: Call, done: Call, witnesses: dict[int, Call]) -> Anomaly:
-    """`late` has the earlier place, although it began after `done` was answered."""
+def _too_late(late: ListCall, done: ListCall, witnesses: dict[int, ListCall]) -> Anomaly:
+    """Returns the anomaly that the call `late` is ordered before `done`, although it began after `done` finished."""
     age_s, missed = (late.since - done.until) / 1e9, done.value or (done.seen or [0])[-1]
     answered = f"{done.server} had {'acknowledged' if done.value else 'returned'} {missed} (op {done.last.index})"
     when = f"{format_age(age_s)} after {answered}"
@@ -176,10 +192,12 @@ def _too_late(late: Call, done: Call, witnesses: dict[int, Call]) -> Anomaly:
 
 
 def _in_lists(text: str) -> Callable[[Phrases], str]:
+    """Returns a function that describes a violation's impact by filling in `{servers}` and `{lists}` in `text`."""
     return lambda of: text.format(servers=of.servers, lists=of.at_least + plural(len(of.violations), "list"))
 
 
 def _held(summary: GuaranteeSummary) -> str:
+    """Returns the summary's clause for a run in which all lists were linearizable."""
     return f"{plural(summary.result.stats['acknowledged'], 'concurrent append')} took effect in a single order"
 
 

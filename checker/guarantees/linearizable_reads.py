@@ -1,13 +1,14 @@
-"""Promise `linearizable-reads`: a read sees every value that was acknowledged, or read, before it began.
+"""Guarantee `linearizable-reads`: a read sees every value that was acknowledged, or read, before it began.
 
-`checker.facts.values` finds the stale reads.  This module says what they mean (docs/checking.md, "linearizable-reads"):
+`checker.facts.values` finds the stale reads. This module interprets them (docs/checking.md, "linearizable-reads"):
 
-1.  The promise is opt-in.  For a system that does not claim it, stale reads are only counted.
-2.  A read that missed a lost value is left to `durability`, if that is judged.  This promise is then unknown.
-3.  The stale reads of one server are one finding, whose proof is the stalest.  Those that it answered as a deposed
-    leader are a second one, and so are those that are in doubt, or that a data fault explains.
-4.  It is tested only by reads that had to find a value, and were answered during a fault or within the time of failure
-    detection after it.
+1.  The guarantee is opt-in. If it is not enforced for a system, stale reads are only counted.
+2.  A read that missed a lost value is left to `durability`, if that is checked. If all stale reads are of that sort,
+    this guarantee is inconclusive.
+3.  The stale reads of one server are one finding, with the stalest read as its proof. Separate findings are made for
+    the reads that it answered as a deposed leader, that are uncertain, or that a data fault explains.
+4.  The guarantee is tested only by reads that had to find a value, and were answered during a fault or within the
+    failure detection time after it.
 """
 
 from __future__ import annotations
@@ -15,18 +16,18 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from typing import Any
 
+from onethrone.checker import fault_impact
 from onethrone.checker.facts import values
 from onethrone.checker.facts.conditions import conditions
 from onethrone.checker.facts.fact import Fact
-from onethrone.checker.facts.forgetting import impact
-from onethrone.checker.facts.intervals import Timeline
+from onethrone.checker.facts.intervals import StepFunction
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.facts.values import StaleRead
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, Violation, format_age, seconds
+from onethrone.checker.results import Reason, Result, ViolationRecord, format_age, seconds
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 UNTESTED = "no read of an already committed value got a response"
@@ -34,7 +35,7 @@ UNEXPOSED = "no read was answered during or just after a fault"
 
 
 def check(table: Table) -> Result:
-    """Judges the stale reads."""
+    """Reports the stale reads as violations, or only counts them if the guarantee is not enforced."""
     known, run = values.of(table), table.run
     lost = set() if "durability" in run.unchecked else values.lost(table)
     stale = [read for read in known.stale if read.value not in lost]
@@ -46,7 +47,7 @@ def check(table: Table) -> Result:
     findings, alike = Findings(table, GUARANTEE.name), defaultdict(list)
     for read in stale:
         uncertainty = table.uncertainty(["presence"], [str(read.ok.server)], read.ok.time, read.ok.time)
-        is_fault_impact = bool(impact.causes_of_miss(table, read.ok, read.value))
+        is_fault_impact = bool(fault_impact.causes_of_missing_value(table, read.ok, read.value))
         alike[read.ok.server, bool(_successor(table.written, read.invoke)), uncertainty, is_fault_impact].append(read)
     for reads in alike.values():
         _report_violation(table, findings, reads)
@@ -54,22 +55,27 @@ def check(table: Table) -> Result:
     if known.stale and not stale:
         message = f"{plural(len(known.stale), 'read')} missed values that were lost (see the durability guarantee)"
         reasons.append(Reason("values-lost", message))
-    return findings.result(stats, reasons, "" if exposed or reasons else UNEXPOSED if checked else UNTESTED)
+    if exposed or reasons:
+        return findings.result(stats, reasons)
+    return findings.result(stats, reasons, UNEXPOSED if checked else UNTESTED)
 
 
 def _stats(table: Table, stale: list[StaleRead]) -> dict[str, Any]:
+    """Returns the statistics about reads: how many were checked, stale, or refused by an isolated leader."""
     known = values.of(table)
     stats: dict[str, Any] = {"checked": len(known.fresh) + len(known.stale), "stale": len(stale)}
     if stale:
         stats["longest_stale_s"] = seconds(max(read.age_ns for read in stale))
-        stats["from_deposed_leaders"] = sum(bool(_successor(table.written, read.invoke)) for read in stale)
+        stats["from_deposed_leaders"] = sum(1 for read in stale if _successor(table.written, read.invoke))
         stats["stale_by_server"] = dict(Counter(read.ok.server for read in stale if read.ok.server))
     if len(stale) < len(known.stale):
         stats["of_lost_values"] = len(known.stale) - len(stale)
-    return stats | {"refused_by_isolated_leaders": sum(_is_isolated(table.written, op) for op, _ in known.unanswered)}
+    stats["refused_by_isolated_leaders"] = sum(1 for op, _ in known.unanswered if _is_isolated(table.written, op))
+    return stats
 
 
 def _report_violation(table: Table, findings: Findings, reads: list[StaleRead]) -> None:
+    """Adds one `stale-read` finding for these stale reads of one server, with the stalest as its proof."""
     worst, run = max(reads, key=lambda read: read.age_ns), table.run
     server, successor = worst.ok.server, _successor(table.written, worst.invoke)
     deposed = (
@@ -97,24 +103,26 @@ def _report_violation(table: Table, findings: Findings, reads: list[StaleRead]) 
         last_s=seconds(max(read.ok.time for read in reads)),
     )
     finding.time, finding.leader = worst.ok.time, successor
-    findings.append(finding, ["presence"], causes=impact.causes_of_miss(table, worst.ok, worst.value))
+    findings.append(finding, ["presence"], causes=fault_impact.causes_of_missing_value(table, worst.ok, worst.value))
 
 
 # ---- who was asked ---------------------------------------------------------------------------------------------------
 
 
 @derived
-def _leaders(table: Table) -> Timeline[dict[str, Fact]]:
+def _leaders(table: Table) -> StepFunction[dict[str, Fact]]:
+    """Returns the hosts that report being leader at each instant, each with its `leads` fact."""
     return table.timeline(["leads"], "recorded", lambda facts: {fact.host: fact for fact in facts})
 
 
 def _may_have_quorum(table: Table, host: str, time: int) -> bool:
+    """Returns True if `host` may have been running and able to reach a quorum at `time`."""
     now = conditions(table, "sure").at(time)
     return host not in now.stopped and now.has_quorum(host, now.voters)
 
 
 def _successor(table: Table, invoke: Op) -> str | None:
-    """The host that had taken over, if the read's server still believed that it led."""
+    """Returns the newer leader if a read went to a deposed leader that still believed it was leading, or else None."""
     leaders, time = _leaders(table).at(invoke.time), invoke.time
     if invoke.server not in leaders or len(leaders) == 1:
         return None
@@ -128,7 +136,7 @@ def _successor(table: Table, invoke: Op) -> str | None:
 
 
 def _is_isolated(table: Table, invoke: Op) -> bool:
-    """Whether a read went to a leader that was paused, without a quorum, or replaced."""
+    """Returns True if a read went to a leader that was paused, had no quorum, or had been replaced."""
     if invoke.server not in _leaders(table).at(invoke.time):
         return False
     return bool(_successor(table, invoke)) or not _may_have_quorum(table, str(invoke.server), invoke.time)
@@ -138,16 +146,22 @@ def _is_isolated(table: Table, invoke: Op) -> bool:
 
 
 def _missing_writes(reads: int, age_s: float) -> str:
-    """Says how stale these reads were.  The server may have been further behind than the write that they missed.
+    """Describes how old the writes were that stale reads missed. The server may have been even further behind.
 
     >>> _missing_writes(1, 0.19), _missing_writes(2, 4.12), _missing_writes(2, 0.0003)
     ('missing a write 190 ms old', 'missing writes up to 4.1 s old', 'missing writes under 1 ms old')
     """
-    writes = "a write" if reads == 1 else "writes up to" if age_s >= 0.001 else "writes"
+    if reads == 1:
+        writes = "a write"
+    elif age_s >= 0.001:
+        writes = "writes up to"
+    else:
+        writes = "writes"
     return f"missing {writes} {format_age(age_s)} old"
 
 
 def _stale_reads(of: Phrases) -> str:
+    """Describes the impact of stale reads: who served how many, and how old the missed writes were."""
     deposed = len(of.hosts) == 1 and all(violation.leader for violation in of.violations)
     reads = sum(int(violation.numbers.get("reads", 0)) for violation in of.violations)
     age_s = max(violation.numbers.get("age_s", 0) for violation in of.violations)
@@ -155,13 +169,13 @@ def _stale_reads(of: Phrases) -> str:
     return f"{who} served {plural(reads, 'stale read')}, {_missing_writes(reads, age_s)}"
 
 
-def _staleness(violation: Violation) -> tuple[float, ...]:
-    """A deposed leader's stale reads are worse than any others."""
+def _staleness(violation: ViolationRecord) -> tuple[float, ...]:
+    """Returns a sort key for how bad a violation is: a deposed leader's stale reads are worst, and then age decides."""
     return int(violation.leader is not None), violation.numbers.get("age_s", 0)
 
 
 def _remark(summary: GuaranteeSummary) -> str:
-    """A sentence on stale reads that are no violation, or on how hard a promise that held was tested; or nothing."""
+    """Returns a sentence about allowed stale reads, or about how thoroughly a passing run tested reads, or else ""."""
     result, stats, words = summary.result, summary.result.stats, summary.words
     if result.status == "passed":
         refused = stats["refused_by_isolated_leaders"]

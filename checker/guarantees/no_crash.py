@@ -1,32 +1,33 @@
-"""Promise `no-crash`: a server exits only when something explains it (docs/checking.md, "no-crash").
+"""Guarantee `no-crash`: a server exits only when something explains it (docs/checking.md, "no-crash").
 
-The model.  A server that we have stopped is *rejoining* until it next leads, follows or observes, in any group.  If its
-system may report no followers, that lasts at most `boot_s` from its first state.  An *abort* is `Stopped.is_abort`.
+A server that we have stopped is *rejoining* until it next leads, follows or observes, in any group. If its system may
+not report followers, that lasts at most `boot_s` from its first state. `Stopped.is_abort` defines an *abort*.
 
     n1 killed ---- restarted ------------------- follows n2 ------------->
     |<--- ours --->|<-- only an abort is a crash -->|<-- any exit is -->
 
-The rules.  The first that applies to an exit decides:
+The first of these rules that applies to an exit decides:
 
-1.  It is ours if we asked for it, if a kill may have caused it, or if it may be part of our shutdown.
-    Nor is an exit judged that a restart policy handles, if the set-up failed.
-2.  It is explained during a fault of the server's data or own name, and while its disk is `broken`.
-3.  It is by design if the system declares it, and a fault that permits it is at most `boot_s` ago, or the run ends.
-4.  A server that may be no member is free to exit.
-5.  After a SIGKILL that we did not send, the run is unknown.
-6.  It is explained until the server has rejoined after a fault of rule 2, or after a power cut that the system does
-    not claim to survive; for `boot_s` if it kept its role.  So it is while its data is `suspect`, and if it got a wrong
-    name for a peer while it was rejoining.
-7.  While the server is rejoining, it is only counted, unless it is an abort.
-8.  Any other is a crash, whatever restarts the server.  If nobody knows how it ended, the run is unknown.
+1.  The exit is ours if we asked for it, if a kill may have caused it, or if it may be part of our shutdown. If the
+    setup failed, an exit that a restart policy handles is not checked either.
+2.  It is explained during a fault of the server's data or own DNS name, and while its disk is `broken`.
+3.  It is by design if the system declares it so, and a fault that permits it ended at most `boot_s` ago or the run is
+    shutting down.
+4.  A server that may not be a member is free to exit.
+5.  A SIGKILL that we did not send makes the run inconclusive.
+6.  It is explained until the server has rejoined after a fault of its data, DNS name or disk, or after a power cut that
+    the system does not guarantee to survive. If the server kept its role, this lasts up to `boot_s`. It is also
+    explained while the data is `suspect`, and if the server got a wrong DNS answer for a peer while rejoining.
+7.  While the server is rejoining, the exit is only counted, unless it is an abort.
+8.  Any other exit is a crash, even if the server is restarted. If its exit status is unknown, the run is inconclusive.
 
-A server that never gets past the exits of rule 7 *cannot start*.  That is a violation if it was tried again after the
-last fault had ended, and the run went on for one bound of `convergence` after that fault.  Otherwise it is unknown.
-An agent (`Replication.agent`) hides such exits.  Its server cannot start if it is still booting at the end, beyond
-`boot_s`, and the agent has reported the same error throughout such a bound.  One that is merely slow reports none.
+A server that keeps exiting while rejoining *cannot start*. That is a violation if it was started again after the last
+fault had ended, and the run went on for one failover deadline after that fault. Otherwise the run is inconclusive. An
+agent (`Replication.agent`) hides such exits. Its server cannot start if it is still booting at the end, beyond
+`boot_s`, and the agent has logged the same error for a whole failover deadline. A merely slow server logs no error.
 
-The abort of a child that serves is judged by the same rules.  Any other death of one is only named.  A candidate's
-exits are not judged.  The store of a lease is not under test, so its crash makes the run unknown.
+The same rules apply to the abort of a server's child process. Any other death of a child is only mentioned. The exits
+of candidates are not checked. A lock service is not under test, so its crash makes the run inconclusive.
 """
 
 from __future__ import annotations
@@ -47,13 +48,13 @@ from onethrone.checker.guarantees import convergence
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.plural import plural
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, seconds
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, ViolationRecord, seconds
 from onethrone.checker.schema import Stopped
-from onethrone.checker.waits import Duty, mild_waits
+from onethrone.checker.waits import Duty, best_case_waits
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 POWER_CUT: Final = "power-cut"
-"""The kind of fault that loses unsynced data.  Its effects are those of a kill."""
+"""The fault type that loses unsynced data. It lists the same effects as a kill, so only its name identifies it."""
 
 Cause = Literal["ours", "explained", "by_design", "non_members", "rejoining", "children", "killed", "crash"]
 COUNTED: Final = {
@@ -65,14 +66,14 @@ COUNTED: Final = {
 
 
 class Exit(NamedTuple):
-    """A `stopped` or a `child-exited`, and what it counts as."""
+    """A `stopped` or `child-exited` op, and its cause."""
 
     op: Op
     cause: Cause
 
 
 def check(table: Table) -> Result:
-    """Judges the exits of all servers.  An exit concerns a process, so this takes the run's table."""
+    """Checks the exits of all servers. It takes the run's table, because an exit concerns all groups of a process."""
     came_up = table.ops("phase") or (table.end and table.end.complete)  # otherwise the run says what went wrong
     by_host = [list(_exits(table, host)) for host in table.run.ensemble if came_up and host not in table.run.candidates]
     exits = sorted((one for own in by_host for one in own), key=lambda one: one.op.time)
@@ -84,8 +85,9 @@ def check(table: Table) -> Result:
             reasons += _report_violation(table, findings, CRASH, op, "and no fault explains it")
     for own in by_host:
         reasons += _check_last_starts(table, findings, [one for one in own if one.op.f == "stopped"])
-    for host in table.run.voters if table.run.replication and table.run.replication.agent else ():
-        _check_last_boot(table, findings, host)
+    if table.run.replication and table.run.replication.agent:
+        for host in table.run.voters:
+            _check_last_boot(table, findings, host)
     result = findings.result(_stats(exits), reasons)
     result.stats["crashes"] = len(result.violations) + result.more_violations
     result.dns_outages = list(_dns_outages(table, exits))[:VIOLATIONS_MAX]
@@ -93,7 +95,7 @@ def check(table: Table) -> Result:
 
 
 def store_reasons(table: Table) -> list[Reason]:
-    """Returns why the exits of a lease's store make the run unknown."""
+    """Returns an inconclusive reason for each crash or unclear exit of a lock service's server."""
     result = check(table)
     crashes = [
         Reason("crashed", f"at {seconds(one.time)} s, {one.message}", tuple(one.servers)) for one in result.violations
@@ -105,6 +107,7 @@ def store_reasons(table: Table) -> list[Reason]:
 
 
 def _exits(table: Table, host: str) -> Iterator[Exit]:
+    """Yields each exit of a host's server or of its child processes, in order, with its cause."""
     previous_at, ours_at = -FOREVER, None
     for op, *repeats in _reports(table, host):
         # Only the host knows whether we asked for an exit that the server has reported first.
@@ -119,11 +122,12 @@ def _exits(table: Table, host: str) -> Iterator[Exit]:
         else:
             is_rejoining = ours_at is not None and op.time <= _rejoined_at(table, host, ours_at)
             yield Exit(op, _cause(table, op, previous_at, is_rejoining or op.time in _after_kills(table, host)))
-        previous_at = op.time if op.f == "stopped" else previous_at
+        if op.f == "stopped":
+            previous_at = op.time
 
 
 def _is_during_failed_setup(table: Table, op: Op) -> bool:
-    """Whether a server exited, to be restarted by its policy, in a run that never got past its set-up.
+    """Returns True if a server exited, to be restarted by its policy, in a run that never got past its setup.
 
     The controller leaves such exits out of the history, but one may arrive just after it has given up.
     """
@@ -132,7 +136,7 @@ def _is_during_failed_setup(table: Table, op: Op) -> bool:
 
 
 def _reports(table: Table, host: str) -> list[list[Op]]:
-    """Returns the reports of each exit.  The server and its host may both send one."""
+    """Returns a host's exit reports, grouped by exit. The server and its host may both report the same exit."""
     exits: list[list[Op]] = []
     same: list[Op] = []
     for op in table.by_host("started", "stopped", "child-exited")[host]:
@@ -143,11 +147,15 @@ def _reports(table: Table, host: str) -> list[list[Op]]:
         elif same and _is_same_process(table, same[0], op):
             same.append(op)
         else:
-            exits.append(same := [op])
+            same = [op]
+            exits.append(same)
     return exits
 
 
 def _is_same_process(table: Table, first: Op, second: Op) -> bool:
+    """Returns True if two `stopped` reports describe the same exit: by their PIDs, or because no restart is between
+    them.
+    """
     if None not in (first.value.pid, second.value.pid):
         return bool(first.value.pid == second.value.pid)
     return not table.when("stopped", of=str(first.process)).recorded.gaps(first.time, second.time)
@@ -155,7 +163,10 @@ def _is_same_process(table: Table, first: Op, second: Op) -> bool:
 
 @derived
 def _attempted(table: Table, host: str, *kinds: str) -> Intervals:
-    """When one of these facts may hold.  A step that fails was undone, but may have ended the server first."""
+    """Returns when a fact of these kinds may hold for a host, including during failed attempts to inject such a fault.
+
+    A step that fails is undone, but may have ended the server first.
+    """
     effects = {Fact("disk" if kind == "broken" else kind, host) for kind in kinds}
     failed = (one for one in table.faults if one.pending("fail") and effects & one.listed_in(one.ops[0]))
     tries = (one.pending("fail") for one in failed if "broken" not in kinds or one.value.size is None)
@@ -163,7 +174,11 @@ def _attempted(table: Table, host: str, *kinds: str) -> Intervals:
 
 
 def _may_be_kill(table: Table, op: Op, previous_at: int) -> bool:
-    """A fault lasts until its host has restarted the server, so the new process may fail within it."""
+    """Returns True if one of our kills may have caused this exit. `previous_at` is the time of the server's previous
+    exit.
+
+    A kill lasts until the host has restarted the server, so the new process may crash during it. That exit is not ours.
+    """
     host = str(op.process)
     kills = _attempted(table, host, "down").overlapping(op.earliest - 1, op.latest + 1)
     started = last_until(table.by_host("started")[host], op.time - 1)
@@ -175,7 +190,10 @@ def _may_be_kill(table: Table, op: Op, previous_at: int) -> bool:
 
 
 def _may_be_shutdown(table: Table, op: Op) -> bool:
-    """Only a host's report, which has a `pid`, says that we asked.  That may be lost, and early versions lack it."""
+    """Returns True if an exit that is not marked as requested may still be part of our shutdown of the cluster.
+
+    Only the host's report, which has a `pid`, has that mark. The report may be lost, and early versions did not set it.
+    """
     stopped: Stopped = op.value
     is_late = op.latest >= table.shutdown_at
     if not stopped.is_graceful:
@@ -189,7 +207,10 @@ def _may_be_shutdown(table: Table, op: Op) -> bool:
 
 
 def _cause(table: Table, op: Op, previous_at: int, is_rejoining: bool) -> Cause:
-    """Applies rules 2 to 8."""
+    """Classifies an exit that we did not cause: as explained by a fault, by design, a crash, and so on.
+
+    `previous_at` is the time of the server's previous exit. The module's docstring lists the rules.
+    """
     host = str(op.process)
     if _attempted(table, host, "broken", "data", "name").touches(op.earliest, op.latest):
         return "explained"
@@ -200,20 +221,27 @@ def _cause(table: Table, op: Op, previous_at: int, is_rejoining: bool) -> Cause:
     if op.value.is_sigkill:
         return "killed"
     is_misled = is_rejoining and table.when("names", of=host).may.touches(previous_at, op.latest)
-    if is_misled or _damaged(table, host).touches(op.time, op.time):
+    if is_misled or _aftereffects(table, host).touches(op.time, op.time):
         return "explained"
     return "rejoining" if is_rejoining and not op.value.is_abort else "crash"
 
 
 @derived
 def _permitted(table: Table, fault_type: str) -> Intervals:
-    """When an exit that this kind of fault permits is by design.  In our shutdown, a leader loses its quorum."""
+    """Returns the times at which an exit that the system allows after this fault type counts as by design.
+
+    That includes our shutdown, in which a leader loses its quorum.
+    """
     faults = (one for one in table.faults if one.f == fault_type and any(step.outcome != "fail" for step in one.steps))
     return Intervals([*((one.since, one.until + table.run.boot_ns) for one in faults), (table.shutdown_at, FOREVER)])
 
 
 def _may_be_outsider(table: Table, op: Op) -> bool:
-    """With hindsight, a refused change never happened, and a server that has joined by an accepted one is a member."""
+    """Returns True if the server may not have been a member of the cluster when it exited.
+
+    This uses hindsight: a refused change never happened, and a server that has joined through an accepted one is a
+    member.
+    """
     host, changes = str(op.process), members.changes(table)
     own = [one for one in table.ops("reconfigure") if one.value.host == host and one.value.change not in changes.failed]
     if not table.when("outsider", of=host).may.touches(op.time, op.latest):
@@ -233,19 +261,26 @@ def _may_be_outsider(table: Table, op: Op) -> bool:
 
 @derived
 def _in_any_group(table: Table, host: str, *kinds: str) -> Intervals:
+    """Returns the recorded times at which a fact of one of these kinds holds for a host in any group."""
     return union(group.when(*kinds, of=host).recorded for group in table.groups.values())
 
 
 @derived
 def _states(table: Table, host: str, has_joined: bool) -> Intervals:
-    """The instants at which the running server reported that it has joined, or that it has not."""
+    """Returns the instants at which a running server reported having joined, or, if not `has_joined`, not having
+    joined.
+    """
     ops = (op for group in table.groups.values() for op in group.by_host("state")[host])
     instants = Intervals((op.time, op.time + 1) for op in ops if op.value.has_joined == has_joined)
     return instants - table.when("stopped", of=host).recorded
 
 
 def _rejoined_at(table: Table, host: str, time: int) -> int:
-    """When the server had rejoined after this time.  One that kept its role may still act on an error that it saw."""
+    """Returns when a server had rejoined the cluster after `time`, or at least `FOREVER` if it never did.
+
+    A server that kept its role may still react to an earlier error, so it gets until its next report, or at most
+    `boot_s`.
+    """
     joined_at = _in_any_group(table, host, "joined").first_from(time)
     if joined_at == time:
         return min(_states(table, host, True).first_from(time + 1), time + table.run.boot_ns)
@@ -255,28 +290,32 @@ def _rejoined_at(table: Table, host: str, time: int) -> int:
 
 
 def _until_rejoined(table: Table, host: str, faults: Intervals) -> Intervals:
+    """Returns the times of these `faults`, each extended until the server had rejoined."""
     return Intervals((since, _rejoined_at(table, host, until - 1)) for since, until in faults)
 
 
 @derived
 def _after_kills(table: Table, host: str) -> Intervals:
-    """A killed server may have no `stopped`."""
+    """Returns the times from each kill of a server until it had rejoined, even if it never reported a `stopped`."""
     return _until_rejoined(table, host, table.when("down", of=host).recorded & table.when("stopped", of=host).recorded)
 
 
 @derived
-def _damaged(table: Table, host: str) -> Intervals:
-    """When rule 6 holds, apart from the names of peers."""
+def _aftereffects(table: Table, host: str) -> Intervals:
+    """Returns the times at which a past fault of a server's disk, data, DNS name or power still explains an exit."""
     faults, down = table.when("broken", "name", of=host).may, Fact("down", host)
     if not table.run.survives_power_cut:
-        cuts = union(one.effects[down].may for one in table.faults if one.f == POWER_CUT and down in one.effects)
-        faults |= cuts & table.when("stopped", of=host).recorded
+        power_cuts = union(one.effects[down].may for one in table.faults if one.f == POWER_CUT and down in one.effects)
+        faults |= power_cuts & table.when("stopped", of=host).recorded
         faults |= Intervals((op.time, op.time + 1) for op in table.by_host("stopped")[host] if op.value.how == "power")
     return _until_rejoined(table, host, faults) | _in_any_group(table, host, "suspect", "recovering")
 
 
 def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> list[Reason]:
-    """Finds out whether a server cannot start."""
+    """Adds a `cannot-start` violation if a server kept exiting until the end of the run, even with all faults healed.
+
+    `exits` are the exits of one server. Returns inconclusive reasons if it never rejoined but the evidence is too weak.
+    """
     own = [one for one in exits if one.cause != "ours" and one.op.time < table.stopping_at]
     if not own or (host := str(own[-1].op.process)) in table.hosts("outsider", FOREVER - 1):
         return []
@@ -298,21 +337,22 @@ def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> l
 
 
 def _healed_at(table: Table) -> int:
+    """Returns when the run's last fault ended, in ns, or 0 if there were no faults."""
     return max((fault.until for fault in table.faults), default=0)
 
 
 def _check_last_boot(table: Table, findings: Findings, host: str) -> None:
-    """Finds out whether an agent cannot start its server."""
+    """Adds a `cannot-start` violation if a server is still booting at the end, and its agent keeps logging an error."""
     until = table.checked_until
     boot = next((boot for boot in convergence.boots(table, host) if until - 1 in boot), NEVER)
     has_served = table.when("joined", of=host).recorded.overlapping(-FOREVER, until)
-    if boot.length_ns <= table.run.boot_deadline_ns or not has_served or until - 1 in _damaged(table, host):
+    if boot.length_ns <= table.run.boot_deadline_ns or not has_served or until - 1 in _aftereffects(table, host):
         return
     duty = Duty(frozenset([host]), max(boot.spans[-1][0], _healed_at(table)), until, table.run.convergence_ns)
     if any(op.server == host and op.type == "ok" and op.time > duty.since for op in table.record.clients):
         return
-    for wait in [wait for wait in mild_waits(table, duty) if wait.is_overdue][-1:]:
-        if errors := reported_errors.repeated(table.record.remarks, host, wait.since, wait.until):
+    for wait in [wait for wait in best_case_waits(table, duty) if wait.is_overdue][-1:]:
+        if errors := reported_errors.recurring_errors(table.record.remarks, host, wait.since, wait.until):
             deadline_s = seconds(table.run.boot_deadline_ns)
             message = (
                 f"{host} had not started after {seconds(boot.length_ns)} s (boot deadline {deadline_s} s), "
@@ -326,7 +366,10 @@ def _check_last_boot(table: Table, findings: Findings, host: str) -> None:
 
 
 def _report_violation(table: Table, findings: Findings, kind: ViolationType, op: Op, conclusion: str) -> list[Reason]:
-    """Adds a finding, or returns why there is none."""
+    """Adds a violation for an exit, or returns an inconclusive reason if its status or a fault's effects are unknown.
+
+    `conclusion` ends the message, such as "and no fault explains it".
+    """
     stopped: Stopped = op.value
     if not (stopped.is_failure or stopped.is_graceful):
         return [_reason("crashed", op, f"{conclusion}, but its exit status is unknown")]
@@ -339,6 +382,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, op:
 
 
 def _describe(op: Op, conclusion: str) -> str:
+    """Returns a message that says which process exited and how, followed by `conclusion` and its last log line."""
     stopped: Stopped = op.value
     who = op.process if op.f == "stopped" else f"a child process of {op.process}'s server ({stopped.program[:50]})"
     words = "" if stopped.is_sigkill else stopped.last_words[:200]
@@ -346,17 +390,20 @@ def _describe(op: Op, conclusion: str) -> str:
 
 
 def _reason(code: str, op: Op, conclusion: str) -> Reason:
+    """Returns an inconclusive reason that describes an exit and gives its time."""
     return Reason(code, f"at {seconds(op.time)} s, {_describe(op, conclusion)}", (str(op.process),))
 
 
 def _stats(exits: list[Exit]) -> dict[str, Any]:
+    """Counts the exits that are not crashes by their cause, and describes the first such exit of a child process."""
     stats: dict[str, Any] = dict(Counter(cause for op, cause in exits if op.f == "stopped" and cause in COUNTED))
     if children := [op for op, cause in exits if op.f == "child-exited" and cause != "crash"]:
         stats |= {"children": len(children), "first_child": _describe(children[0], "which does not count as a crash")}
     return stats
 
 
-def _dns_outages(table: Table, exits: list[Exit]) -> Iterator[Violation]:
+def _dns_outages(table: Table, exits: list[Exit]) -> Iterator[ViolationRecord]:
+    """Yields a DNS outage record for each abnormal exit, other than a crash, during or soon after a DNS fault."""
     for op, cause in exits:
         if cause in COUNTED and not (op.value.is_sigkill or op.value.is_graceful):
             hosts, what = [str(op.process)], f"{op.process} {op.value.describe()}"
@@ -368,12 +415,16 @@ def _dns_outages(table: Table, exits: list[Exit]) -> Iterator[Violation]:
 
 
 def _impact(of: Phrases) -> str:
+    """Describes the impact of crashes, such as "n1 crashed 3 times"."""
     repeats = f" {of.at_least}{len(of.violations)} times" if len(of.violations) > len(of.hosts) else ""
     return f"{of.servers} crashed{repeats}"
 
 
 def _remark(summary: GuaranteeSummary) -> str:
-    """The summary of an unknown run begins with these reasons.  No other would mention them."""
+    """Returns the summary's sentences about the exits that were not violations, or "" if there were none.
+
+    They include the first inconclusive reason, unless the run is inconclusive and its summary already begins with it.
+    """
     result = summary.result
     sentences = [f"Also, {reason.message}." for reason in result.inconclusive[:1] if summary.valid != "unknown"]
     for cause, how in (

@@ -1,23 +1,24 @@
-"""Promise `stepping-down`: a leader that lost its quorum stops leading within its bound.
+"""Guarantee `stepping-down`: a leader that has lost its quorum stops leading within the step-down deadline.
 
-This is ZooKeeper's Leader.lead, and CheckQuorum in etcd's Raft (docs/checking.md, "stepping-down").  `checker.waits`
-measures it:
+This is ZooKeeper's Leader.lead, and CheckQuorum in etcd's Raft (docs/checking.md, "stepping-down"). `checker.waits`
+measures the duty:
 
-    due     while a healthy, established leader forms no quorum with the voters that it can talk with
-    met     when it stops leading
+    applies   while a healthy, established leader cannot form a quorum with the voters that it can talk with
+    is met    when it stops leading
 
-A cut in one direction is enough: a follower that receives no pings leaves, and a leader that receives no replies drops
-the follower.  A paused leader cannot step down, so its clock starts again when it resumes.  A server that may be no
-member does not have to step down.
+A one-way partition is enough: a follower that receives no pings leaves, and a leader that receives no replies drops the
+follower. A paused leader cannot step down, so its timer restarts when it resumes. A server that may not be a member
+does not have to step down.
 
-Example: n1 is cut off at 1 s, and reports LOOKING at 4.2 s with an error of 2 s.  It led alone for 1.2 s to 5.2 s.
+Example: n1 is isolated at 1 s, and reports LOOKING at 4.2 s with an error of 2 s. It led without a quorum for 1.2 s in
+the best case, and for 5.2 s in the worst case.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from onethrone.checker import witnesses
+from onethrone.checker import cross_checks
 from onethrone.checker.facts.conditions import conditions
 from onethrone.checker.facts.fact import IMPAIRING, Uncertainty, View
 from onethrone.checker.facts.intervals import Intervals
@@ -25,13 +26,13 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, by_number
 from onethrone.checker.results import Reason, Result, seconds
-from onethrone.checker.waits import Duty, Wait, measure
+from onethrone.checker.waits import Duty, DutyWait, measure
 
 
 def check(table: Table) -> Result:
-    """Judges each time in which a leader had no quorum."""
-    findings, duties = Findings(table, GUARANTEE.name), list(mild_duties(table))
-    waits = measure(table, duties, _harsh_duties(table))
+    """Checks that each leader that lost its quorum stepped down within the deadline."""
+    findings, duties = Findings(table, GUARANTEE.name), list(best_case_duties(table))
+    waits = measure(table, duties, _worst_case_duties(table))
     for wait in waits.overdue:
         _report_violation(table, findings, wait)
     stats = {
@@ -40,19 +41,20 @@ def check(table: Table) -> Result:
         "longest_s": waits.longest_s,
     }
     is_tested = waits.unclear or any(_stepped_down(table, host) for host in table.hosts("established"))
-    untested = "" if is_tested else "no leader lost its quorum for long enough to have to step down"
+    untested = None if is_tested else "no leader lost its quorum for long enough to have to step down"
     return findings.result(stats, waits.reasons("stayed leader without a quorum"), untested)
 
 
-def mild_duties(table: Table) -> Iterator[Duty]:
-    """Yields the times in which a server surely led without a quorum."""
+def best_case_duties(table: Table) -> Iterator[Duty]:
+    """Yields a duty for each period in which a server certainly led without a quorum."""
     for host in table.hosts("established"):
         for since, until in _alone(table, host, table.when("established", of=host).sure, "sure", "may"):
-            uncertainties = list(witnesses.of_stepping_down(table, host, since, until))
+            uncertainties = list(cross_checks.evidence_of_step_down(table, host, since, until))
             yield Duty(frozenset([host]), since, until, table.run.stepping_down_ns, uncertainties=uncertainties)
 
 
-def _harsh_duties(table: Table) -> Iterator[Duty]:
+def _worst_case_duties(table: Table) -> Iterator[Duty]:
+    """Yields a duty for each period in which a server possibly led without a quorum, including assumed roles."""
     unshown = Reason(
         "not-reported", f"it did not report its state; check {table.run.reports_from or 'how its log is parsed'}"
     )
@@ -68,18 +70,23 @@ def _harsh_duties(table: Table) -> Iterator[Duty]:
 
 
 def _alone(table: Table, host: str, leading: Intervals, others: View, own: View) -> Intervals:
-    """When a healthy leader had no quorum, by one view of the faults of the `others`, and one of its `own`."""
+    """Returns the times within `leading` at which `host` was healthy but could not reach a quorum.
+
+    `others` selects the view of the faults that decide the quorum, and `own` the view of the host's own health.
+    """
     alone = Intervals(
         (since, until)
         for span in leading.within(table.started_at, table.stopping_at)
         for since, until, now in conditions(table, others).within(*span)
         if not now.has_quorum(host, now.voters)
     )
-    return alone and alone - table.when(*IMPAIRING, "outsider", of=host).seen(own)
+    if not alone:
+        return alone
+    return alone - table.when(*IMPAIRING, "outsider", of=host).seen(own)
 
 
 def _stepped_down(table: Table, host: str) -> bool:
-    """Whether the server ever gave up by itself while it had no quorum."""
+    """Returns True if the server ever stepped down on its own while it had no quorum."""
     for _, until in _alone(table, host, table.when("established", of=host).recorded, "sure", "may"):
         report = table.report_at(host, until)
         if report is not None and report.f == "state" and not (report.value.established or report.value.assumed):
@@ -87,7 +94,8 @@ def _stepped_down(table: Table, host: str) -> bool:
     return False
 
 
-def _report_violation(table: Table, findings: Findings, wait: Wait) -> None:
+def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
+    """Adds a `stale-leader` violation for a leader that did not step down in time."""
     (host,) = wait.duty.hosts
     report, edges = table.report_at(host, wait.since), table.ops_around(wait.since, wait.until)
     epoch = report.value.epoch if report and report.f == "state" else None

@@ -1,4 +1,4 @@
-"""Promise `stored`: a server that died left on its disk the epochs and the vote that it had acted on.
+"""Guarantee `stored`: when a server dies, its disk holds the epochs and the vote that it had relied on.
 
 This is the persistent state in figure 2 of the Raft paper.  It catches a missing sync at
 the first kill.  `checker.guarantees.commitments` says which reports the disk has to keep; it may also hold later ones.
@@ -13,7 +13,14 @@ from collections.abc import Iterator
 
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
-from onethrone.checker.guarantees.commitments import Commitment, Loss, by_server, commitment_in, find_loss, hold
+from onethrone.checker.guarantees.commitments import (
+    Commitment,
+    LostCommitment,
+    by_server,
+    commitment_in,
+    find_loss,
+    hold,
+)
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.results import Result, not_reported
@@ -21,10 +28,12 @@ from onethrone.checker.schema import RunOp
 
 
 def check(table: Table) -> Result:
-    """Compares each dead server's disk with its reports."""
+    """Compares the epochs and the vote on each dead server's disk with what the server had reported."""
     findings, compared = Findings(table, GUARANTEE.name), set()
     for reports in by_server(table):
-        for field in ("accepted_epoch", "current_epoch", "granted") if any(op.f == "stored" for op in reports) else ():
+        if not any(op.f == "stored" for op in reports):
+            continue
+        for field in ("accepted_epoch", "current_epoch", "granted"):
             for held, on_disk in _deaths(reports, field):
                 compared.add(on_disk.op.index)
                 if loss := find_loss(table, held, on_disk, table.run.binding_reports):
@@ -35,7 +44,7 @@ def check(table: Table) -> Result:
 
 
 def _deaths(reports: list[Op], field: str) -> Iterator[tuple[list[Commitment], Commitment]]:
-    """Yields what the server had reported in this field, and what its disk held."""
+    """Yields, for each read of a dead server's disk, its reported values of `field` and the value on disk."""
     held: list[Commitment] = []
     is_stopped = False
     for op in reports:
@@ -48,7 +57,8 @@ def _deaths(reports: list[Op], field: str) -> Iterator[tuple[list[Commitment], C
             yield held, commitment
 
 
-def _add(run: RunOp, findings: Findings, field: str, loss: Loss) -> None:
+def _add(run: RunOp, findings: Findings, field: str, loss: LostCommitment) -> None:
+    """Adds a `vote-not-stored` or `epoch-not-stored` finding, depending on which `field` the disk had lost."""
     lost, disk = loss.lost, loss.later
     if field == "granted":
         kind, reported, on_disk = VOTE_NOT_STORED, lost.describe_vote(run), disk.describe_vote(run)

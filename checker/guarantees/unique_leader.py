@@ -1,21 +1,23 @@
-"""Promise `unique-leader`: each epoch has at most one established leader, over the whole run.
+"""Guarantee `unique-leader`: each epoch has at most one established leader, over the whole run.
 
 This is Leadership2 in ZooKeeper's TLA+ specification, and Election Safety in Raft (docs/checking.md, "unique-leader").
-Two leaders of one epoch need not meet to give two transactions the same zxid, so no time or clock error matters.
+Two leaders of one epoch can give two transactions the same zxid even if they never lead at the same time. So times and
+clock errors do not matter here.
 
 The rules:
 
-1.  An epoch belongs to the first server that is established in it.  Winning a vote is not enough.  A leader that does
-    not say whether it is established is unchanged.
+1.  An epoch belongs to the first server that is established in it. Winning a vote is not enough. If a leader's report
+    does not say whether it is established, its previous status holds.
 2.  That server may stop leading and *resume* its epoch, unless it has restarted or seen a later epoch in between.
-    Under `RunOp.strict_epochs` it never may.  Under `RunOp.durable_epochs` it also may after a restart.
-3.  An epoch that is only inferred never convicts.  Unless the leader goes on to name its epoch, the promise is unknown
-    if another server led that epoch too, or if none could be inferred.
-4.  A first leader needs no epoch, since it may be *appointed*.  It is inferred to lead any that its followers name.
-5.  In an import, only two different servers convict, since logs may repeat themselves.  A leader that is marked
-    `restarts_epochs` starts the count of epochs again, and makes the promise unknown.
-6.  A primary may reuse an epoch, and so may another.  With `replication`, only writes prove two primaries
-    (`checker.failover_cost`), and they may last for `Deadlines.two_primaries_s`.
+    Under `RunOp.strict_epochs` it may never resume. Under `RunOp.durable_epochs` it may resume even after a restart.
+3.  An epoch that is only inferred never fails a run. Unless the leader later names its epoch, the result is
+    inconclusive if another server led that epoch too, or if no epoch could be inferred.
+4.  The first leader needs no epoch, since it may be *appointed*. It is inferred to lead any epoch that its followers
+    name.
+5.  In imported logs, only two different servers make a violation, since logs may repeat lines. A leader that is marked
+    `restarts_epochs` starts the numbering of epochs again, and makes the result inconclusive.
+6.  Primaries may reuse an epoch, even that of another primary. With `replication`, only writes can prove a split brain
+    (`checker.failover_cost`), and it may last as long as the limit `two_primaries_s`.
 """
 
 from __future__ import annotations
@@ -38,11 +40,11 @@ from onethrone.checker.results import Reason, Result, format_duration
 from onethrone.checker.wording import GuaranteeSummary
 
 UNNAMED_MAX_NS = 2_000_000_000
-"""A leadership without any epoch is overlooked if it is shorter than this, as one between two polls would be."""
+"""A leadership without any epoch is ignored if it is shorter than this, just as polling could have missed it."""
 
 
 def check(table: Table) -> Result:
-    """Compares the leaders of each epoch."""
+    """Checks that no epoch had two leaders, and that no leader reused its epoch when it was not allowed to."""
     if table.run.replication:
         return _check_primaries(table, table.run.replication.fencing_setting)
     findings, claims = Findings(table, GUARANTEE.name), sorted(_claims(table), key=attrgetter("time", "index"))
@@ -74,8 +76,12 @@ def check(table: Table) -> Result:
 
 
 def _check_primaries(table: Table, setting: str) -> Result:
+    """Checks that two primaries never acknowledged writes at the same time for longer than the run's limit.
+
+    `setting` names the system's fencing setting, for the advice in the message.
+    """
     findings, limit_s = Findings(table, GUARANTEE.name, rests_on_timing=True), table.run.deadlines.two_primaries_s
-    splits = failover_cost.splits(table)
+    splits = failover_cost.split_brains(table)
     for split in (split for split in splits if not limit_s or split.length_s > limit_s):
         new, old, last = split.new, split.old[0], split.old[-1]
         message = (
@@ -90,32 +96,38 @@ def _check_primaries(table: Table, setting: str) -> Result:
         findings.append(finding, ("presence", "absence"))
     writers = {op.server for op in writes.acknowledgements(table)} - {None}
     stats = {
+        # The first two entries are the time without a primary and the first primary, which are not promotions.
         "promotions": max(0, len(replicas.primaries(table).times) - 2),
         "two_primaries_s": max((split.length_s for split in splits), default=0.0),
         "splits": len(splits),
     }
-    return findings.result(stats, untested="" if len(writers) > 1 else "at most one server acknowledged writes")
+    return findings.result(stats, untested=None if len(writers) > 1 else "at most one server acknowledged writes")
 
 
 def _names_epoch(op: Op) -> bool:
+    """Returns True if a report says that its server is established, in an epoch that is stated rather than inferred."""
     return bool(op.value.established and op.value.epoch is not None and not op.value.epoch_inferred)
 
 
 def _claims(table: Table) -> Iterator[Op]:
-    """Yields the reports in which a server becomes established."""
+    """Yields the reports in which a server claims to have become the established leader."""
     for stretch in stretches(table):
         epoch: int | None = None
         for op in stretch.reports:
             state = op.value
             if state.may_be_established and state.epoch in (None, epoch):
                 continue
-            previous, epoch = epoch, state.epoch if _names_epoch(op) else None
+            previous = epoch
+            epoch = state.epoch if _names_epoch(op) else None
             if state.established and (epoch is None or epoch != previous or state.restarts_epochs):
                 yield op
 
 
 def _compare(table: Table, findings: Findings, earlier: list[Op], op: Op) -> None:
-    """Applies rules 1 and 2 to a claim, given the earlier ones of its epoch."""
+    """Adds a violation if the leader in `op` is the second of its epoch, or resumes its epoch when it may not.
+
+    `earlier` are the previous reports of becoming leader in the same epoch.
+    """
     first, host, epoch, words = earlier[0], str(op.process), op.value.epoch, table.run.words
     own = next((one for one in reversed(earlier) if one.process == host), None)
     ops = [first.index, op.index]
@@ -129,7 +141,8 @@ def _compare(table: Table, findings: Findings, earlier: list[Op], op: Op) -> Non
         findings.add(EPOCH_REUSED, message, [own.index, op.index], [host], op.time, rests_on=["order"], epoch=epoch)
 
 
-def _why_not_again(table: Table, before: Op, again: Op) -> str:
+def _why_not_again(table: Table, before: Op, again: Op) -> str | None:
+    """Returns a clause that says why a leader was not allowed to resume its epoch, or None if it was allowed to."""
     words, host = table.run.words, str(again.process)
     if table.run.strict_epochs:
         return f'although unique-leader = "strict" forbids a {words.leader} from resuming its {words.epoch}'
@@ -139,16 +152,20 @@ def _why_not_again(table: Table, before: Op, again: Op) -> str:
             return f"after a restart (op {op.index})"
         if op.f == "state" and op.value.highest_epoch > again.value.epoch:
             return f"after it had seen {words.epoch} {op.value.highest_epoch} (op {op.index})"
-    return ""
+    return None
 
 
 @derived
 def _positions(table: Table, host: str) -> dict[int, int]:
+    """Maps the index of each `state`, `started` and `stopped` op of a host to its position among those ops."""
     return {op.index: position for position, op in enumerate(table.by_host("state", "started", "stopped")[host])}
 
 
 def _inferences(table: Table) -> Iterator[tuple[int | None, Op]]:
-    """Applies rules 3 and 4.  Yields each epoch that a server may have led, with its report."""
+    """Yields each epoch that a server may have led without stating it, along with the server's report.
+
+    The epoch is None if it could not even be inferred.
+    """
     appointed, epochs = _appointment(table)
     yield from ((epoch, appointed[0]) for epoch in epochs)
     exempt = {op.index for op in appointed}
@@ -165,7 +182,10 @@ def _inferences(table: Table) -> Iterator[tuple[int | None, Op]]:
 
 
 def _appointment(table: Table) -> tuple[list[Op], list[int]]:
-    """The reports of the first leader, and the epochs that its followers name, until some leader has an epoch."""
+    """Returns the reports of a first leader that has no epoch, and the epochs that its followers name.
+
+    This covers only the time until some leader has an epoch, and only systems whose reports are incomplete.
+    """
     if table.run.complete_reports is not False or not table.run.faults_known:
         return [], []
     early = list(takewhile(lambda op: not op.value.established or op.value.epoch is None, table.ops("state")))
@@ -177,6 +197,7 @@ def _appointment(table: Table) -> tuple[list[Op], list[int]]:
 
 
 def _inferred(table: Table, ops: list[Op], what: str) -> Reason:
+    """Returns an inconclusive reason about leaders that did not report their epoch. `what` follows their names."""
     by_host = {str(op.process): op.index for op in reversed(ops)}
     leaders = " and ".join(f"{host} (op {index})" for host, index in by_host.items())
     advice = table.run.reports_from or "how its log is parsed"
@@ -184,6 +205,7 @@ def _inferred(table: Table, ops: list[Op], what: str) -> Reason:
 
 
 def _recounted(table: Table, op: Op) -> Reason:
+    """Returns the inconclusive reason for an imported leader whose epoch suggests that the numbering started again."""
     message = (
         f"{op.process} led {table.run.words.epoch} {op.value.epoch} (op {op.index}), which already had a leader, "
         "but the logs do not prove that these were two servers in the same cluster"
@@ -195,12 +217,14 @@ def _recounted(table: Table, op: Op) -> Reason:
 
 
 def _unharmed(summary: GuaranteeSummary) -> str:
+    """Returns the sentence saying that there were never two leaders, or "" if two primaries did accept writes."""
     if "splits" in summary.result.stats:
         return "" if summary.result.stats["splits"] else "No two primaries accepted writes at the same time."
     return f"No {summary.words.epoch} had two {summary.words.leaders}."
 
 
 def _held(summary: GuaranteeSummary) -> str:
+    """Returns the summary's clause for a run in which the guarantee held, or "" after a tolerated split brain."""
     if "splits" in summary.result.stats:
         return "" if summary.result.stats["splits"] else "no two primaries accepted writes at the same time"
     epochs, words = summary.result.stats["epochs"], summary.words
@@ -246,7 +270,7 @@ GUARANTEE = Guarantee(
     violation_types=(TWO_LEADERS, TWO_PRIMARIES, EPOCH_REUSED),
     needs=("epochs",),
     needs_faults=False,
-    warns_if_unenforced=lambda result: "splits" not in result.stats,  # the headline has those anyway
+    warns_if_unenforced=lambda result: "splits" not in result.stats,  # the headline already has split brains
     stat_labels={
         "established": "leaders elected",
         "splits": "periods with two primaries",

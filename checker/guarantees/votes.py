@@ -1,4 +1,4 @@
-"""Promise `votes`: within an epoch a server's vote, once given, neither changes nor vanishes.
+"""Guarantee `votes`: once a server has voted in an epoch, it neither changes nor forgets that vote.
 
 This is section 5.2 of the Raft paper.  The vote that counts is `granted`, which gives an
 epoch to a leader.  Pre-votes and the votes of ZooKeeper's fast leader election grant nothing.
@@ -6,12 +6,13 @@ epoch to a leader.  Pre-votes and the votes of ZooKeeper's fast leader election 
 
     (4, n2) -> (5, n3)        a vote in a later epoch
     (5, nobody) -> (5, n3)    the vote of this epoch
-    (5, n3) -> (5, n2)        broken: it changed
-    (5, n3) -> (5, nobody)    broken: it vanished
-    (5, n3) -> (4, n2)        broken: it vanished, with its epoch
+    (5, n3) -> (5, n2)        a violation: it changed
+    (5, n3) -> (5, nobody)    a violation: it vanished
+    (5, n3) -> (4, n2)        a violation: it vanished, with its epoch
 
-While a server runs, the order between its reports and its disk is uncertain.  So each is compared with the last of its
-own kind, and with the last of the other kind only for a changed vote.  At a start, the later one stands for both.
+While a server runs, the order between its reports and its disk is uncertain.  So a reported vote is compared with the
+last reported vote, and a vote on disk with the last vote on disk. The two sources are compared with each other only to
+find a changed vote. When the server starts, the later vote of the two applies to both.
 """
 
 from __future__ import annotations
@@ -21,28 +22,38 @@ from itertools import groupby
 
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
-from onethrone.checker.guarantees.commitments import Commitment, Loss, by_server, commitment_in, find_loss, hold
+from onethrone.checker.guarantees.commitments import (
+    Commitment,
+    LostCommitment,
+    by_server,
+    commitment_in,
+    find_loss,
+    hold,
+)
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.results import Result, not_reported
 
 
 def check(table: Table) -> Result:
-    """Follows the votes of each server."""
+    """Checks that no server changed or forgot its vote within an epoch."""
     findings, votes = Findings(table, GUARANTEE.name), []
     for reports in by_server(table):
         votes += [vote for vote, _ in groupby(filter(None, (getattr(op.value, "granted", None) for op in reports)))]
-        for loss in _losses(table, reports) if votes else ():
+        if not votes:
+            continue
+        for loss in _losses(table, reports):
             first, second = _describe(table, loss.lost), _describe(table, loss.later)
             message = f"{loss.later.op.process} recorded {first}, and then {second}"
             kind = DOUBLE_VOTE if loss.later.contradicts(loss.lost) else VOTE_FORGOTTEN
             loss.report(findings, kind, message, epoch=loss.lost.epoch)
     if not votes:
         return not_reported(GUARANTEE.name, "no server reported a vote")
-    return findings.result({"votes": sum(vote.to != "nobody" for vote in votes)})
+    return findings.result({"votes": sum(1 for vote in votes if vote.to != "nobody")})
 
 
-def _losses(table: Table, reports: list[Op]) -> Iterator[Loss]:
+def _losses(table: Table, reports: list[Op]) -> Iterator[LostCommitment]:
+    """Yields each vote that one server changed or forgot, according to its reports and its disk."""
     reported: list[Commitment] = []
     on_disk: list[Commitment] = []
     are_binding = table.run.binding_reports
@@ -64,6 +75,7 @@ def _losses(table: Table, reports: list[Op]) -> Iterator[Loss]:
 
 
 def _describe(table: Table, vote: Commitment) -> str:
+    """Describes a vote and its source, such as "a vote for n3 in epoch 5 (on its disk, op 12)"."""
     return f"{vote.describe_vote(table.run)} ({'on its disk, ' if vote.op.f == 'stored' else ''}op {vote.op.index})"
 
 

@@ -1,7 +1,7 @@
-"""The history: one file with one JSON object a line.  The checkers read nothing else.
+"""Reads and writes the history: a file with one JSON object per line, and the checker's only input.
 
 op        one op, and its encoding as a line
-custom    notes, and custom operations
+custom    notes and custom operations from user code
 writer    writes a history that survives a crash
 reader    reads a history as a stream
 ordering  sorts ops by when they happened

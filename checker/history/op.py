@@ -2,23 +2,23 @@
 
     {"index":17,"time":12345678901,"process":"n3","type":"info","f":"state","value":{...},"host_time":9,"time_error":40}
 
-One object a line, UTF-8; every line ends with a newline.  The fields are those of a Jepsen op, plus the host's
-clock.  docs/history.md describes each `f` and its value.
+There is one object per line, in UTF-8; every line ends with a newline. The fields are those of a Jepsen op, plus the
+host's clock. docs/history.md describes each `f` and its value.
 
 =============  ========================================================================================================
-`index`        0, 1, 2, ... in the order in which the controller learned of things.  It identifies the op.
+`index`        0, 1, 2, ... in the order in which the controller learned of things. It identifies the op.
 `time`         nanoseconds since the run began, on the controller's monotonic clock: when it happened, not when the
-               controller learned of it.  So `time` is empty or out of order with `index`: reports of hosts arrive late.
+               controller learned of it. Reports from hosts arrive late, so `time` can be out of `index` order.
 `process`      a host's name for what its server reports, "nemesis", "controller", or a number for a client.
 `type`         "invoke", then one of "ok", "fail" (it did not happen), "info" (unknown); or "info" for a plain report.
 `f`            what is done or reported.
 `value`        the details, which depend on `f`; absent is null.
 `host_time`    for what a host reported: nanoseconds of that host's own monotonic clock.
-`time_error`   for the same: `time` is `host_time` mapped to the controller's clock, and the truth is within
-               `time` - `time_error` .. `time` + `time_error`.  Absent is 0.
+`time_error`   for what a host reported: `time` is `host_time` on the controller's clock, and the true time is within
+               `time` - `time_error` .. `time` + `time_error`. Absent is 0.
 `server`       for a client's op: the host whose server it talked to.
 `error`        why it failed, for people.
-`via`          for an op of the application's client, in place of `server`: its proxy, or whom it asked for the primary.
+`via`          for an op of the application's client, in place of `server`: the proxy or coordinators that it used.
 =============  ========================================================================================================
 
 `Op.more` keeps any other field, and `encode` writes it again.
@@ -32,12 +32,12 @@ from typing import Annotated, Any, ClassVar, Literal
 import msgspec
 
 Process = int | str
-"""Who did or reported it: the number of a client, or a name."""
+"""The process that performed or reported an op: a client's number, or a name."""
 
 JSON_ERRORS = (msgspec.DecodeError, ValueError, RecursionError)
 """Everything that `decode` and other JSON parsers raise for bad input.
 
-RecursionError is for brackets nested thousands deep.  ValueError is for a number with thousands of digits, and for text
+RecursionError is for brackets nested thousands deep. ValueError is for a number with thousands of digits, and for text
 that is not UTF-8.
 """
 
@@ -58,7 +58,7 @@ def describe_json_error(error: BaseException) -> str:
 
 
 TIME_MAX = 1 << 60
-"""36 years, in nanoseconds: sums and differences of a few times stay within 64 bits."""
+"""The maximum time, about 36 years in ns. Sums and differences of a few such times stay within 64 bits."""
 
 Time = Annotated[int, msgspec.Meta(ge=-TIME_MAX, le=TIME_MAX)]
 
@@ -120,20 +120,20 @@ def decode_lines(lines: bytes) -> list[Op]:
         lines: Text that ends with a newline.
 
     Raises:
-        JSON_ERRORS: A line is blank, is not an op, or has an unknown field.  `decode` accepts unknown fields.
+        JSON_ERRORS: A line is blank, is not an op, or has an unknown field. `decode` accepts unknown fields.
     """
     ops = decoder.decode_lines(lines)
-    # msgspec passes over blank lines.  To count them this way takes half as long as `lines.count(b"\n")`.
+    # msgspec skips blank lines silently. Counting the newlines this way takes half as long as `lines.count(b"\n")`.
     if len(ops) != len(lines) - len(lines.replace(b"\n", b"")):
         raise ValueError("not one op a line")
     return ops
 
 
 def decode(line: bytes) -> Op:
-    """Decodes one line.  Unknown fields go into `Op.more`.
+    """Decodes one line. Unknown fields go into `Op.more`.
 
     Raises:
-        JSON_ERRORS: The line is not an op.  `describe_json_error` says why.
+        JSON_ERRORS: The line is not an op. `describe_json_error` says why.
     """
     try:
         return decoder.decode(line)

@@ -1,7 +1,7 @@
 """Sorts the ops of a history by when they happened.
 
-A history lists ops in the order in which the controller learned of them.  Sorting proves no order between hosts: one op
-surely precedes another only if its `Op.latest` is before the other's `Op.earliest`.
+A history lists ops in the order in which the controller learned of them. Sorting proves no order between hosts: one op
+certainly precedes another only if its `Op.latest` is before the other's `Op.earliest`.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from onethrone.checker.history.op import Op, Process
 
 
 def ordered(ops: Iterable[Op]) -> list[Op]:
-    """Returns ops, given in the order of the file, sorted by `time`.
+    """Sorts ops, given in file order, by `time`.
 
-    Reports of one host that arrived in the order of its own clock stay in that order, whatever the mapping of that
-    clock did to their `time`.
+    Reports from one host that arrived in the order of that host's own clock stay in that order, even if converting
+    their timestamps to the controller's clock has reordered them.
     """
     reached: dict[Process, tuple[int, int]] = {}
 

@@ -1,11 +1,11 @@
 """Reads a history as a stream (docs/history.md, "Format").
 
-1.  A crash can leave a truncated last line.  The reader skips it and records that in `History.notes`.  A truncated line
-    anywhere else is an error.  So is a truncated first line, since nothing then shows that the file is a history.
-2.  Any other line that is not an op raises a `HistoryError` with file and line.  Nothing is skipped silently.
-3.  Indexes increase.  A gap means that lines were removed: the reader counts them in `History.missing` and describes
+1.  A crash can leave a truncated last line. The reader skips it and records that in `History.notes`. A truncated line
+    anywhere else is an error. So is a truncated first line, since nothing then shows that the file is a history.
+2.  Any other line that is not an op raises a `HistoryError` with file and line. Nothing is skipped silently.
+3.  Indexes increase. A gap means that lines were removed: the reader counts them in `History.missing` and describes
     them in `History.notes`, and the verdict is at best `inconclusive`.
-4.  A history is a regular file.  A gzip file is decompressed as it is read, and is refused as soon as it expands more
+4.  A history is a regular file. A gzip file is decompressed as it is read, and is refused as soon as it expands more
     than `RATIO_MAX` times, which guards against decompression bombs.
 """
 
@@ -26,13 +26,13 @@ from onethrone import _old_files, _old_names
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, decode_lines, describe_json_error
 
 LINE_BYTES_MAX = 16 << 20
-"""Maximum length of a line.  A file without newlines is not read into memory as one line."""
+"""Maximum length of a line. A file without newlines is not read into memory as one line."""
 
 FILE_NAMES = ("history.jsonl", "history.jsonl.gz")
-"""The names of a history in a run's folder.  A campaign compresses the histories of runs that passed."""
+"""The names of a history in a run's folder. A campaign compresses the histories of runs that passed."""
 
 RATIO_MAX = 200
-"""Maximum compression ratio of a history.  Real ones have a ratio of 10 to 30."""
+"""Maximum compression ratio of a history. Real ones have a ratio of 10 to 30."""
 _RATIO_AFTER_BYTES = 64 << 20
 """The ratio is checked only above this many decompressed bytes."""
 
@@ -83,7 +83,7 @@ def open_file(path: str | Path, buffering: int = 0) -> IO[bytes]:
         buffering: As for `open`.
 
     Raises:
-        OSError: It cannot be opened, or is not a regular file.  A pipe could block forever.
+        OSError: It cannot be opened, or is not a regular file. A pipe could block forever.
     """
     fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     file = open(fd, "rb", buffering)  # noqa: SIM115 - it is returned
@@ -95,14 +95,14 @@ def open_file(path: str | Path, buffering: int = 0) -> IO[bytes]:
 
 
 class _GzipFile(gzip.GzipFile):
-    """A gzip file that is read once.  Raises OSError if it expands far more than any history does."""
+    """A gzip file that is read once. Raises OSError if it expands far more than any history does."""
 
     def __init__(self, compressed: IO[bytes]) -> None:
         super().__init__(fileobj=compressed)
         self._compressed = compressed
 
     def read(self, size: int | None = -1) -> bytes:
-        """Reads decompressed bytes.  Raises OSError once they exceed `RATIO_MAX` times the bytes consumed."""
+        """Reads decompressed bytes. Raises OSError once they exceed `RATIO_MAX` times the bytes consumed."""
         data = super().read(size)
         if self.tell() > _RATIO_AFTER_BYTES and self.tell() > RATIO_MAX * self._compressed.tell():
             raise OSError(
@@ -118,7 +118,7 @@ class _GzipFile(gzip.GzipFile):
 
 
 def _share_read(file: IO[bytes]) -> float:
-    """By the position in the file on disk, which may be compressed."""
+    """Returns the fraction of the file on disk, which may be compressed, that has been read so far."""
     return min(1.0, os.lseek(file.fileno(), 0, os.SEEK_CUR) / max(1, os.fstat(file.fileno()).st_size))
 
 
@@ -134,6 +134,7 @@ def _with_current_names(ops: list[Op]) -> list[Op]:
 
 
 def _upgrade_value(op: Op, file_format: str) -> None:
+    """Translates the names from older releases in an op's value, in place. `file_format` selects the rules."""
     with contextlib.suppress(_old_files.BothNames):  # no release writes both, and an unknown name does no harm
         _old_files.upgrade(op.value, file_format)
 
@@ -141,15 +142,15 @@ def _upgrade_value(op: Op, file_format: str) -> None:
 class History(Iterable[Op]):
     """The history file at `path`, read as a stream: `for op in read(path)`.
 
-    `notes`, `cut` and `missing` are complete once the loop has finished.  Iterating raises `HistoryError` at the first
-    line that is not an op.
+    `notes`, `is_truncated` and `missing` are complete once the loop has finished. Iterating raises `HistoryError` at
+    the first line that is not an op.
     """
 
     def __init__(self, path: str | Path) -> None:
         self.path = Path(path)
         self.notes: list[str] = []
         """The defects of the file that the reader worked around, as sentences."""
-        self.cut = False
+        self.is_truncated = False
         """Whether the last line was truncated, and therefore skipped."""
         self.missing = 0
         """How many indexes are missing."""
@@ -165,7 +166,7 @@ class History(Iterable[Op]):
         Raises:
             HistoryError: The file cannot be read, or a line is not an op.
         """
-        self.notes, self.cut, self.missing = [], False, 0
+        self.notes, self.is_truncated, self.missing = [], False, 0
         with self.open() as file:
             line, last_index, tail = 1, -1, bytearray()
             while chunk := self._read(file, _CHUNK_BYTES):
@@ -204,6 +205,7 @@ class History(Iterable[Op]):
         return cast(IO[bytes], _GzipFile(file)) if self.path.suffix == ".gz" else file
 
     def _read(self, file: IO[bytes], size: int) -> bytes:
+        """Reads up to `size` bytes. Raises HistoryError if reading or decompressing fails."""
         try:
             return file.read(size)
         except (gzip.BadGzipFile, EOFError, zlib.error):
@@ -213,13 +215,15 @@ class History(Iterable[Op]):
             raise HistoryError(self.path, None, f"cannot be read: {error.strerror}") from None
 
     def _decode(self, whole: bytes, first_line: int) -> list[Op]:
+        """Decodes a block of complete lines that starts at line number `first_line`. Raises HistoryError."""
         try:
             return decode_lines(whole)
         except JSON_ERRORS:
-            pass  # find the bad line, or the unknown field
+            pass  # Decode line by line instead, which locates a bad line and accepts unknown fields.
         return [self._decode_line(text, first_line + n) for n, text in enumerate(whole[:-1].split(b"\n"))]
 
     def _decode_line(self, text: bytes, line: int) -> Op:
+        """Decodes one line. Raises HistoryError with the line number if it is not an op."""
         if not text.strip():
             raise HistoryError(self.path, line, "the line is empty; each line must contain one op")
         try:
@@ -228,17 +232,27 @@ class History(Iterable[Op]):
             raise HistoryError(self.path, line, f"not a valid op: {describe_json_error(error)}") from None
 
     def _decode_last(self, tail: bytes, line: int) -> list[Op]:
+        """Decodes a last line that has no newline, and returns its op in a list.
+
+        If the line is truncated, this adds a note and returns an empty list. A truncated first line raises
+        HistoryError.
+        """
         try:
             return [decode(tail)]
         except JSON_ERRORS as error:
             if line == 1:
                 raise HistoryError(self.path, line, f"not a valid op: {describe_json_error(error)}") from None
-            self.cut = True
+            self.is_truncated = True
             self.notes.append(f"line {line} is truncated ({len(tail)} bytes) and was skipped")
             return []
 
     def _check_indexes(self, ops: list[Op], last_index: int, first_line: int) -> int:
-        expected = last_index
+        """Checks that the ops' indexes continue from `last_index`, and returns the new last index.
+
+        Gaps are counted in `missing` and described in `notes`. Raises HistoryError if an index does not increase or is
+        too large.
+        """
+        expected = last_index  # Fast path: the indexes are almost always consecutive.
         for op in ops:
             expected += 1
             if op.index != expected:
@@ -264,7 +278,7 @@ class History(Iterable[Op]):
         return last_index
 
     def line_of(self, index: int) -> int:
-        """Returns the line number, from 1, of the op with this index.  Reads the file again.
+        """Returns the line number, from 1, of the op with this index. Reads the file again.
 
         Raises:
             KeyError: No op has this index.
@@ -282,7 +296,7 @@ def read(path: str | Path) -> History:
         path: A history file or a run's folder.
 
     Raises:
-        HistoryError: There is no history at `path`.  Iterating raises it too, at the first line that is not an op.
+        HistoryError: There is no history at `path`. Iterating raises it too, at the first line that is not an op.
     """
     return History(locate(path))
 

@@ -1,6 +1,6 @@
 """Writes a history, so that a crash at any moment leaves one that can be read.
 
-1.  `append` writes an op whole, with one `write` to a file opened for appending, before it returns.  Nothing is
+1.  `append` writes an op whole, with one `write` to a file opened for appending, before it returns. Nothing is
     buffered here, so a `kill -9` of the controller loses no op that `append` returned.
 2.  `append` undoes a write that fails half-way (the disk is full), so that a later op never lands on half a line;
     it raises the error, and the index is not used up.
@@ -21,13 +21,13 @@ from onethrone.checker.history.op import Op, OpType, encode
 
 
 class Writer:
-    """Writes a new history.  `append` may be called from any thread; indexes follow the order of the calls.
+    """Writes a new history. `append` may be called from any thread; indexes follow the order of the calls.
 
     Args:
         path: The file to create.
 
     Raises:
-        FileExistsError: The file exists.  A history is written only once.
+        FileExistsError: The file exists. A history is written only once.
     """
 
     def __init__(self, path: str | Path) -> None:
@@ -52,13 +52,13 @@ class Writer:
         more: dict[str, Any] | None = None,
         via: str | None = None,
     ) -> Op:
-        """Writes one op.  The arguments are the fields of `Op`; all times are in nanoseconds.
+        """Writes one op. The arguments are the fields of `Op`; all times are in nanoseconds.
 
         Returns:
-            The op with its index.  It is in the file, but only `sync` forces it to disk.
+            The op with its index. It is in the file, but only `sync` forces it to disk.
 
         Raises:
-            OSError: The op cannot be written.  The file is then unchanged.
+            OSError: The op cannot be written. The file is then unchanged.
         """
         with self._lock:
             op = Op(self._next, time, process, type, f, value, host_time, time_error, server, error, more, via)
@@ -75,7 +75,7 @@ class Writer:
             return op
 
     def sync(self) -> None:
-        """Forces everything written so far to disk.  Meant for the end of a phase, not for each op.
+        """Forces everything written so far to disk. Meant for the end of a phase, not for each op.
 
         Raises:
             OSError: The disk failed.
@@ -84,7 +84,7 @@ class Writer:
             os.fdatasync(self._fd)
 
     def close(self) -> None:
-        """Closes the file.  Later calls do nothing."""
+        """Closes the file. Later calls do nothing."""
         with self._lock:
             if self._fd >= 0:
                 os.close(self._fd)

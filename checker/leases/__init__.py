@@ -1,12 +1,14 @@
-"""The promises of an election through a lease (docs/checking.md, "Leases").
+"""The guarantees for an election through a lease (docs/checking.md, "Leases").
 
-*Candidates* compete for a lease, and lead by acting.  The voters are only their *store*, if they have one.
-`checker.facts.candidates` adds the facts about them to the table, and the rest is derived here:
+*Candidates* compete for a lease. The holder works as leader, and prints an ACT line, or *work report*, for each unit of
+work. The voting servers, if there are any, only provide the lock service, which identifiers call the *store*.
+`checker.facts.candidates` adds the facts about candidates to the table, and this package derives the rest:
 
-    leaderships       divides each candidate's acts into leaderships
-    excuses           the times that are not held against a candidate that acts too long
-    access            who can take the lease, and from when
-    figures           the takeovers, failovers and outages of a run
-    watch             when a wait of the nemesis is over, during a run
-    mutual_exclusion, fencing_tokens, lease_expiry, takeover        one promise each
+    leaderships   divides each candidate's work reports into leaderships
+    allowances    decides when a fault explains why a candidate kept working for too long
+    access        decides which candidates can acquire the lease, and from when
+    lease_stats   counts the leader changes, failovers and outages of a run
+    watch         tells a running test when the candidates have recovered
+
+`mutual_exclusion`, `fencing_tokens`, `lease_expiry` and `failover` each define one guarantee.
 """

@@ -1,18 +1,20 @@
-"""Who can take the lease, and from when (docs/checking.md, "failover").
+"""Decides which candidates can acquire the lease, and from when (docs/checking.md, "failover").
 
 The rules:
 
-1.  The store *serves* while a healthy majority of it has converged, with nothing gray beside it: a gray store may miss
-    the candidates' deadlines.  The store `none` always serves.
-2.  A candidate is *gray* if it has a gray clock, disk, CPU or name, or a gray link to the store (without one, to a
-    rival), and runs and is not cut off.  It may win or keep the lease, and still fail to act.
-3.  A candidate is *able* if no fault impairs it, it is not gray, it uses a member of that majority, and it reaches all
-    that it uses.  Whether its process runs does not matter, so a crash loop hides nothing.
-4.  After a cut, or an outage of the store, a candidate *backs off* for as long again, as TCP and most clients do.
-5.  It is *ready* after that, and after one boot, since many candidates exit when they lose the lease.
+1.  The lock service is *serving* while a healthy majority of its servers has converged, and no gray failure can disturb
+    that majority, because a degraded lock service may respond too late. Without a lock service, this is always true.
+2.  A candidate is *gray* (degraded) if it is running and not isolated, but has a fault in its clock, disk, CPU or DNS
+    name, or a degraded link to the lock service. Without a lock service, links to other candidates count. A gray
+    candidate may acquire or keep the lease, and still fail to work.
+3.  A candidate is *able* if no fault impairs it, it uses at least one member of that majority, and it can reach all the
+    members that it uses. It does not matter whether its process is running, so a crash loop cannot hide an outage.
+4.  After a partition, or an outage of the lock service, a candidate may *back off* for as long as the disruption
+    lasted, as TCP and most clients do.
+5.  A candidate is *ready* after the backoff and after one boot, because many candidates exit when they lose the lease.
 
-    the store is cut off   |--------------|
-    the candidate                         |.. back-off ..| ready
+    the lock service is unreachable   |--------------|
+    the candidate                                    |.. backoff ...| ready
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.conditions import NOBODY, UNSIZED, Conditions, Hosts, conditions, converged
 from onethrone.checker.facts.dns import BACKOFF_MAX_NS
 from onethrone.checker.facts.fact import ON_HOSTS, SLOWING, Fact, View
-from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Timeline, union
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, StepFunction, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.schema import RunOp
@@ -36,7 +38,13 @@ GRAY_LINKS = ("degraded", "names")
 
 
 class Access(NamedTuple):
-    """The candidates of an instant, if the store serves then.  `store` are the members of its healthy majority."""
+    """Which candidates can get the lease at one instant, assuming that the lock service is serving.
+
+    Attributes:
+        able: The healthy candidates that can reach the lock service.
+        gray: The degraded candidates, which may hold the lease and still fail to work.
+        store: The members of the lock service's healthy majority.
+    """
 
     able: Hosts
     gray: Hosts
@@ -44,22 +52,25 @@ class Access(NamedTuple):
 
 
 @derived
-def access(table: Table, faults: View) -> Timeline[Access]:
-    """Applies rules 2 and 3, by one view of the faults."""
+def access(table: Table, faults: View) -> StepFunction[Access]:
+    """Returns the able and the degraded candidates over time. `faults` selects certain or possible faults."""
     return conditions(table, faults).map(partial(_access, table.run))
 
 
 def _access(run: RunOp, now: Conditions) -> Access:
+    """Returns the able candidates, the degraded candidates and the lock service's majority at one instant."""
     store = now.majority.hosts if now.majority and not now.majority.gray else NOBODY
     return Access(_able(run, now, store), _gray(run, now) - now.stopped, store)
 
 
 def _peers(now: Conditions, host: str, *kinds: str) -> Hosts:
+    """Returns the hosts whose link to or from `host` currently has one of these kinds of fault effect."""
     links = (fact for fact in now.facts if fact.kind in kinds and host in (fact.host, fact.peer))
     return frozenset(fact.peer if fact.host == host else fact.host for fact in links)
 
 
 def _gray(run: RunOp, now: Conditions) -> Hosts:
+    """Returns the candidates that are slowed or have a degraded link, but are neither down nor fully isolated."""
     return frozenset(
         host
         for host in set(run.candidates) - now.hosts("down")
@@ -69,6 +80,8 @@ def _gray(run: RunOp, now: Conditions) -> Hosts:
 
 
 def _able(run: RunOp, now: Conditions, store: Hosts) -> Hosts:
+    """Returns the healthy candidates that use a server in `store`, and can reach all of its servers that they use."""
+
     def reaches_store(host: str) -> bool:
         uses = run.ensemble[host].uses
         used = store if uses is None else store.intersection(uses)
@@ -80,7 +93,10 @@ def _able(run: RunOp, now: Conditions, store: Hosts) -> Hosts:
 
 @derived
 def serving(table: Table, faults: View) -> Intervals:
-    """Applies rule 1.  Under the faults that may be active, only the roles that surely held count."""
+    """Returns when the lock service had an undisturbed healthy majority that had converged on a leader.
+
+    `faults` selects certain or possible faults. With possible faults, only the roles that are certain count.
+    """
     if not table.run.voters:
         return ALWAYS
     has_majority = access(table, faults).where(attrgetter("store"))
@@ -88,30 +104,32 @@ def serving(table: Table, faults: View) -> Intervals:
 
 
 @derived
-def possible(table: Table, faults: View) -> Intervals:
-    """Returns when the store serves, and a candidate is able."""
+def failover_possible(table: Table, faults: View) -> Intervals:
+    """Returns when the lock service was serving and at least one candidate was able to acquire the lease."""
     return serving(table, faults) & access(table, faults).where(attrgetter("able"))
 
 
 @derived
-def expected(table: Table) -> Timeline[Hosts]:
-    """Returns who would be able, if the store did as well as verified faults allow.
+def expected_able(table: Table) -> StepFunction[Hosts]:
+    """Returns, over time, the candidates that would be able if the lock service worked as well as the faults allow.
 
-    Something gray in the store explains an outage only if it leaves no majority, or hits the leader.
+    A gray failure in the lock service explains an outage only if it leaves no majority, or affects the leader.
     """
     leaders = table.timeline(["leads"], "recorded", lambda facts: frozenset(fact.host for fact in facts))
     return conditions(table, "sure").combine(leaders, partial(_expected, table.run))
 
 
 def _expected(run: RunOp, now: Conditions, leaders: Hosts) -> Hosts:
-    ignored = [Fact("clock", host) for host in now.voters]  # it explains only the time that it has gained or lost
+    """Returns the candidates that should be able at one instant. `leaders` are the lock service's leaders."""
+    # A skewed clock explains only as much time as it has gained or lost, not a whole outage.
+    ignored = [Fact("clock", host) for host in now.voters]
     now = now.without([*ignored, *(fact for fact in now.facts if fact.kind in UNSIZED and not now.rules.has_sizes)])
-    able, _, store = at_best(run, now)
+    able, _, store = best_possible_access(run, now)
     return NOBODY if leaders & now.within_reach(store) - store else able
 
 
-def at_best(run: RunOp, now: Conditions) -> Access:
-    """Returns the access that there would be if every server of the store ran, unless a fault keeps it down."""
+def best_possible_access(run: RunOp, now: Conditions) -> Access:
+    """Returns the candidates' access if every lock service server were running, unless a fault keeps it down."""
     now = now.without(Fact(kind, host) for host in now.voters for kind in ("absent", "stopped", "recovering"))
     store = now.majority.hosts if now.majority else NOBODY
     return Access(_able(run, now, store), _gray(run, now), store)
@@ -119,7 +137,11 @@ def at_best(run: RunOp, now: Conditions) -> Access:
 
 @derived
 def backoffs(table: Table, faults: View, host: str) -> Intervals:
-    """Applies rule 4.  If there is a store, the cuts of other candidates do not count."""
+    """Returns when a candidate may have been backing off after a partition or an outage of the lock service.
+
+    A backoff lasts as long as the disruption did, up to `BACKOFF_MAX_NS`. If there is a lock service, the partitions of
+    other candidates do not count.
+    """
     near = {host, *(table.run.voters or table.run.candidates)}
     causes = [extent.seen(faults) for fact, extent in table.rows("drops") if {fact.host, fact.peer} <= near]
     causes.append(Intervals(serving(table, faults).gaps(min((op.time for op in table.events[:1]), default=0), FOREVER)))
@@ -134,18 +156,21 @@ def backoffs(table: Table, faults: View, host: str) -> Intervals:
 
 @derived
 def _boots(table: Table, faults: View, host: str) -> list[Op]:
-    """In the harsh reading, a start earns no time if the process before it could have taken over all its life."""
+    """Returns the candidate's `started` ops after which it gets time to boot.
+
+    In the best case (`faults` is "may"), every start counts. In the worst case, a restart does not count if the
+    previous process could have taken over throughout its life.
+    """
     starts = table.by_host("started")[host]
     if faults == "may":
         return starts
-    due = (serving(table, faults) & access(table, faults).where(lambda now: host in now.able)) - table.when(
-        "working"
-    ).may
-    return [*starts[:1], *(op for previous, op in pairwise(starts) if due.gaps(previous.time, op.time))]
+    can_acquire = serving(table, faults) & access(table, faults).where(lambda now: host in now.able)
+    must_take_over = can_acquire - table.when("working").may
+    return [*starts[:1], *(op for previous, op in pairwise(starts) if must_take_over.gaps(previous.time, op.time))]
 
 
 def ready_at(table: Table, faults: View, host: str, since: int) -> int:
-    """Applies rule 5 to a candidate that could have the lease from this time on, in ns."""
+    """Returns when a candidate that could get the lease from `since` on has finished backing off and booting, in ns."""
     retries_at = max([since, *(until for _, until in backoffs(table, faults, host).overlapping(since, since + 1))])
     starts = _boots(table, faults, host)
     position = bisect_right(starts, since, key=attrgetter("latest"))

@@ -1,23 +1,27 @@
-"""Promise `failover`: if a candidate can lead, somebody acts within the bound (docs/checking.md, "failover").
+"""The `failover` guarantee: some candidate takes over within the deadline (docs/checking.md, "failover").
 
-`checker.waits` measures it, in the terms of `checker.leases.access`:
+`checker.waits` measures it, using the definitions in `checker.leases.access`:
 
-    due     from the first act to our shutdown, while the store serves and an able candidate is ready
-    met     when anybody acts, the old holder included
+    required    from the first work report to the final shutdown, while the lock service is serving and an able
+                candidate is ready
+    satisfied   when any candidate works as leader, including the previous holder
 
 The rules:
 
-1.  The clock starts again with each step of a fault that is not small, and each new leader or majority of the store.
-2.  Nothing is due while the last holder is gray, since it may keep the lease without acting.
-3.  The bound grows by what the clocks of that holder and the store had gained or lost when they dated its lease.  Wrong
-    names add the least allowance of any able candidate.
-4.  The mild reading counts every fault that may be active.  It allows two more leases beside a gray rival, which may
-    win and fail to act.  It accuses nobody by a bound that follows from an assumed lease.
-5.  The harsh reading counts only verified faults.  After each step, the store gets the time to boot and converge, and
-    none if it has crashed.  Its waits in one outage, like the candidates', may add up to two bounds and no more.
-6.  Somebody must act in the run's last lease, after the last fault, unless faults prevent it.  Otherwise it is unknown.
+1.  The timer restarts at each step of a fault that is not minor, and whenever the lock service gets a new leader or a
+    new majority.
+2.  Nothing is required while the last holder is degraded, because it may keep the lease without working.
+3.  The deadline is extended by the time that the clocks of that holder and of the lock service had gained or lost when
+    the lease was last renewed. DNS faults add the smallest allowance of any able candidate.
+4.  The best case counts every fault that may be active. It allows two more leases if a rival is degraded, because that
+    rival may win and then fail to work. A deadline that is derived from an assumed lease never fails the run.
+5.  The worst case counts only verified faults. After each step, the lock service gets time to boot and converge, unless
+    it has crashed. Within one outage, its short waits may add up to at most two deadlines, and so may the candidates'.
+6.  Some candidate must work during the run's last lease period and after the last fault, unless faults prevent it.
+    Otherwise the run is inconclusive.
 
-Example: the bound is 15 s.  The store is down from 10 to 30 s, so clients back off until 50 s, and must act by 65 s.
+Example: the deadline is 15 s. The lock service is down from 10 to 30 s, so the candidates may back off until 50 s, and
+one of them must work by 65 s.
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from operator import attrgetter
 
-from onethrone.checker import account
+from onethrone.checker import run_stats
 from onethrone.checker.dns_outages import dns_outage
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.facts import dns, sizes
@@ -37,16 +41,17 @@ from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.leases import figures
-from onethrone.checker.leases.access import access, expected, possible, ready_at
+from onethrone.checker.leases import lease_stats
+from onethrone.checker.leases.access import access, expected_able, failover_possible, ready_at
 from onethrone.checker.leases.allowances import assumed_lease, clock_faults
 from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Reason, Result, format_duration, seconds
-from onethrone.checker.waits import Duty, Wait, measure
+from onethrone.checker.waits import Duty, DutyWait, measure
 from onethrone.checker.wording import Phrases
 
 GRAY_RIVAL_LEASES = 2
+"""The extra time, in leases, that the best case allows while a degraded candidate may win the lease."""
 
 GRAY_RIVAL = Reason("uncertain", "a candidate may have acquired the lease while a fault kept it from working")
 INTERRUPTED = Reason("uncertain", "faults came so often that no uninterrupted wait exceeded the failover deadline")
@@ -56,30 +61,30 @@ NO_STORE = Reason(
 
 
 def check(table: Table) -> Result:
-    """Judges the times in which nobody acted."""
+    """Checks that every period without a working leader ended within the failover deadline, where that was possible."""
     lease, work_reports, findings = lease_of(table), table.ops("act"), Findings(table, GUARANTEE.name)
-    mild: list[Duty] = []
-    harsh: list[Duty] = []
-    for since, until in figures.outages(table):
+    best_case: list[Duty] = []
+    worst_case: list[Duty] = []
+    for since, until in lease_stats.outages(table):
         position = bisect_left(work_reports, since, key=attrgetter("time"))
         last = work_reports[max(0, position - 1)]
         next_error_ns = sum(report.time_error or 0 for report in work_reports[position : position + 1])
         widest = (since - (last.time_error or 0), min(until + next_error_ns, table.shutdown_at))
         if widest[1] - widest[0] > min(lease.pace_ns, lease.failover_deadline_ns):
             for span in table.when("working").may.gaps(since, until):
-                mild += _mild_duties(table, last, *span)
-            harsh += [*_harsh_duties(table, last, *widest), *_duties_of_store(table, since, until)]
-    measured = measure(table, mild, harsh)
+                best_case += _best_case_duties(table, last, *span)
+            worst_case += [*_worst_case_duties(table, last, *widest), *_duties_of_store(table, since, until)]
+    measured = measure(table, best_case, worst_case)
     for wait in measured.overdue:
         _report_violation(table, findings, wait)
     stats = {
         "deadline_s": seconds(lease.failover_deadline_ns),
         "longest_wait_s": measured.longest_s,
-        **figures.stats(table),
+        **lease_stats.stats(table),
     }
     reasons = [*measured.reasons("had no working leader"), *_missing_recovery(table)]
-    result = findings.result(stats, reasons, "" if has_moved(table) else NEVER_MOVED)
-    for span in (span for span in figures.outages(table) if span[1] - span[0] > lease.failover_deadline_ns):
+    result = findings.result(stats, reasons, None if has_moved(table) else NEVER_MOVED)
+    for span in (span for span in lease_stats.outages(table) if span[1] - span[0] > lease.failover_deadline_ns):
         faults = dns.causes(table, table.run.ensemble, *span)
         result.dns_outages += dns_outage(
             GUARANTEE.name, FAILOVER_TIMEOUT.code, "no candidate worked as leader", [], faults, span
@@ -87,11 +92,14 @@ def check(table: Table) -> Result:
     return result
 
 
-# ---- the two readings ------------------------------------------------------------------------------------------------
+# ---- best case and worst case ----------------------------------------------------------------------------------------
 
 
-def _mild_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Duty]:
-    """Applies rule 4 to the outage that follows the act `last`.  Times are in ns."""
+def _best_case_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Duty]:
+    """Yields the best-case duties to take over during an outage, in ns, that follows the work report `last`.
+
+    A degraded rival extends the deadline. A duty is uncertain if its deadline is derived from an assumed lease.
+    """
     lease = lease_of(table)
     for duty in _duties(table, "may", last, since, until):
         rival_ns = GRAY_RIVAL_LEASES * lease.duration_ns if _gray(table, "may", duty.since) else 0
@@ -100,15 +108,18 @@ def _mild_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Dut
         yield duty._replace(deadline_ns=duty.deadline_ns + rival_ns, uncertainties=uncertainties)
 
 
-def _harsh_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Duty]:
-    """Applies rule 5 to the candidates."""
+def _worst_case_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Duty]:
+    """Yields the candidates' worst-case duties to take over during an outage, in ns, after the work report `last`.
+
+    The final duty limits the sum of the short waits to two deadlines, so that frequent faults cannot hide a long
+    outage.
+    """
     duties, deadline_ns = list(_duties(table, "sure", last, since, until)), lease_of(table).failover_deadline_ns
     for duty in duties:
-        yield (
-            duty._replace(uncertainties=[Uncertainty(GRAY_RIVAL, ("wait",))])
-            if _gray(table, "sure", duty.since)
-            else duty
-        )
+        if _gray(table, "sure", duty.since):
+            yield duty._replace(uncertainties=[Uncertainty(GRAY_RIVAL, ("wait",))])
+        else:
+            yield duty
     short = Intervals((duty.since, duty.until) for duty in duties if duty.until - duty.since <= deadline_ns)
     between, uncertainties = Intervals(short.gaps(since, until)), [Uncertainty(INTERRUPTED, ("wait",))]
     yield Duty(
@@ -117,7 +128,10 @@ def _harsh_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Du
 
 
 def _duties_of_store(table: Table, since: int, until: int) -> Iterator[Duty]:
-    """Applies rule 5 to the store."""
+    """Yields the lock service's worst-case duties to become available again during an outage, in ns.
+
+    After each fault step it gets time to boot and converge, unless one of its servers has crashed.
+    """
     run, failover_deadline_ns = table.run, lease_of(table).failover_deadline_ns
     steps, own_ns = _steps(table, "sure").gaps(since, until), run.boot_deadline_ns + run.convergence_ns
     short = Intervals(span for span in steps if span[1] - span[0] <= max(own_ns, failover_deadline_ns)) & _store_is_due(
@@ -137,21 +151,26 @@ def _duties_of_store(table: Table, since: int, until: int) -> Iterator[Duty]:
             if table.when("crashed", of=frozenset(run.voters)).may.overlapping(start, end):
                 yield Duty(frozenset(run.ensemble), start, end, failover_deadline_ns)
             elif end - start > failover_deadline_ns:
-                error_ns = sum(one.error_ns(end) for one in clock_faults(table, [], start, end) if one.is_known)
+                error_ns = sum(skew.error_ns(end) for skew in clock_faults(table, [], start, end) if skew.is_known)
                 yield Duty(frozenset(run.ensemble), start, back_at, own_ns + error_ns, uncertainties=uncertainties)
 
 
 @derived
 def _store_is_due(table: Table) -> Intervals:
-    return expected(table).where() - possible(table, "sure") - table.when("unanswered").may
+    """Returns when the lock service was not serving any candidate, although the verified faults allowed it to."""
+    return expected_able(table).where() - failover_possible(table, "sure") - table.when("unanswered").may
 
 
 def _duties(table: Table, faults: View, last: Op, since: int, until: int) -> Iterator[Duty]:
-    """Applies rules 1 to 3."""
+    """Yields a duty for each uninterrupted part of an outage, in ns, in which a candidate was ready to take over.
+
+    `last` is the last work report before the outage. Nothing is required while its candidate is degraded. `faults`
+    selects certain or possible faults.
+    """
     run, lease = table.run, lease_of(table)
     clocks = clock_faults(table, [str(last.process)], last.time - lease.duration_ns, last.time)
     deadline_ns = lease.failover_deadline_ns + sum(
-        one.error_ns(last.time) for one in clocks if one.is_known or faults == "may"
+        skew.error_ns(last.time) for skew in clocks if skew.is_known or faults == "may"
     )
     for span in _undisturbed(table, faults).within(since, until):
         for start, end, now in access(table, faults).within(*span):
@@ -163,20 +182,23 @@ def _duties(table: Table, faults: View, last: Op, since: int, until: int) -> Ite
 
 
 def _gray(table: Table, faults: View, time: int) -> frozenset[str]:
-    """A gray candidate that only may be down or cut off may still be gray."""
+    """Returns the degraded candidates at `time`, including those that are only possibly down or isolated as well."""
     return access(table, faults).at(time).gray | access(table, "sure").at(time).gray
 
 
 @derived
 def _undisturbed(table: Table, faults: View) -> Intervals:
-    """When a takeover is possible, with a gap wherever rule 1 starts the clock again."""
+    """Returns when a failover was possible, with a gap at each fault step and each election in the lock service.
+
+    The gaps restart the timer.
+    """
     elections = Intervals((since - 1, since) for _, extent in table.rows("leads") for since, _ in extent.recorded)
-    return possible(table, faults) - _steps(table, faults) - elections
+    return failover_possible(table, faults) - _steps(table, faults) - elections
 
 
 @derived
 def _steps(table: Table, faults: View) -> Intervals:
-    """The instant before each op of a fault that is not small."""
+    """Returns the instant before each start, change or stop op of a fault that is not minor."""
     return Intervals(
         (op.time - 1, op.time)
         for fault in table.faults
@@ -189,9 +211,9 @@ def _steps(table: Table, faults: View) -> Intervals:
 
 
 def _missing_recovery(table: Table) -> Iterator[Reason]:
-    """Applies rule 6."""
+    """Yields a reason if no candidate worked in the run's last lease period after the last fault, but one could."""
     ended_at = table.shutdown_at
-    if table.ops("act") and ended_at < FOREVER and expected(table).at(ended_at - 1):
+    if table.ops("act") and ended_at < FOREVER and expected_able(table).at(ended_at - 1):
         worked_at = max(report.time for report in table.ops("act"))
         steps = (op.time for fault in table.faults for op in fault.ops if op.time <= ended_at)
         if worked_at < max([ended_at - lease_of(table).duration_ns, *steps]):
@@ -201,16 +223,19 @@ def _missing_recovery(table: Table) -> Iterator[Reason]:
             yield Reason("no-recovery", message)
 
 
-def _report_violation(table: Table, findings: Findings, wait: Wait) -> None:
+def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
+    """Adds a `failover-timeout` finding for an overdue wait, naming the candidates that could have taken over."""
     able, last = access(table, "may").at(wait.since).able, last_until(table.ops("act"), wait.since)
     message = (
         f"no candidate worked as leader for {seconds(wait.until - wait.since)} s starting at {seconds(wait.since)} s "
         f"({wait.describe_deadline()}), although {join_with_and(sorted(able, key=table.run.sid))} "
         f"{'could reach the lock service' if table.run.voters else 'could have taken over'}"
     )
-    ops = [table.ops_around(wait.since, wait.until)[0], *([last.index] if last else [])]
+    ops = [table.ops_around(wait.since, wait.until)[0]]
+    if last:
+        ops.append(last.index)
     outage_s = seconds(
-        sum(until - since for since, until in figures.outages(table).overlapping(wait.since, wait.until))
+        sum(until - since for since, until in lease_stats.outages(table).overlapping(wait.since, wait.until))
     )
     findings.add_wait(
         FAILOVER_TIMEOUT, message, ops, wait._replace(duty=wait.duty._replace(hosts=able)), outage_s=outage_s
@@ -220,10 +245,13 @@ def _report_violation(table: Table, findings: Findings, wait: Wait) -> None:
 # ---- the declaration -------------------------------------------------------------------------------------------------
 
 
-def _impact(of: Phrases) -> str:
-    """The whole outage, as the lanes show it.  Only `duration_s` of it counted against the bound."""
-    outage_s = of.worst.numbers.get("outage_s")
-    return f"No candidate took over for {format_duration(outage_s) if outage_s else of.duration}"
+def _impact(phrases: Phrases) -> str:
+    """Returns the impact sentence of a missed failover, without a period.
+
+    It gives the length of the whole outage, as the timeline shows it, and not only the part that counted as waiting.
+    """
+    outage_s = phrases.worst.numbers.get("outage_s")
+    return f"No candidate took over for {format_duration(outage_s) if outage_s else phrases.duration}"
 
 
 FAILOVER_TIMEOUT = ViolationType(
@@ -248,7 +276,7 @@ GUARANTEE = Guarantee(
         "holder_changes": "leader changes",
         "holder_change_times_s": "time without a leader before each leader change",
         "longest_wait_s": "longest time counted against the deadline",
-        **account.LABELS,
+        **run_stats.LABELS,
         "led_s": "time with a leader",
         "waiting_s": "time waiting for a failover",
         "faulted_s": "time when faults made a failover impossible",

@@ -1,24 +1,25 @@
-"""Divides each candidate's acts into leaderships.
+"""Divides each candidate's work reports into leaderships.
 
-A leadership is one time as the leader, as far as the candidate's own lines show it.  It is *announced* if it has a
-`lead` or a token.  A *silence* is a gap between two acts that is longer than the lease's pace.  A leadership ends:
+A leadership is one continuous period as leader, as far as the candidate's own output shows. It is *announced* if it has
+a `lead` line or a fencing token. A *silence* is a gap between two work reports that is longer than the lease's pace.
+A leadership ends:
 
-1.  At a `lead`, a `want` or another token.
-2.  If acts are probed, at any silence.  Otherwise at a restart, and by the next two rules.
-3.  At a silence longer than the lease, unless it is announced.  A volatile store's token does not count for that.
-4.  At a silence in which a newer rival has its last act, unless it is announced.  If that rival also began in the
-    silence, it is `unclear` whether the lead was ever given up.
+1.  At a `lead` line, a `want` line or a different token.
+2.  At any silence, if work is observed by a probe. Otherwise at a restart, and by the next two rules.
+3.  At a silence longer than the lease, unless it is announced. A token from a volatile lock service does not count.
+4.  At a silence that contains the last work report of a newer rival, unless it is announced. If that rival also began
+    during the silence, it is `unclear` whether the candidate ever gave up leadership.
 
-An act is dated by a window, so a leadership has a part that is sure:
+The time of each unit of work is only known to lie within a window, so only part of a leadership is certain:
 
-    windows of its acts    |--------|--|--|--|--|------------|        the last one spans a pause
-    surely in progress            begun ====== lasted
+    windows of its work reports   |--------|--|--|--|--|------------|        the last one spans a pause
+    certainly in progress                begun ====== lasted
 
-Example: A acts, falls silent for longer than its lease of 4 s, and acts again.
+Example: A works, is silent for longer than its lease of 4 s, and works again.
 
     >>> from onethrone.checker.schema import WorkReport
-    >>> acts = [Op(i, s * 10**9, "A", "info", "act", WorkReport(10**9)) for i, s in enumerate([1, 2, 3, 9, 10])]
-    >>> [len(leadership.work_reports) for leadership in leaderships_of(LeaseTerms("etcd", 4, 6, 4), acts)]
+    >>> ops = [Op(i, s * 10**9, "A", "info", "act", WorkReport(10**9)) for i, s in enumerate([1, 2, 3, 9, 10])]
+    >>> [len(leadership.work_reports) for leadership in leaderships_of(LeaseTerms("etcd", 4, 6, 4), ops)]
     [3, 2]
 """
 
@@ -38,54 +39,54 @@ from onethrone.checker.schema import LeaseTerms
 
 NEVER_MOVED = "leadership never moved from one candidate to another"
 SILENCE_NS = 1_000_000_000
-"""The longest time between two acts that is always shown as acting.  A slow candidate gets twice its usual pace."""
+"""Gaps between work reports up to this long are displayed as work. A slow candidate gets twice its usual pace."""
 
 
 @dataclass(eq=False)
-class Leadership:
-    """Consecutive acts of one candidate as the leader.  Times are nanoseconds of the run."""
+class CandidateLeadership:
+    """One continuous period in which a candidate worked as leader. Times are in ns since the start of the run."""
 
     host: str
     work_reports: list[Op]
     position: int
-    """The position of its first act among the sorted ops."""
+    """The position of its first work report among the sorted ops."""
     token: int | None = None
     lead: Op | None = None
-    """The `lead` that announced it."""
+    """The `lead` op that announced this leadership, if any."""
     asked: Op | None = None
-    """The host's last `want` or `started` before it."""
-    claims: int = 0
-    """How often its host has reported `lead` or has started, before its first act."""
+    """The host's last `want` or `started` op before this leadership, which is when it started competing."""
+    fresh_starts: int = 0
+    """How many `lead` and `started` ops the host had before this leadership's first work report."""
     resumed: bool = False
-    """Whether no line and no restart marked its beginning.  Its first act may then end the leadership before."""
-    unclear: Leadership | None = field(default=None, repr=False)
-    """A rival's leadership that lay within the short silence before this one, which may therefore not be new."""
+    """Whether no line or restart marked the start. The first work report may then belong to the previous leadership."""
+    unclear: CandidateLeadership | None = field(default=None, repr=False)
+    """A rival's leadership within the short silence before this one. The two may really have overlapped."""
 
     @cached_property
     def begun(self) -> int:
-        """The time by which it had surely begun."""
+        """The time by which the leadership had certainly begun."""
         return min(report.latest for report in self.work_reports)
 
     @cached_property
     def lasted(self) -> int:
-        """The time until which it surely lasted."""
+        """The time until which the leadership certainly lasted."""
         return max(map(earliest, self.work_reports))
 
     @property
     def announced(self) -> bool:
-        """Whether its program says when a leadership begins, so that a silence does not end this one."""
+        """Whether the candidate marked this leadership with a `lead` line or a token, so a silence does not end it."""
         return self.lead is not None or self.token is not None
 
 
 @derived
-def leaderships(table: Table) -> list[Leadership]:
+def leaderships(table: Table) -> list[CandidateLeadership]:
     """Returns the leaderships of a run, in the order in which they had begun."""
     return leaderships_of(lease_of(table), table.ops("act", "lead", "want", "started", "stopped"))
 
 
 @derived
 def working(table: Table, host: str) -> Intervals:
-    """Returns when a candidate was seen to act, as its lane shows it.  No verdict depends on this."""
+    """Returns when a candidate was seen working as leader, as the timeline displays it. No verdict depends on this."""
     work_reports = table.by_host("act")[host]
     paces_ns = [
         (report.time - last.time) // (report.value.folded + 1)
@@ -100,49 +101,65 @@ def working(table: Table, host: str) -> Intervals:
 
 
 def has_moved(table: Table) -> bool:
-    """Whether two candidates acted before our shutdown."""
-    return len({one.host for one in leaderships(table) if one.work_reports[0].time < table.shutdown_at}) > 1
+    """Returns True if at least two different candidates worked as leader before the final shutdown."""
+    return (
+        len(
+            {
+                leadership.host
+                for leadership in leaderships(table)
+                if leadership.work_reports[0].time < table.shutdown_at
+            }
+        )
+        > 1
+    )
 
 
-def leaderships_of(lease: LeaseTerms, ops: Sequence[Op]) -> list[Leadership]:
-    """Returns the same from the candidates' sorted, parsed ops alone."""
+def leaderships_of(lease: LeaseTerms, ops: Sequence[Op]) -> list[CandidateLeadership]:
+    """Divides the candidates' sorted, parsed ops into leaderships, ordered by when they began. It needs no table."""
     positions = {op.index: position for position, op in enumerate(ops)}
     hosts = dict.fromkeys(str(op.process) for op in ops)
-    parts = [one for host in hosts for one in _by_own_lines(host, ops, lease)]
+    parts = [leadership for host in hosts for leadership in _by_own_lines(host, ops, lease)]
     if not lease.probed:
         by_end = sorted(parts, key=_last_time)
         parts = [part for whole in parts for part in _divide(whole, by_end, positions, lease)]
     return sorted(parts, key=lambda leadership: (leadership.begun, leadership.position))
 
 
-def _last_time(leadership: Leadership) -> int:
+def _last_time(leadership: CandidateLeadership) -> int:
+    """Returns the time of a leadership's last work report, in ns."""
     return leadership.work_reports[-1].time
 
 
 def _silence_ns(previous: Op, report: Op, lease: LeaseTerms) -> int:
-    """The length of the silence between two consecutive acts of a host; 0 if there is none."""
+    """Returns the gap between a host's consecutive work reports if it is long enough to be a silence, or else 0."""
     gap_ns = report.time - previous.time
     return gap_ns if not report.value.folded and gap_ns > lease.pace_ns else 0
 
 
-def _by_own_lines(host: str, ops: Sequence[Op], lease: LeaseTerms) -> list[Leadership]:
-    """Applies rules 1 to 3."""
-    own: list[Leadership] = []
+def _by_own_lines(host: str, ops: Sequence[Op], lease: LeaseTerms) -> list[CandidateLeadership]:
+    """Divides one host's work reports into leaderships, using only that host's own ops.
+
+    A leadership ends at a `lead`, a `want`, a restart, a new token or a long silence.
+    """
+    own: list[CandidateLeadership] = []
     lead: Op | None = None
     asked: Op | None = None
-    claims, has_ended = 0, True
+    fresh_starts, has_ended = 0, True
     for position, op in enumerate(ops):
         if op.process != host or (lease.probed and op.f in ("started", "stopped")):
             continue
         if op.f != "act":
             has_ended = True
-            lead = op if op.f == "lead" else lead
-            asked = op if op.f in ("want", "started") else asked
-            claims += 1 if op.f in ("lead", "started") else 0
+            if op.f == "lead":
+                lead = op
+            if op.f in ("want", "started"):
+                asked = op
+            if op.f in ("lead", "started"):
+                fresh_starts += 1
             continue
         if has_ended or not _continues(own[-1], op, lease):
             token = lead.value.token if lead else None
-            own.append(Leadership(host, [], position, token, lead, asked, claims, resumed=not has_ended))
+            own.append(CandidateLeadership(host, [], position, token, lead, asked, fresh_starts, resumed=not has_ended))
             has_ended, lead = False, None
         own[-1].work_reports.append(op)
         if op.value.token is not None:
@@ -150,30 +167,35 @@ def _by_own_lines(host: str, ops: Sequence[Op], lease: LeaseTerms) -> list[Leade
     return own
 
 
-def _continues(leadership: Leadership, report: Op, lease: LeaseTerms) -> bool:
+def _continues(leadership: CandidateLeadership, report: Op, lease: LeaseTerms) -> bool:
+    """Returns True if a work report belongs to this leadership: no new token or long silence separates them."""
     if None not in (leadership.token, report.value.token) and leadership.token != report.value.token:
         return False
     silence_ns = _silence_ns(leadership.work_reports[-1], report, lease)
     if lease.probed:
         return not silence_ns
-    # A store that forgets may issue the same token again, so its token does not show that a leadership goes on.
+    # A volatile lock service may issue the same token again, so its token does not show that a leadership continues.
     announced = leadership.lead is not None if lease.volatile else leadership.announced
     return announced or silence_ns <= lease.duration_ns
 
 
 def _divide(
-    leadership: Leadership, by_end: list[Leadership], positions: dict[int, int], lease: LeaseTerms
-) -> list[Leadership]:
-    """Applies rule 4.  After a first act that may be a late line, any rival counts."""
+    leadership: CandidateLeadership, by_end: list[CandidateLeadership], positions: dict[int, int], lease: LeaseTerms
+) -> list[CandidateLeadership]:
+    """Splits an unannounced leadership at each silence in which a newer rival's leadership ended.
+
+    After a first work report that may be a late line of an earlier leadership, an older rival counts too. `by_end` has
+    all leaderships sorted by their last work report, and `positions` maps op indexes to positions among the sorted ops.
+    """
     if leadership.announced:
         return [leadership]
     parts = [
-        Leadership(
+        CandidateLeadership(
             leadership.host,
             leadership.work_reports[:1],
             leadership.position,
             asked=leadership.asked,
-            claims=leadership.claims,
+            fresh_starts=leadership.fresh_starts,
         )
     ]
     for previous, report in pairwise(leadership.work_reports):
@@ -186,7 +208,13 @@ def _divide(
                     (rival for rival in rivals if previous.time < rival.work_reports[0].time < report.time), None
                 )
                 parts.append(
-                    Leadership(leadership.host, [], positions[report.index], claims=leadership.claims, unclear=within)
+                    CandidateLeadership(
+                        leadership.host,
+                        [],
+                        positions[report.index],
+                        fresh_starts=leadership.fresh_starts,
+                        unclear=within,
+                    )
                 )
         parts[-1].work_reports.append(report)
     return parts

@@ -1,13 +1,14 @@
-"""Promise `lease-expiry`: a leader that is cut off stops within its lease (docs/checking.md, "lease-expiry").
+"""The `lease-expiry` guarantee: an isolated leader stops before its lease expires (docs/checking.md, "lease-expiry").
 
-A candidate that reaches no server of the store cannot renew its lease.  One lease later it must have stopped, whether
-or not a rival has taken over.  So this promise finds on every cut what `mutual-exclusion` finds only when a rival is
-quick.  The time from the expiry to its last sure act within the cut is judged by `checker.leases.allowances`.  A lease
-that is only assumed accuses nobody.
+A candidate that cannot reach any server of the lock service cannot renew its lease. One lease later it must have
+stopped working, whether or not a rival has taken over. So this guarantee finds in every partition what
+`mutual-exclusion` only finds if a rival is quick. `checker.leases.allowances` decides whether faults explain the time
+from the expiry to the last certain work within the partition. If the lease duration is only assumed, a finding is
+inconclusive.
 
-    cut off    |------------------------------------|
-    lease      |<------------->| expiry
-    acts     | | | | | | | | | | | | |              late by the last three
+    isolated     |------------------------------------|
+    lease        |<------------->| expiry
+    ACT lines  | | | | | | | | | | | | |              the last three are too late
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.leases.allowances import allowance_for, assumed_lease
-from onethrone.checker.results import Result, Violation, format_duration, seconds
+from onethrone.checker.results import Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.wording import GuaranteeSummary, name_servers
 
 
 def check(table: Table) -> Result:
-    """Judges each cut that surely outlasted the lease."""
+    """Checks that a candidate stopped working in time whenever it was certainly isolated for longer than the lease."""
     lease, findings = lease_of(table), Findings(table, GUARANTEE.name, rests_on_timing=True)
     isolated_leaders, longest_ns = 0, 0
     for fact, extent in table.rows("isolated"):
@@ -38,12 +39,15 @@ def check(table: Table) -> Result:
             longest_ns = max(longest_ns, _check_isolation(table, findings, fact.host, isolated_at, healed))
     stats = {"isolated_leaders": isolated_leaders, "longest_late_s": seconds(longest_ns)}
     return findings.result(
-        stats, untested="" if isolated_leaders else "no leader was isolated for longer than its lease"
+        stats, untested=None if isolated_leaders else "no leader was isolated for longer than its lease"
     )
 
 
 def _check_isolation(table: Table, findings: Findings, host: str, isolated_at: int, healed: int) -> int:
-    """Returns for how long the host acted too late, in ns; 0 if that is excused."""
+    """Adds a finding if an isolated host worked after its lease had expired, and returns by how long, in ns.
+
+    Returns 0 without a finding if the host stopped in time, or if faults certainly explain the late work.
+    """
     lease = lease_of(table)
     expiry = isolated_at + lease.duration_ns
     until, index = max(_certain_work_reports(table.by_host("act")[host], isolated_at, healed), default=(isolated_at, 0))
@@ -65,7 +69,7 @@ def _check_isolation(table: Table, findings: Findings, host: str, isolated_at: i
 
 
 def _certain_work_reports(work_reports: Sequence[Op], isolated_at: int, healed: int) -> Iterator[tuple[int, int]]:
-    """Yields times, in ns, after which a host surely acted before the heal, each with the op that shows it."""
+    """Yields (time, op index) for each proof that an isolated host worked at or after that time and before `healed`."""
     for position in range(bisect_right(work_reports, isolated_at, key=attrgetter("time")), len(work_reports)):
         report = work_reports[position]
         if report.latest <= healed:
@@ -79,13 +83,14 @@ def _certain_work_reports(work_reports: Sequence[Op], isolated_at: int, healed: 
 # ---- the declaration -------------------------------------------------------------------------------------------------
 
 
-def _worked_late(violation: Violation) -> str:
+def _worked_late(violation: ViolationRecord) -> str:
+    """Returns a sentence, without a period, about how long a candidate worked after its lease had expired."""
     late = format_duration(violation.numbers.get("late_s", 0))
     return f"{name_servers(violation.servers)} was still working as leader {late} after its lease had expired"
 
 
 def _remark(summary: GuaranteeSummary) -> str:
-    """A sentence on acts after the lease's expiry, if they are no violation and led to no overlap; or nothing."""
+    """Returns a sentence about work after expiry if the guarantee is not enforced and there was no overlap, or ""."""
     result = summary.result
     if result.checked or not result.violations or summary.results["mutual-exclusion"].violations:
         return ""
@@ -110,7 +115,7 @@ GUARANTEE = Guarantee(
     election=THROUGH_LEASE,
     violation_types=(WORKED_AFTER_EXPIRY,),
     opt_in=True,
-    warns_if_unenforced=lambda _: False,  # many leaders are meant to go on without their store
+    warns_if_unenforced=lambda _: False,  # many leaders are meant to keep working without their lock service
     stat_labels={
         "isolated_leaders": "leaders isolated for longer than the lease",
         "longest_late_s": "longest time working after the lease expired",

@@ -1,23 +1,25 @@
-"""Promise `mutual-exclusion`: no two candidates act at once (docs/checking.md, "mutual-exclusion").
+"""The `mutual-exclusion` guarantee: only one candidate works at a time (docs/checking.md, "mutual-exclusion").
 
-Two leaderships overlap if each had surely begun before the other surely ended.  No error of dating can fake that:
+Two leaderships overlap if each had certainly begun before the other certainly ended. No timestamp error can fake that:
 
     A    begun |=========================| lasted
     B                begun |==========================| lasted
     overlap                |<----------->|
 
-A leadership may go on through a silence, so the length that we report counts only the *spans* in which both acted.
-An overlap within the tolerance is only counted.  One that `checker.leases.allowances` covers is a *limit*, unless
-the run is `strict`.  Any other is a violation.  Both need all lines of the two, since a `lead` may be among them.
-Callbacks that say "I stopped" play no part: in most bugs of this kind, none comes in time.
+A leadership can continue through a silence, so the reported length counts only the *spans* in which both candidates
+worked. An overlap within the tolerance is only counted. An overlap that `checker.leases.allowances` explains is a
+*limit* of leases, unless the run is `strict`. Any other overlap is a violation. Both conclusions require that no line
+of the two candidates is missing, because it could be a `lead`. Callbacks that report "I stopped" are not used, because
+in most bugs of this kind they come too late.
 
-These neither prove an overlap nor rule one out, so they make the promise unknown:
+These cases neither prove an overlap nor rule one out, so they make the guarantee inconclusive:
 
-1.  A last act whose line came after a rival had begun, without an excuse.  Perhaps only the line was held up.
-2.  Candidates that do not announce their leaderships, and seem to act together before any fault.  They may take turns,
-    so no overlap of such leaderships is judged.
-3.  Overlaps that only short stalls excuse, each within a lease of the last, for over half a lease.  They may be one.
-4.  A leadership that is `unclear`, and a run in which no leadership surely lasted for any time.
+1.  A leader's last ACT line came after a rival had begun, and no fault explains it. Perhaps only the line was delayed.
+2.  Candidates that do not announce their leaderships seem to work at the same time before any fault. They may be taking
+    turns, so no overlap of such leaderships is checked.
+3.  Overlaps that only short stalls explain follow each other within a lease, for more than half a lease in total. They
+    may be one long overlap.
+4.  A leadership is `unclear`, or no leadership in the run certainly lasted for any length of time.
 """
 
 from __future__ import annotations
@@ -36,10 +38,18 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.leases.allowances import ALLOWANCES, Allowance, allowance_for
-from onethrone.checker.leases.leaderships import NEVER_MOVED, Leadership, has_moved, leaderships, working
+from onethrone.checker.leases.allowances import ALLOWANCES, LeaseAllowance, allowance_for
+from onethrone.checker.leases.leaderships import NEVER_MOVED, CandidateLeadership, has_moved, leaderships, working
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violation, format_age, format_duration, seconds
+from onethrone.checker.results import (
+    VIOLATIONS_MAX,
+    Reason,
+    Result,
+    ViolationRecord,
+    format_age,
+    format_duration,
+    seconds,
+)
 from onethrone.checker.wording import GuaranteeSummary
 
 LINE_DELAY_NS = 200_000_000
@@ -52,10 +62,10 @@ HOW_TO_TAKE_TURNS = "print LEAD each time you acquire the lock, and print ACT at
 
 @dataclass
 class Overlap:
-    """A time in which two leaderships were surely both in progress, in nanoseconds of the run."""
+    """A period in which two leaderships were certainly both in progress, in ns since the start of the run."""
 
-    older: Leadership
-    newer: Leadership
+    older: CandidateLeadership
+    newer: CandidateLeadership
     since: int
     until: int
 
@@ -66,13 +76,13 @@ class Overlap:
 
     @property
     def may_be_turns(self) -> bool:
-        """Whether quick turns would look the same, since neither says when a leadership begins."""
+        """Whether the candidates may just be taking turns quickly, because neither announces its leaderships."""
         return not (self.older.announced or self.newer.announced)
 
 
 @derived
 def overlaps(table: Table) -> list[Overlap]:
-    """Returns the overlaps by time.  One that continues another is joined to it, as when a token keeps changing."""
+    """Returns all overlaps by time. Consecutive overlaps of the same two hosts are merged, as when a token changes."""
     joined: list[Overlap] = []
     last: dict[tuple[str, ...], tuple[Overlap, Overlap]] = {}
     for part in sorted(_pairs(leaderships(table)), key=lambda overlap: (overlap.since, overlap.until)):
@@ -87,8 +97,12 @@ def overlaps(table: Table) -> list[Overlap]:
     return joined
 
 
-def _pairs(leaderships: Sequence[Leadership]) -> Iterator[Overlap]:
-    lasting: list[Leadership] = []
+def _pairs(leaderships: Sequence[CandidateLeadership]) -> Iterator[Overlap]:
+    """Yields an overlap for each pair of leaderships on different hosts that were certainly in progress together.
+
+    `leaderships` must be sorted by when they began.
+    """
+    lasting: list[CandidateLeadership] = []
     for newer in leaderships:
         lasting = [older for older in lasting if older.lasted > newer.begun]
         for older in lasting:
@@ -98,7 +112,7 @@ def _pairs(leaderships: Sequence[Leadership]) -> Iterator[Overlap]:
 
 
 def check(table: Table) -> Result:
-    """Judges the overlaps, and lists those that are limits."""
+    """Checks that no two candidates worked at once. Overlaps that no lease could prevent go into `Result.limits`."""
     lease, findings = lease_of(table), Findings(table, GUARANTEE.name, rests_on_timing=True)
     turns, limits = _uncertainty_about_turns(table), []
     for overlap, allowance in _suspects(table):
@@ -114,12 +128,13 @@ def check(table: Table) -> Result:
             findings.append(finding, ("presence", "absence"), None if lease.strict else allowance.uncertainty)
     late_work_reports = () if findings.count else _uncertainties_about_late_reports(table)
     reasons = [turns] if turns else [*_uncertainties(leaderships(table)), *late_work_reports]
-    result = findings.result(_stats(table, limits), reasons, "" if has_moved(table) else NEVER_MOVED)
+    result = findings.result(_stats(table, limits), reasons, None if has_moved(table) else NEVER_MOVED)
     result.limits = limits[:VIOLATIONS_MAX]
     return result
 
 
-def _stats(table: Table, limits: Sequence[Violation]) -> dict[str, float]:
+def _stats(table: Table, limits: Sequence[ViolationRecord]) -> dict[str, float]:
+    """Returns the counts of work reports, leaderships and overlaps, and the longest overlap, for `Result.stats`."""
     stats = {
         "work_reports": sum(1 + report.value.folded for report in table.ops("act")),
         "tenures": len(leaderships(table)),
@@ -134,15 +149,22 @@ def _stats(table: Table, limits: Sequence[Violation]) -> dict[str, float]:
 
 
 @derived
-def _suspects(table: Table) -> list[tuple[Overlap, Allowance]]:
-    """Judges each overlap that exceeds the tolerance, and applies rule 3."""
+def _suspects(table: Table) -> list[tuple[Overlap, LeaseAllowance]]:
+    """Returns each overlap that exceeds the tolerance, with whether faults explain it.
+
+    If a chain of overlaps that only short stalls explain lasts for more than half a lease, the explanation is
+    uncertain.
+    """
     lease, suspects = lease_of(table), []
     chains: dict[tuple[str, ...], tuple[int, int]] = {}
-    for overlap in (one for one in overlaps(table) if one.until - one.since > lease.tolerance_ns):
+    for overlap in overlaps(table):
+        if overlap.until - overlap.since <= lease.tolerance_ns:
+            continue
         allowance = allowance_for(table, overlap.hosts, overlap.since, overlap.until)
         if allowance.explained_by == "stalled":
             began, ended = chains.get(overlap.hosts, (-FOREVER, -FOREVER))
-            began = began if overlap.since - ended <= lease.duration_ns else overlap.since
+            if overlap.since - ended > lease.duration_ns:
+                began = overlap.since
             chains[overlap.hosts] = (began, overlap.until)
             if overlap.until - began > lease.tolerance_ns + lease.duration_ns // 2:
                 allowance = allowance._replace(uncertainty=BROKEN_UP)
@@ -151,14 +173,21 @@ def _suspects(table: Table) -> list[tuple[Overlap, Allowance]]:
 
 
 def _uncertainty_about_turns(table: Table) -> Reason | None:
-    """Applies rule 2."""
+    """Returns a reason if two candidates seemed to lead together before any fault, but may be taking turns.
+
+    Returns None if that did not happen, or if work is observed by a probe.
+    """
     lease, first_fault_at = lease_of(table), table.faults[0].since if table.faults else FOREVER
     alternations = [
         (overlap.since, overlap.hosts)
         for overlap, allowance in _suspects(table)
         if overlap.may_be_turns and (allowance.explained_by is None or lease.strict)
     ]
-    alternations += [(one.begun, (one.host, one.unclear.host)) for one in leaderships(table) if one.unclear]
+    alternations += [
+        (leadership.begun, (leadership.host, leadership.unclear.host))
+        for leadership in leaderships(table)
+        if leadership.unclear
+    ]
     if lease.probed or not alternations or min(alternations)[0] >= first_fault_at:
         return None
     hosts = tuple(sorted(min(alternations)[1]))
@@ -170,10 +199,10 @@ def _uncertainty_about_turns(table: Table) -> Reason | None:
     return Reason(TURNS_UNCLEAR, message, hosts)
 
 
-def _late_work_reports(leaderships: Sequence[Leadership]) -> Iterator[tuple[Op, Leadership]]:
-    """Yields each last act of a leadership whose line came well after a rival had begun, with that rival.
+def _late_work_reports(leaderships: Sequence[CandidateLeadership]) -> Iterator[tuple[Op, CandidateLeadership]]:
+    """Yields (work report, rival) for each leadership whose last line came well after a rival had begun.
 
-    Earlier acts need no such check: the window of the next act proves as much as their lines do.
+    Earlier work reports need no such check, because the window of the next report proves as much as their lines do.
     """
     begins = [leadership.begun for leadership in leaderships]
     lasts = []
@@ -194,9 +223,11 @@ def _late_work_reports(leaderships: Sequence[Leadership]) -> Iterator[tuple[Op, 
 
 
 def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
-    """Yields a reason for each late act that nothing explains.  The window of a probe is all that is known of it."""
+    """Yields a reason for each last ACT line that came after a rival took over, unless a fault explains it."""
+    if lease_of(table).probed:  # A probe's report has only a window, and no line that could be late.
+        return
     named: set[int] = set()
-    for report, rival in () if lease_of(table).probed else _late_work_reports(leaderships(table)):
+    for report, rival in _late_work_reports(leaderships(table)):
         hosts = (str(report.process), rival.host)
         allowance = allowance_for(table, hosts, max(rival.begun, earliest(report)), report.earliest - LINE_DELAY_NS)
         allowed = ("paused", "stalled") if lease_of(table).strict else ALLOWANCES
@@ -211,8 +242,11 @@ def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
             yield Reason("late-work-report", message, hosts)
 
 
-def _usual_window_ns(leaderships: Sequence[Leadership]) -> int:
-    """How exactly acts are dated.  The first of a leadership does not count, since its window includes the wait."""
+def _usual_window_ns(leaderships: Sequence[CandidateLeadership]) -> int:
+    """Returns the median window of the work reports, which is how precisely work can be timed.
+
+    The first report of each leadership is left out, because its window includes the wait for the lease.
+    """
     windows_ns: list[int] = [
         report.value.window_ns for leadership in leaderships for report in leadership.work_reports[1:]
     ]
@@ -220,20 +254,22 @@ def _usual_window_ns(leaderships: Sequence[Leadership]) -> int:
 
 
 def _spans(table: Table, overlap: Overlap) -> list[Span]:
-    """The parts of an overlap in which both acted.  A single act is a span without a length."""
+    """Returns the parts of an overlap in which both candidates worked. A single report gives a zero-length span."""
     since, until = overlap.since, overlap.until
     near = (working(table, host).within(since - LINE_DELAY_NS, until + LINE_DELAY_NS) for host in overlap.hosts)
     return [(min(max(a, since), until), max(min(b - 1, until), since)) for a, b in reduce(and_, near)]
 
 
 def _length_s(spans: Sequence[Span]) -> float:
+    """Returns the total length of spans given in ns, in seconds."""
     return seconds(sum(until - since for since, until in spans))
 
 
-def _describe(table: Table, overlap: Overlap, allowance: Allowance, findings: Findings) -> Violation:
+def _describe(table: Table, overlap: Overlap, allowance: LeaseAllowance, findings: Findings) -> ViolationRecord:
+    """Builds the finding for an overlap, with its message and its explanation, without recording it."""
     older, newer = overlap.older, overlap.newer
     spans, allowance_s = _spans(table, overlap), seconds(allowance.covered_ns)
-    names = [f"{one.host} (leading since {seconds(one.begun)} s)" for one in (older, newer)]
+    names = [f"{leadership.host} (leading since {seconds(leadership.begun)} s)" for leadership in (older, newer)]
     message = _describe_overlap(names, names[1], spans)
     if allowance.explained_by is not None:
         message += f" because {ALLOWANCES[allowance.explained_by]}"
@@ -251,7 +287,8 @@ def _describe(table: Table, overlap: Overlap, allowance: Allowance, findings: Fi
     return finding
 
 
-def _uncertainties(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
+def _uncertainties(leaderships: Sequence[CandidateLeadership]) -> Iterator[Reason]:
+    """Yields a reason for each unclear leadership, and one if there were too few ACT lines to detect an overlap."""
     for leadership in leaderships:
         if leadership.unclear is not None:
             host, rival = leadership.host, leadership.unclear.host
@@ -273,7 +310,7 @@ def _uncertainties(leaderships: Sequence[Leadership]) -> Iterator[Reason]:
 
 
 def describe_spans(spans: Sequence[Span]) -> str:
-    """Says how long two candidates both acted.
+    """Returns a phrase for how long two candidates both worked as leader, given the spans in ns.
 
     >>> describe_spans([(0, 250_000_000), (10**9, 10**9)]), describe_spans([(0, 10**9)] * 3)
     ('for 250 ms and again for a moment', 'for 3.00 s in total, over 3 periods')
@@ -288,20 +325,24 @@ def describe_spans(spans: Sequence[Span]) -> str:
 
 
 def _describe_overlap(names: Sequence[str], newer: str | None, spans: Sequence[Span]) -> str:
+    """Says how long two named candidates were both leader, or, without spans, that the older resumed too late."""
     if spans:
         return f"{join_with_and(names)} were both leader {describe_spans(spans)}"
     older = next((name for name in names if name != newer), "a candidate")
     return f"{older} resumed working as leader after {newer} had taken over"
 
 
-def _impact(overlap: Violation) -> str:
-    """Older results have no spans, but a length."""
+def _impact(overlap: ViolationRecord) -> str:
+    """Returns the impact sentence for an overlap, without a period."""
     length_ns = round(overlap.numbers.get("overlap_s", 0) * 1e9)
-    spans = overlap.spans or ([(0, length_ns)] if length_ns or not overlap.leader else [])
+    spans = overlap.spans
+    if not spans and (length_ns or not overlap.leader):  # Results of older versions have a length but no spans.
+        spans = [(0, length_ns)]
     return _describe_overlap(overlap.servers, overlap.leader, spans)
 
 
 def _held(summary: GuaranteeSummary) -> str:
+    """Returns the clause about this guarantee for the summary of a passed run."""
     stats = summary.result.stats
     leaderships = plural(stats["tenures"], "leadership period")
     if "limits" in stats:
@@ -312,7 +353,7 @@ def _held(summary: GuaranteeSummary) -> str:
 
 
 def _describe_limits(summary: GuaranteeSummary) -> str:
-    """Sentences on the overlaps that no lease could have prevented, with what to do about them; or nothing."""
+    """Describes the overlaps that no lease could have prevented, with advice on fencing, or returns ""."""
     if not summary.limits:
         return ""
     longest = max(summary.limits, key=lambda limit: limit.numbers["overlap_s"])
@@ -331,7 +372,7 @@ def _describe_limits(summary: GuaranteeSummary) -> str:
 
 
 def _describe_slow_pace(summary: GuaranteeSummary) -> str:
-    """A sentence on what the run could not see, if its acts were far apart; or nothing."""
+    """Returns a warning if ACT lines were so far apart that an overlap could be missed, or else ""."""
     if summary.valid is False or not (pace_s := summary.result.stats.get("slow_pace_s")):
         return ""
     return f"ACT lines were {pace_s:.1f} s apart, so an overlap of up to {2 * pace_s:.1f} s could go unnoticed."
@@ -341,7 +382,7 @@ OVERLAP = ViolationType(
     code="overlap",
     severity="critical",
     title="two candidates were leader at the same time",
-    impact=lambda of: _impact(of.worst),
+    impact=lambda phrases: _impact(phrases.worst),
     rank=60,
     extent=by_number("overlap_s"),
 )

@@ -1,33 +1,38 @@
-"""The rules of `checker.watch` for candidates that compete for a lease (docs/schedules.md, "Conditions").
+"""Decides during a run whether the candidates for a lease have recovered (docs/schedules.md, "Conditions").
 
-The model.  Faults and the store come from the table.  Acts reach the history folded, and late, so the run says who is
-`WorkMonitor`.  The first rule that applies says how long a wait lasts, from the last step or the store's return:
+This is the counterpart of `checker.watch` for a lease. The state of the faults and of the lock service comes from the
+table of facts. Work reports reach the history late and collapsed, so a `WorkMonitor` says who is working right now.
+The first rule that applies says how long the wait lasts, counted from the last step or the lock service's return:
 
-1.  The store could serve, and does not: until it does, or its bounds have passed.
-2.  Several candidates act.  Under a fault: for a lease, so that the overlap shows.  Otherwise for 4/3 of what could
-    excuse it, so that it is proved.  The older ones then act for ever, and later waits ignore them.  Both get two more
-    of the slowest one's rounds, since an act is dated back to the one before it.
-3.  Nobody is able (`checker.leases.access`): until nobody acts, at most 4/3 of the lease.  That proves `lease-expiry`.
-4.  An able candidate acts: for a third of a lease.  If it has sat out a fault of its own or of the store, for up to
-    one and a half leases: it may have lost the lease without noticing, and its rival has yet to begin.  A rival
-    that was restarted gets as long to boot as the first act of the run took, at most two leases.  Candidates
-    that take turns, one short job each, are never steady.  So the wait also ends at a new turn after two leases.
-5.  Another candidate acts, which may be right (a failsafe mode): until a rival would have taken over.  One that rule 2
-    ignored then counts again, since it may have won the lease back.  So does one that says that it has (`lead`).
-6.  Nobody acts: while the clock of `failover` runs.  If that is not claimed, as for a lock that never expires, such
-    waits would leave no time for other faults.  So all faults but the last are then held for only three leases.
+1.  The lock service could serve, but does not. Wait until it does, or until its deadlines have passed.
+2.  Several candidates are working. During a fault, wait for one lease, so that the overlap shows. Otherwise wait for
+    4/3 of the longest allowance, so that the violation is proved. The older leaders are then assumed to work forever,
+    and later waits ignore them. Both times are extended by two of the slowest candidate's rounds, because each unit of
+    work may have happened as early as the previous report.
+3.  No candidate is able (`checker.leases.access`). Wait until none is working, for at most 4/3 of the lease. That is
+    long enough to prove a violation of `lease-expiry`.
+4.  An able candidate is working. Wait for a third of a lease. If it kept working through a fault on itself or on the
+    lock service, wait for up to one and a half leases, because it may have lost the lease without noticing, and its
+    rival has yet to start. A restarted rival gets as long to boot as the run's first work report took, at most two
+    leases. Candidates that take turns with short jobs are never steady, so the wait also ends at a new turn after two
+    leases.
+5.  A candidate that is not able is working, which may be correct, as in a failsafe mode. Wait until a rival would have
+    taken over. Leaders that were ignored after an overlap then count again, because they may have won the lease back.
+    So does a leader that prints a new `lead` line.
+6.  No candidate is working. Wait for the failover deadline. If `failover` is not enforced, as for a lock that never
+    expires, such waits would leave no time for other faults. So all faults but the last then last only three leases.
 
-Candidates that announce many turns would meet rule 2 or 4 for ever.  So their wait ends with a turn that begins after a
-third of a lease, or after one and a half under a fault.
+With candidates that announce many turns, the second and fourth rules would never end the wait. So it ends with a turn
+that begins after a third of a lease, or after one and a half leases during a fault.
 
-Between two faults, a wait then goes on until every candidate is `ready`, at most for the bound of `failover`.  One that
-is still catching up could not take over, and the next outage would be ours.
+Between two faults, the wait then continues until every candidate is `ready`, for at most the failover deadline. A
+candidate that is still catching up could not take over, so the next outage would be Onethrone's fault.
 
-Example: the holder is cut off, the lease is 3 s, and the bound of `failover` is 6 s.
+Example: the holder is isolated at 0 s, the lease is 3 s, and the failover deadline is 6 s.
 
-    0 s cut    2 s it stops    4 s a rival acts    5 s  CONVERGED
-    0 s cut    it goes on      4 s a rival acts    7 s  BOUND
-    0 s cut    2 s it stops    nobody acts        11 s  BOUND
+    2 s it stops        4 s a rival works     5 s  CONVERGED
+    it keeps working    4 s a rival works     7 s  DEADLINE_PASSED
+    2 s it stops        nobody works         11 s  DEADLINE_PASSED
 """
 
 from __future__ import annotations
@@ -39,57 +44,59 @@ from typing import NamedTuple, Protocol
 from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.conditions import Hosts, conditions, parties
 from onethrone.checker.facts.dns import BACKOFF_MAX_NS
-from onethrone.checker.facts.faults import Fault
+from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
-from onethrone.checker.leases.access import Access, at_best, backoffs, ready_at
+from onethrone.checker.leases.access import Access, backoffs, best_possible_access, ready_at
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty
-from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, LAST, PAST_DEADLINE, STABLE, Watch, clock_runs
+from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, LAST, PAST_DEADLINE, STABLE, Watch, has_time_left
 
 UNNOTICED = 1.5
+"""How long to watch a holder that may have lost the lease without noticing, in leases."""
 BOOT_MAX = 2
+"""The most time that a restarted rival gets to boot, in leases."""
 TURNS = 2
-"""The times of rule 4, in leases."""
+"""After this many leases, a new turn ends the wait for candidates that take turns."""
 UNENFORCED_WAIT = 3
-"""The shorter time of rule 6, in leases."""
+"""How long to wait for a new leader if `failover` is not enforced, in leases."""
 QUICK_TURNS = 4
 """Number of `lead` lines within one wait that show that the candidates take turns."""
 MARGIN_NS = 10**9
 """Added to a wait that has to prove something, for clock errors and late reports."""
 RESTART_NS = 2 * 10**9
-"""A candidate's start within this time after a step is put down to that step."""
+"""A candidate's start within this time after a nemesis step is attributed to that step."""
 
 
 class OngoingLeadership(NamedTuple):
-    """The run times, in ns, at which the first and the latest act of a leadership arrived."""
+    """A candidate that is working as leader now, with the run times, in ns, of its first and latest work report."""
 
     host: str
     since_ns: int
     last_ns: int
     pace_ns: int
-    """The usual time between two acts of this candidate."""
+    """The usual time between two work reports of this candidate."""
 
 
 class WorkMonitor(Protocol):
-    """What a run knows about acts before they are in its history."""
+    """Provides live information about work reports, before they are written to the history."""
 
     @property
     def last_work_ns(self) -> int:
-        """The run time at which the latest act arrived."""
+        """The run time at which the latest work report arrived."""
 
     def leaderships(self) -> list[OngoingLeadership]:
-        """Returns who acts now, first the one that began last."""
+        """Returns the leaderships that are in progress now, newest first."""
 
     def log(self, message: str, /) -> None:
         """Shows a line of progress."""
 
 
 class LeaseFailoverWatch(Watch):
-    """The rules above."""
+    """Waits for the candidates for a lease to recover. The module docstring has the rules."""
 
     memory_ns = 2 * BACKOFF_MAX_NS  # a disruption, and the back-off after it
 
@@ -97,22 +104,25 @@ class LeaseFailoverWatch(Watch):
         super().__init__()
         self._monitor = monitor
         self._boot_ns: int | None = None
-        """How long the first act of the run took.  0 with a probe, which may have waited for a new database."""
+        """The time from a start to the run's first work report. 0 with a probe, which may wait for a new database."""
         self._unready: set[str] = set()
         self._first_turn_at = -FOREVER
-        """When rule 4 first applied after the last step."""
+        """When an able candidate was first seen working after the last step."""
         self._leads: deque[int] = deque(maxlen=QUICK_TURNS)
         """When the latest leaderships were announced."""
         self._zombies: set[tuple[str, int]] = set()
-        """The host and the beginning of each leadership that goes on for ever."""
+        """The (host, start time) of each old leader that never stopped after an overlap, and is now ignored."""
 
     def feed(self, ops: Iterable[Op]) -> None:
-        """Keeps the candidates' own lines out of the table, since there may be many a second."""
+        """Adds the next ops of the history. The candidates' own lines are too frequent to go into the table."""
         for op in ops:
             if op.f not in ("act", "lead", "want", "ready"):
                 super().feed([op])
             elif op.f == "ready":
-                (self._unready.discard if op.value["ready"] else self._unready.add)(str(op.process))
+                if op.value["ready"]:
+                    self._unready.discard(str(op.process))
+                else:
+                    self._unready.add(str(op.process))
             elif op.f == "lead":
                 self._leads.append(op.time)
                 self._zombies = {zombie for zombie in self._zombies if zombie[0] != op.process}
@@ -121,45 +131,55 @@ class LeaseFailoverWatch(Watch):
                 self._boot_ns = 0 if lease.probed else min(op.time - (started or op).time, BOOT_MAX * lease.duration_ns)
 
     def describe_deadline(self) -> str:
-        """Says who acts."""
-        working = sorted(one.host for one in self._monitor.leaderships())
+        """Says which candidates are still working as leader, or that none took over in time."""
+        working = sorted(holder.host for holder in self._monitor.leaderships())
         if len(working) > 1:
             return f"{join_with_and(working)} are still working as leader at the same time"
         return f"{working[0]} is still working as leader" if working else "no candidate took over in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
+        """Returns the maximum length of a wait, with time for backoff, the lock service and the candidates."""
         lease, store_ns = lease_of(self._live.table), PAST_DEADLINE * (run.boot_deadline_ns + run.convergence_ns)
         longest_ns = max(lease.failover_deadline_ns, lease.tail_ns + lease.tolerance_ns) + MARGIN_NS
         return self._backoff_ns() + 2 * store_ns + 4 * longest_ns
 
     def _backoff_ns(self) -> int:
-        """How long after the last step a candidate may back off."""
+        """Returns how long after the last nemesis step a candidate may still be backing off."""
         table = self._live.table
         spans = (span for host in table.run.candidates for span in backoffs(table, "may", host).within(0, FOREVER))
         return min(max([0, *(until - self._live.step_at for _, until in spans)]), BACKOFF_MAX_NS)
 
     def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
+        """Returns the duty to take over, with its table and shortened deadline, if it is enforced and pending now."""
         table = self._live.table
-        if "failover" in run.unchecked or self._monitor.leaderships() or _awaits_store(table) or not _now(table).able:
+        if (
+            "failover" in run.unchecked
+            or self._monitor.leaderships()
+            or _awaits_store(table)
+            or not _current_access(table).able
+        ):
             return []
         return [(table, self._duty_to_take_over(), _fast_deadline_ns(table))]
 
     @property
     def _since(self) -> int:
+        """The time of the last nemesis step, or of the last role change in the lock service if that is later, in ns."""
         return max(self._live.step_at, self._live.joined_at)
 
     def _duty_to_take_over(self) -> Duty:
+        """Returns the duty to work as leader within the failover deadline, from when an able candidate is ready."""
         table, since = self._live.table, max(self._since, self._monitor.last_work_ns)
-        ready = min(ready_at(table, "may", host, since) for host in _now(table).able)
+        ready = min(ready_at(table, "may", host, since) for host in _current_access(table).able)
         return Duty(frozenset(table.run.ensemble), ready, FOREVER, lease_of(table).failover_deadline_ns)
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
+        """Returns `CONVERGED` if the candidates have settled, `DEADLINE_PASSED` if time is up, or "" to wait."""
         table, step_at = self._live.table, self._live.step_at
         if any(fault.steps[-1].answer is None for fault in table.faults):
             return ""
         if _awaits_store(table):
-            duty = Duty(_now(table).store, step_at, FOREVER, run.boot_deadline_ns + run.convergence_ns)
-            return "" if clock_runs(table, duty, now_ns) else DEADLINE_PASSED
+            duty = Duty(_current_access(table).store, step_at, FOREVER, run.boot_deadline_ns + run.convergence_ns)
+            return "" if has_time_left(table, duty, now_ns) else DEADLINE_PASSED
         outcome = CONVERGED if self._has_taken_turns(table) else self._await_candidates(table, now_ns)
         if outcome == CONVERGED and self._unready and not table.faults_at(LAST):
             if now_ns - step_at < lease_of(table).failover_deadline_ns:
@@ -168,14 +188,18 @@ class LeaseFailoverWatch(Watch):
         return outcome
 
     def _has_taken_turns(self, table: Table) -> bool:
+        """Returns True if candidates have announced several leaderships since the last step, for long enough."""
         leads, needed_ns = self._leads, (UNNOTICED if table.faults_at(LAST) else STABLE) * lease_of(table).duration_ns
         return len(leads) == QUICK_TURNS and leads[0] > self._since and leads[-1] - self._since >= needed_ns
 
     def _await_candidates(self, table: Table, now_ns: int) -> str:
-        """Rules 2 to 6."""
-        lease, working, able = lease_of(table), self._monitor.leaderships(), _now(table).able
-        self._zombies &= {one[:2] for one in working}
-        holders = [one for one in working if one[:2] not in self._zombies]
+        """Decides the wait from which candidates are working and able, once the lock service is no longer awaited.
+
+        Returns `CONVERGED`, `DEADLINE_PASSED`, or "" to keep waiting.
+        """
+        lease, working, able = lease_of(table), self._monitor.leaderships(), _current_access(table).able
+        self._zombies &= {holder[:2] for holder in working}
+        holders = [holder for holder in working if holder[:2] not in self._zombies]
         expiry_ns = PAST_DEADLINE * lease.duration_ns + lease.tolerance_ns + MARGIN_NS
         if len(holders) > 1:
             return self._await_overlap(table, holders, now_ns)
@@ -188,27 +212,34 @@ class LeaseFailoverWatch(Watch):
         elif "failover" in table.run.unchecked and table.faults_at(LAST) and self._live.phase not in RECOVERY_PHASES:
             is_over = now_ns - self._since >= UNENFORCED_WAIT * lease.duration_ns
         else:
-            is_over = not clock_runs(table, self._duty_to_take_over(), now_ns - MARGIN_NS)
+            is_over = not has_time_left(table, self._duty_to_take_over(), now_ns - MARGIN_NS)
         if is_over:
             self._zombies.clear()
         return DEADLINE_PASSED if is_over else ""
 
     def _await_overlap(self, table: Table, holders: Sequence[OngoingLeadership], now_ns: int) -> str:
-        """Rule 2.  Without a store, and for what a probe sees, more than the grace is excused."""
+        """Returns `DEADLINE_PASSED` once several leaders have overlapped long enough to prove it, or else "".
+
+        If no fault is active then, later waits ignore the older leaders. Without a lock service, or with a probe, the
+        allowance is longer than the grace period, so the proof takes longer.
+        """
         lease, (newest, *older) = lease_of(table), holders
         allowance_ns = lease.tail_ns + (table.run.boot_ns if lease.probed else 0)
         if not table.run.voters:
             allowance_ns = max(allowance_ns, self._backoff_ns() + lease.failover_deadline_ns)
         needed_ns = lease.duration_ns if table.faults_at(LAST) else PAST_DEADLINE * allowance_ns + MARGIN_NS
-        needed_ns += 2 * max(one.pace_ns for one in holders) + PAST_DEADLINE * lease.tolerance_ns
+        needed_ns += 2 * max(holder.pace_ns for holder in holders) + PAST_DEADLINE * lease.tolerance_ns
         if now_ns - max(self._live.step_at, newest.since_ns) < needed_ns:
             return ""
         if not table.faults_at(LAST):
-            self._zombies |= {one[:2] for one in older}
+            self._zombies |= {holder[:2] for holder in older}
         return DEADLINE_PASSED
 
     def _is_steady(self, table: Table, holder: OngoingLeadership) -> bool:
-        """Rule 4.  It counts to the latest act: a candidate that has just gone silent is not steady."""
+        """Returns True if the only leader has kept working for long enough since the last step to end the wait.
+
+        Time is counted up to its latest work report, so a candidate that has just gone silent is not steady.
+        """
         run, lease_ns = table.run, lease_of(table).duration_ns
         if self._first_turn_at < self._since:
             self._first_turn_at = holder.last_ns
@@ -221,34 +252,41 @@ class LeaseFailoverWatch(Watch):
         started_at = max((op.time for op in table.ops("started") if op.process in run.candidates), default=0)
         booted_at = min(started_at, self._since + RESTART_NS) + (self._boot_ns or 0)
         steady_at = max(self._since, holder.since_ns) + needed_ns
-        return holder.last_ns >= max(steady_at, booted_at, *map(_silent_until, table.faults if sat_out else ()))
+        if sat_out:
+            steady_at = max([steady_at, *map(_silent_until, table.faults)])
+        return holder.last_ns >= max(steady_at, booted_at)
 
 
 @derived
-def _now(table: Table) -> Access:
-    """Without a store, a cut leaves both sides able.  The side that a fault is aimed at is then meant to lose."""
-    now = at_best(table.run, conditions(table, "may").at(LAST))
+def _current_access(table: Table) -> Access:
+    """Returns which candidates can acquire the lease right now, assuming the best of the lock service.
+
+    Without a lock service, a partition leaves both sides able. The side that the fault targets is then expected to
+    lose.
+    """
+    now = best_possible_access(table.run, conditions(table, "may").at(LAST))
     return now if table.run.voters else now._replace(able=now.able - _targets(table.faults_at(LAST)))
 
 
 def _awaits_store(table: Table) -> bool:
-    """Rule 1."""
-    store, has_followers = _now(table).store, "convergence" not in table.run.unchecked
+    """Returns True if the lock service has a healthy majority that has not yet converged on a leader."""
+    store, has_followers = _current_access(table).store, "convergence" not in table.run.unchecked
     led = (hosts for leader, hosts in parties(table, "may").at(LAST) if leader in store)
     return bool(store) and not any(store <= hosts or not has_followers for hosts in led)
 
 
-def _targets(faults: Iterable[Fault]) -> Hosts:
+def _targets(faults: Iterable[RecordedFault]) -> Hosts:
+    """Returns the hosts that these faults are aimed at, or that they affect if they have no explicit targets."""
     return frozenset(host for fault in faults for host in fault.value.targets or fault.value.hosts)
 
 
-def _silent_until(fault: Fault) -> float:
-    """Until when, in ns, the hosts have said that TCP will not retransmit after this fault."""
+def _silent_until(fault: RecordedFault) -> float:
+    """Returns until when TCP's backoff keeps connections silent after this fault, in ns, or 0 if unreported."""
     evidence = (fault.stopped.value.evidence if fault.stopped else None) or {}
     silences_ms: list[float] = [ms for own in evidence.values() for ms in own.get("silent_ms", {}).values()]
     return fault.until + min(max(silences_ms) * 1e6, BACKOFF_MAX_NS) if silences_ms else 0
 
 
 def _fast_deadline_ns(table: Table) -> int:
-    """The bound for the lease in force.  In a fast run, that of the terms is the user's own."""
+    """Returns the failover deadline for the timeouts in use, which is the shortened deadline if there is one."""
     return (table.run.at_fast_deadlines().lease or lease_of(table)).failover_deadline_ns

@@ -1,15 +1,15 @@
-"""Which failures of real systems a campaign runs again and shrinks on hosts, for how long, and what it records.
+"""Decides which failures of real systems a campaign reproduces and shrinks on hosts, and records the results.
 
-The work itself is `onethrone shrink` in a child process (`harness.experiments.shrink`), on the ensemble that found the
-failure. It takes that ensemble's time from ordinary runs, so:
+The work is done by `onethrone shrink` in a child process (`harness.series.shrink_on_hosts.runner`), on the ensemble
+that found the failure. That takes the ensemble's time away from ordinary runs, so:
 
-1.  It waits until every target has had its first run there.
-2.  A target of which nothing was shrunk yet goes first, and then the worst failure, as on the morning page.
-3.  One bug breaks several promises, in varying order. A failure is *covered*, and not shrunk, if a group of the same
-    failure (`related_groups`) was shrunk, and its run was at least as bad.
-4.  The time is limited for each failure, and for all together (`plan.Shrink`). Targets that wait share what is left.
-    Nothing goes on past the end of the campaign. A resumed campaign continues the searches that were cut short.
-5.  A failure that did not come back is tried again with the next run that has it, within the same limits.
+1.  Shrinking waits until every target has had its first run on that ensemble.
+2.  Targets without a shrunk failure go first. Within those, the worst failure goes first, as in the campaign report.
+3.  One bug can violate several guarantees, in varying order. A failure is *covered*, and not shrunk, if another group
+    of the same failure (`related_groups`) was shrunk, and that group's run was at least as severe.
+4.  The time is limited per failure and in total (`plan.Shrink`). Waiting targets share the time that is left.
+    Nothing continues past the end of the campaign. A resumed campaign continues the unfinished searches.
+5.  A failure that was not reproduced is tried again with the next run that has it, within the same limits.
 6.  Every failure gets a result: what was found, or why nothing was.
 """
 
@@ -36,9 +36,9 @@ from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.nemesis.faults import fault_type_noun
 
 RUN_MIN_S = 20.0
-"""Seconds that even a short run takes.  The search starts none when less time is left."""
+"""Seconds that even a short run takes. The search starts no run when less time is left."""
 HEALING_S = 5.0
-"""Seconds before the end of its time at which a search is stopped, so that its last run can heal the hosts."""
+"""A search is stopped this many seconds before its time is up, so that its last run can heal the hosts."""
 FAULT_TYPES_LISTED = 6
 
 _SKIPPED: dict[Status, str] = {
@@ -48,52 +48,54 @@ _SKIPPED: dict[Status, str] = {
 
 
 def last_result(group: FailureGroup) -> FollowUp:
-    """The result of the group's last attempt; an empty one if there was none."""
+    """Returns the result of the last attempt to shrink the group, or an empty result if there was no attempt."""
     return msgspec.convert(group.follow_ups.get("shrink", {"ok": False}), FollowUp)
 
 
 def is_unfinished(group: FailureGroup, plan: CampaignPlan) -> bool:
-    """Whether its search was cut short, and has time left of its own."""
+    """Returns True if shrinking the group ended early, and the group's own time limit allows another attempt."""
     last = last_result(group)
     return last.status in ("shrunk", "not-smaller", "out-of-time") and not last.complete and _has_time(last, plan)
 
 
 def wants_other_run(group: FailureGroup, job: Job, plan: CampaignPlan) -> bool:
-    """Whether to shrink this job's failing run, since the group's first one did not fail again."""
+    """Returns True if this job's failing run should be shrunk, because the group's earlier run was not reproduced."""
     last = last_result(group)
     same_setup = (job.target, job.worker) == (group.target, group.worker)
     return last.status == "not-reproduced" and same_setup and _has_time(last, plan)
 
 
 def _has_time(last: FollowUp, plan: CampaignPlan) -> bool:
+    """Returns True if the time limit per failure leaves room for at least two more runs after these attempts."""
     return plan.shrink.limit_s - last.took_s >= 2 * RUN_MIN_S
 
 
 def urgency(job: Job, totals: Totals) -> tuple[bool, tuple[int, int]]:
-    """A sort key: the lowest goes first."""
+    """Returns a sort key for shrink jobs: targets without a shrunk failure first, then the worst failure first."""
     group = _group(job, totals)
     return bool(_shrunk_siblings(group, totals)), badness(group.failure)
 
 
 def budget_s(job: Job, totals: Totals, plan: CampaignPlan, left_s: float, targets: int) -> float:
-    """The seconds that a job may take, if `left_s` are left for the failures of this many targets."""
+    """Returns the seconds that a shrink job may take, when `targets` waiting targets share `left_s` seconds."""
     remaining_s = plan.shrink.limit_s - last_result(_group(job, totals)).took_s
     return min(remaining_s, left_s, max(left_s / targets, 4 * RUN_MIN_S))
 
 
 def reason_to_skip(job: Job, totals: Totals, plan: CampaignPlan, budget: float) -> FollowUp | None:
-    """The result to record instead of running a job that has `budget` seconds; None if the job should run."""
+    """Returns the result to record if a shrink job with `budget` seconds is skipped, or None if it should run."""
     group = _group(job, totals)
     last = last_result(group)
     skipped = replace(last, attempts=last.attempts + 1, source=job.run)
     same_failure = companions(group, totals.groups.values())
-    for other in _shrunk_siblings(group, totals) if not last.ok else ():
-        if other in same_failure and _severity(other) <= _severity(group):
-            message = f"Not shrunk: it looks like the same bug as {other.id}, which was shrunk."
-            return replace(skipped, status="covered", covered_by=other.id, message=message)
+    if not last.ok:
+        for other in _shrunk_siblings(group, totals):
+            if other in same_failure and _severity(other) <= _severity(group):
+                message = f"Not shrunk: it looks like the same bug as {other.id}, which was shrunk."
+                return replace(skipped, status="covered", covered_by=other.id, message=message)
     if budget >= 2 * RUN_MIN_S:
         return None
-    if last.runs:
+    if last.runs:  # keep the status and message of the earlier attempt
         return skipped
     status: Status = "out-of-time" if plan.shrink.share else "off"
     return replace(skipped, status=status, message=_SKIPPED[status])
@@ -102,11 +104,11 @@ def reason_to_skip(job: Job, totals: Totals, plan: CampaignPlan, budget: float) 
 def result_of(
     job: Job, totals: Totals, campaign: Path, took_s: float, error: str, *, interrupted: bool = False
 ) -> FollowUp:
-    """The result of a job that ran for `took_s` seconds.
+    """Builds the journal's result for a shrink job that ran for `took_s` seconds, from the files that it wrote.
 
     Args:
-        error: Why it failed, if it did.
-        interrupted: The campaign was stopped before its time was up.
+        error: Why the shrink command failed, or empty if it did not.
+        interrupted: True if the campaign was stopped before its time was up.
     """
     last, folder = last_result(_group(job, totals)), shrunk_folder(campaign, job)
     result = FollowUp(
@@ -117,7 +119,12 @@ def result_of(
         bytes=size_of(folder),
     )
     search = shrink_file.load(folder)
-    ending = "the shrink command failed" if error else "the campaign was stopped" if interrupted else "time ran out"
+    if error:
+        ending = "the shrink command failed"
+    elif interrupted:
+        ending = "the campaign was stopped"
+    else:
+        ending = "time ran out"
     if error and not (search and search.failing):
         reason = error.replace(f"{campaign}/", "").rstrip(".")
         return replace(result, status="failed", message=f"Not shrunk, because {ending}: {reason}.")
@@ -145,13 +152,14 @@ _COPIED = (
 
 
 def _status(search: ShrunkOnHosts) -> Status:
+    """Classifies the result of a search as shrunk, not smaller, not reproduced, or out of time."""
     if search.failing:
         return "shrunk" if search.faults < search.faults_before else "not-smaller"
     return "not-reproduced" if search.whole else "out-of-time"
 
 
 def _describe(search: ShrunkOnHosts, status: Status, ending: str) -> str:
-    """`ending` says what cut the search short, if anything did."""
+    """Describes the result of a search for the user. `ending` says what ended the search, if it did not finish."""
     cut_short = "" if search.whole else f" before {ending}"
     if not search.failing:
         return f"Not shrunk: the failure was not reproduced in {plural(search.runs, 'run')}{cut_short}."
@@ -162,31 +170,32 @@ def _describe(search: ShrunkOnHosts, status: Status, ending: str) -> str:
 
 
 def _narrative(search: ShrunkOnHosts) -> str:
-    """The smallest case's faults, if they are few, and its damage."""
+    """Describes the smallest case: its remaining faults, unless there are too many to list, and its impact."""
     nouns = [fault_type_noun(fault_type) for fault_type in search.fault_types]
     faults = f"{'Remaining fault' if len(nouns) == 1 else 'Remaining faults'}: {join_with_and(nouns) or 'none'}."
     return f"{faults if len(nouns) <= FAULT_TYPES_LISTED else ''} {search.impact}".strip()
 
 
 def _group(job: Job, totals: Totals) -> FailureGroup:
+    """Returns the failure group that the job shrinks."""
     group = totals.group(job.group)
     assert group is not None
     return group
 
 
 def _shrunk_siblings(group: FailureGroup, totals: Totals) -> list[FailureGroup]:
-    """The other failures of the same target that were shrunk."""
+    """Returns the other failure groups of the same target that were shrunk successfully."""
     others = (other for other in totals.groups.values() if other is not group and other.target == group.target)
     return [other for other in others if last_result(other).ok]
 
 
 def _guarantees(group: FailureGroup) -> set[str]:
-    """Those that the group's first run broke."""
+    """Returns the guarantees that the group's first run violated."""
     return {group.failure.signature.guarantee, *group.failure.also}
 
 
 def _severity(group: FailureGroup) -> int:
-    """Of the worst promise that the group's first run broke; 0 is the worst."""
+    """Returns the severity rank of the worst guarantee that the group's first run violated. 0 is the worst."""
     order, guarantees = get_args(Severity), _guarantees(group)
     kinds = [kind for code, kind in catalog.violation_types().items() if catalog.guarantee_of(code) in guarantees]
     return min((order.index(kind.severity) for kind in kinds), default=len(order))

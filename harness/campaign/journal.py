@@ -14,7 +14,7 @@ The format
 `count`        it was counted: `id`, and `runs` (see `totals.RunCounts`) or, for a follow-up, its result in `said`
 `thin`         the folder of a run on hosts was removed: `id`, and the `bytes` that this freed
 `alive`        a heartbeat: `rss_mb` of the controller, `free_mb` of the disk
-`disk`         no job starts for want of room, and `why`; or with an empty `why`, there is room again
+`disk`         jobs are waiting for disk space, and `why`; an empty `why` means that there is space again
 `machine`      the Dask worker `name` takes runs, or `why` it does not
 `announce`     the webhook is called for an `event`
 `over`         the session ended: `why`
@@ -23,12 +23,12 @@ The format
 Crash rules
 -----------
 
-Those of `harness.series.journal`, and:
+The rules of `harness.series.journal` apply, and also these:
 
 1.  `plan` is written before the action, all other entries after it.
 2.  A job with `begin` and no `end` was running when the controller died. It does not start over under its id: a run is
-    judged as far as it got. Only one that left no history here, as on another machine, begins again.
-3.  Only `count` counts, and each id has one. A second one is an error that names the line.
+    checked as far as it got. A run starts again only if it left no history here, for example because it ran remotely.
+3.  Only `count` entries add to the results, and each id has one. A second `count` is an error that names the line.
 4.  While the disk is full, entries wait in memory, and no job starts.
 """
 
@@ -46,15 +46,15 @@ import msgspec
 from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
-from onethrone.harness.series.journal import Journal, lines
+from onethrone.harness.series.journal import JournalWriter, lines
 
 SPEC = "job.json"
-"""In a run's folder: its `JobSpec`."""
+"""The name of the file in a job's folder that contains its `JobSpec`."""
 
 SIMULATOR = "simulator"
-"""The worker that replays and shrinks the failures of our own server."""
+"""The name of the worker that replays and shrinks failures of the built-in server."""
 OLD_BATCH = "simulate"
-"""The kind of version 0.4's batches of simulated runs.  They are still read, but never started."""
+"""The job kind of version 0.4's batches of simulated runs. Such jobs are still read, but never started."""
 
 FILE = "campaign.jsonl"
 REMEDY = (
@@ -75,7 +75,7 @@ RelativePath = Annotated[str, msgspec.Meta(pattern=r"\A(\w[\w.-]*(/\w[\w.-]*)*)?
 
 
 class Job(msgspec.Struct, omit_defaults=True):
-    """The work of one child process."""
+    """One unit of a campaign's work: a run, or the replay or shrink of a failure."""
 
     id: _Name
     kind: _Name
@@ -94,40 +94,43 @@ class Job(msgspec.Struct, omit_defaults=True):
     run: RelativePath = ""
     """For a follow-up: the folder of the failing run, relative to the campaign."""
     repeats: str = ""
-    """The id of the run that this one repeats, because it was lost."""
+    """The id of the discarded run that this job reruns."""
     scenarios: tuple[str, ...] = ()
-    """Those that a run draws (`harness.campaign.planning.swarm`); empty for the whole storm."""
+    """The scenarios of the run (`harness.campaign.planning.swarm`). Empty selects the full default mix of faults."""
     has_spares: bool = False
     low_thresholds: bool = False
     attempt: int = 1
-    """2 for a repeat, 3 for the repeat of that."""
+    """1 for a first attempt, 2 for a rerun, and 3 for the rerun of a rerun."""
     replaces: str = ""
-    """The id of the aborted run whose place this one takes."""
+    """The id of the aborted run that this job replaces."""
     confirms: _Name = ""
-    """The id of the fast run that this one repeats at the user's own settings.  `run` is the folder of that run."""
+    """The id of the run with shortened timeouts that this job reruns with normal timeouts. `run` is that run's folder.
+    """
 
     @property
     def faults(self) -> str:
-        """What a run draws, in words."""
+        """A description of the run's scenarios or fault set, for logs and reports."""
         selection = ", ".join(self.scenarios) or f"fault set {self.fault_set}"
         return f"{selection}, low thresholds" if self.low_thresholds else selection
 
     @property
     def is_repeat(self) -> bool:
-        """Whether it settles what an earlier run left open."""
+        """True if the job reruns a discarded run, or confirms a violation that was found with shortened timeouts."""
         return bool(self.repeats or self.confirms)
 
     @property
     def is_run(self) -> bool:
+        """True if the job is a test run on hosts, and False if it replays or shrinks a failure."""
         return self.kind == "hosts"
 
     @property
     def shrinks_on_hosts(self) -> bool:
+        """True if the job shrinks a failure on hosts, rather than in the simulator."""
         return self.kind == "shrink" and self.worker != SIMULATOR
 
 
 class JobSpec(msgspec.Struct):
-    """What a job's child needs to know."""
+    """The content of `job.json`, which tells a child process about its job."""
 
     job: Job
 
@@ -137,7 +140,7 @@ def read_spec(folder: Path) -> JobSpec:
     return msgspec.json.decode(_old_files.upgrade_saved((folder / SPEC).read_bytes(), SPEC), type=JobSpec)
 
 
-class CampaignJournal(Journal):
+class CampaignJournal(JournalWriter):
     """Appends to the journal of a campaign's folder."""
 
     def __init__(self, folder: Path) -> None:
@@ -145,7 +148,7 @@ class CampaignJournal(Journal):
         self._unwritten: deque[dict[str, Any]] = deque()
 
     def write(self, kind: str, **fields: Any) -> dict[str, Any]:
-        """Append an entry, and return it.  One that cannot be written now waits for the next `flush`."""
+        """Appends an entry, and returns it. If the write fails, the entry stays in memory until the next `flush`."""
         entry = {"at": round(time.time(), 3), "what": kind, **fields}
         self._unwritten.append(entry)
         with contextlib.suppress(OSError):
@@ -153,14 +156,14 @@ class CampaignJournal(Journal):
         return entry
 
     def flush(self) -> None:
-        """Write the entries that wait.  Raises OSError."""
+        """Writes the entries that are still in memory. Raises OSError."""
         while self._unwritten:
             self.append(self._unwritten[0])
             self._unwritten.popleft()
 
 
 def read(folder: Path) -> Iterator[dict[str, Any]]:
-    """Stream the entries of a journal, without a torn last line.  Raises UsageError."""
+    """Yields the entries of a campaign's journal, except for a partly written last line. Raises UsageError."""
     path = folder / FILE
     try:
         for number, line in enumerate(lines(path), 1):
@@ -174,4 +177,5 @@ def read(folder: Path) -> Iterator[dict[str, Any]]:
 
 
 def job_of(entry: dict[str, Any]) -> Job:
+    """Decodes the job in a `plan` entry of the journal."""
     return msgspec.convert(entry["job"], Job)

@@ -34,19 +34,19 @@ from onethrone.harness.campaign.planning.job_plan import can_lower_thresholds, p
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.campaign.planning.rotation import Combination, combinations, nth_combination, targets_on
 from onethrone.harness.campaign.planning.swarm import takes_long
-from onethrone.harness.common import progress
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.series.journal import lock
 from onethrone.harness.systems import registry
+from onethrone.harness.terminal import progress
 
 CANARY_TRIES = 3
-"""Maximum number of runs in which to look for the canary at first."""
+"""Maximum number of self-test runs (the *canary*) that may try to find the planted bug for the first time."""
 EXPECTED_BYTES = 8 << 20
 """Disk space that a job is assumed to need, until one needs more."""
 BALLAST, BALLAST_BYTES = ".ballast", 2 << 20
 """A file that reserves disk space for the last entries of the journal."""
 PROBE_BYTES = 256 << 10
-"""A disk that takes no file of this size is full."""
+"""The disk counts as full if a file of this size cannot be written."""
 MB = 1_000_000
 
 
@@ -54,7 +54,10 @@ class CampaignState:
     """The journal and totals of one campaign, locked for one controller."""
 
     def __init__(self, folder: Path, plan: CampaignPlan, log: Callable[[str], None], trust: Trust = NO_TRUST) -> None:
-        """Raises UsageError if another controller has the lock, or the journal is damaged or lost."""
+        """Locks the campaign, and reads its journal.
+
+        Raises UsageError if another controller has the lock, or if the journal is corrupted or lost.
+        """
         self.folder = folder
         self.plan = plan
         self.totals: Totals
@@ -63,9 +66,9 @@ class CampaignState:
         self.counted = False
         """Whether a job was counted since the last report."""
         self._highlights: dict[str, retention.Highlights] = {}
-        """Of the runs on disk, so that each outcome is read once."""
+        """A cache for the runs on disk, so that each outcome is read only once."""
         self._possible: dict[tuple[str, Combination], dict[str, bool]] = {}
-        """By worker and combination, the `possible_scenarios`, which take long to work out."""
+        """A cache of `possible_scenarios` by worker and combination, because they are slow to compute."""
         self._log = log
         self._lock = lock(folder / ".lock", "campaign", trust)
         self.totals = read_totals(folder) if (folder / journal.FILE).exists() else Totals()
@@ -80,13 +83,13 @@ class CampaignState:
                 (self.folder / BALLAST).write_bytes(bytes(BALLAST_BYTES))
 
     def end_session(self, why: str) -> None:
-        """Release the reserved space, and write the last entries."""
+        """Releases the reserved disk space, and records in the journal why the session ended."""
         with contextlib.suppress(OSError):
             (self.folder / BALLAST).unlink()
         self.append("over", why=why)
 
     def close(self) -> None:
-        """Raises HarnessError if entries of the journal are lost."""
+        """Closes the journal, and releases the lock. Raises HarnessError if some entries could not be written."""
         try:
             self._journal.flush()
         except OSError as error:
@@ -100,7 +103,7 @@ class CampaignState:
         self.totals.feed(self._journal.write(kind, **fields))
 
     def is_full(self) -> bool:
-        """Whether the disk takes no more.  It tries, since a quota does not show in the free space.
+        """Returns True if the disk is full. Writes a test file, because the free space does not reflect quotas.
 
         Raises HarnessError if the folder cannot be written for another reason.
         """
@@ -115,45 +118,51 @@ class CampaignState:
         return False
 
     def _unwritable(self, error: OSError) -> HarnessError:
+        """Builds the error that tells the user that the journal cannot be written."""
         return HarnessError(
             f"{self._journal.path}: cannot write the campaign's journal: {error.strerror}",
             remedy="Fix the problem, then continue with `onethrone campaign --resume`.",
         )
 
-    def low_space(self) -> str:
-        """Why another job would leave too little of the disk free; empty if it would not."""
+    def low_space(self) -> str | None:
+        """Returns a message if another job would leave less free disk space than the plan reserves, or else None."""
         free, limit_mb = self.free(), self.plan.budget.free_mb
         is_low = free - self._job_bytes() < limit_mb * MB
-        return f"the disk has {free / MB:.0f} MB free, and the plan reserves {limit_mb:g} MB" if is_low else ""
+        return f"the disk has {free / MB:.0f} MB free, and the plan reserves {limit_mb:g} MB" if is_low else None
 
-    def over_budget(self) -> str:
-        """Why another job would make the campaign larger than its plan allows; empty if it would not."""
+    def over_budget(self) -> str | None:
+        """Returns a message if another job would make the results larger than the plan allows, or else None."""
         used, limit_mb = self.totals.kept_bytes, self.plan.budget.disk_mb
         is_over = used + self._job_bytes() > limit_mb * MB
-        return f"the results take {used / MB:.0f} MB, and the plan's limit is {limit_mb:g} MB" if is_over else ""
+        return f"the results take {used / MB:.0f} MB, and the plan's limit is {limit_mb:g} MB" if is_over else None
 
     def _job_bytes(self) -> int:
+        """Returns the disk space that the next job is assumed to need, based on the largest run so far."""
         return max(EXPECTED_BYTES, self.totals.largest_bytes)
 
     def free(self) -> int:
+        """Returns the free space on the campaign's disk, in bytes."""
         disk = os.statvfs(self.folder)
         return disk.f_bavail * disk.f_frsize
 
-    # ---- what comes next -------------------------------------------------------------------------------------------
+    # ---- planning runs ---------------------------------------------------------------------------------------------
 
     def in_first_round(self, worker: str) -> bool:
-        """Whether a target is still waiting for its first turn on this worker."""
+        """Returns True if some target is still waiting for its first run on this worker."""
         return self.totals.assigned.get(worker, 0) < len(targets_on(self.plan, worker))
 
     def _next_turn(self, worker: str, too_long: Collection[str]) -> Combination:
+        """Returns the next combination in the worker's rotation, skipping the targets in `too_long`."""
         numbers = itertools.count(self.totals.assigned.get(worker, 0))
         turns = (nth_combination(self.plan, worker, number) for number in numbers)
         return next(turn for turn in turns if turn.target not in too_long)
 
     def next_run(self, worker: str, too_long: Collection[str] = (), hurried: Collection[str] = ()) -> PendingJob:
-        """Plan a worker's next run.  The targets in `too_long`, which must not be all, lose their turns.
+        """Plans a worker's next run, records it in the journal, and returns it. Aborted runs are replaced first.
 
-        The `hurried` ones have no time for a scenario that lasts long.
+        Args:
+            too_long: Targets to skip, because their runs no longer fit. At least one target must remain.
+            hurried: Targets that have no time left for a long scenario.
         """
         count = self.totals.planned + 1
         name = f"h{count:05}"
@@ -166,10 +175,11 @@ class CampaignState:
         return self.totals.pending[job.id]
 
     def _new_run(self, job: Job, count: int, too_long: Collection[str], hurried: Collection[str]) -> Job:
-        """Fill in what this job runs.  It is the `count`th run."""
+        """Fills in the job's target, size, faults and seed, and returns the job. `count` is the run's number."""
         plan, worker = self.plan, job.worker
         canary = self._canary(worker)
-        canary = None if canary and canary.target in too_long else canary
+        if canary and canary.target in too_long:
+            canary = None
         combination = canary or self._next_turn(worker, too_long)
         job.target, job.servers, job.fault_set, is_low_turn = combination
         target = plan.target(combination.target)
@@ -184,6 +194,7 @@ class CampaignState:
         return job
 
     def _choose_scenarios(self, job: Job, *, in_a_hurry: bool) -> None:
+        """Sets the job's scenarios, and whether it needs spare hosts. `in_a_hurry` excludes long scenarios."""
         setup = job.worker, Combination(job.target, job.servers, job.fault_set, job.low_thresholds)
         if setup not in self._possible:
             self._possible[setup] = possible_scenarios(self.plan, job)
@@ -193,13 +204,14 @@ class CampaignState:
         job.has_spares = any(self._possible[setup][name] for name in job.scenarios)
 
     def _canary(self, worker: str) -> Combination | None:
-        """The combination in which to run the canary, if it is due."""
+        """Returns the combination in which to run the self-test with a planted bug, or None if no self-test is due."""
         if any(pending.job.canary for pending in self.totals.pending.values()):
             return None
         stats = self.totals.canary
         if (stats.runs or stats.harness) and self.in_first_round(worker):
-            return None  # its further tries must not keep a target from its first run
-        if stats.runs >= CANARY_TRIES if not stats.detected else stats.since < self.plan.canary.every:
+            return None  # retries of the self-test must not delay any target's first run
+        is_due = stats.since >= self.plan.canary.every if stats.detected else stats.runs < CANARY_TRIES
+        if not is_due:
             return None
         names = {target.name: target.system_name for target in self.plan.targets}
         ours = [
@@ -212,6 +224,7 @@ class CampaignState:
     # ---- counting --------------------------------------------------------------------------------------------------
 
     def count(self, job: Job, outcome: JobOutcome) -> None:
+        """Records a run's outcome, plans the follow-up jobs and reruns that it needs, and deletes surplus runs."""
         groups, runs = self.totals.groups, self.totals.record_of(job, outcome)
         self.append("count", id=job.id, runs=msgspec.to_builtins(runs))
         self.counted = True
@@ -227,7 +240,7 @@ class CampaignState:
         self.apply_retention()
 
     def plan_repeats(self) -> None:
-        """Plan a repeat of each run that needs one and has none pending.  An aborted repeat does not count."""
+        """Plans the missing reruns of discarded runs and of unconfirmed violations. Aborted reruns are replanned."""
         planned = {pending.job.repeats for pending in self.totals.pending.values()}
         for name, repeat in self.totals.repeats.items():
             if not repeat.word and name not in planned:
@@ -239,11 +252,13 @@ class CampaignState:
                 self._plan_confirmation(fast, suspected.folder)
 
     def _plan_confirmation(self, fast: Job, folder: str) -> None:
+        """Plans a rerun with normal timeouts of the run `fast`, which had shortened timeouts and is in `folder`."""
         target = self.plan.target(fast.target).original
         job = msgspec.structs.replace(fast, target=target, confirms=fast.id, run=folder, repeats="", replaces="")
         self._plan(msgspec.structs.replace(job, id=f"h{self.totals.planned + 1:05}", attempt=1))
 
     def _log_outcome(self, job: Job, outcome: JobOutcome) -> None:
+        """Logs one line with a finished run's settings and verdict."""
         label = f"{job.target}, {job.servers} servers, {job.faults}"
         if job.canary:
             label = f"self-test with the planted bug {job.bug}"
@@ -258,6 +273,7 @@ class CampaignState:
         self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")
 
     def follow_up(self, group: FailureGroup) -> None:
+        """Announces a new failure group, and plans the jobs that replay or shrink its first run."""
         planted = f" (planted bug {group.failure.signature.bug})" if group.failure.signature.bug else ""
         impact = next(iter(group.failure.impact), group.failure.message)
         if others := companions(group, self.totals.groups.values()):
@@ -272,27 +288,30 @@ class CampaignState:
             self._plan_host_shrink(group, run)
 
     def continue_shrinking(self, group: FailureGroup) -> None:
-        """Plan the rest of a search on hosts for which the last session had no more time."""
+        """Plans to continue shrinking the group on hosts, if the last session ran out of time for it."""
         if host_shrink.is_unfinished(group, self.plan):
             self._plan_host_shrink(group, host_shrink.last_result(group).source)
 
     def _plan_host_shrink(self, group: FailureGroup, run: str) -> None:
+        """Plans to shrink the run in the folder `run`, unless the group has a pending job or its ensemble is gone."""
         if group.worker in self.plan.hosts.ensembles and not self.totals.has_pending(group):
             attempt = host_shrink.last_result(group).attempts + 1
             name = f"{group.id}-shrink" + (f"-{attempt}" if attempt > 1 else "")
             self._plan(Job(name, "shrink", group.worker, target=group.target, group=group.id, run=run))
 
     def _plan(self, job: Job) -> None:
+        """Records a new job in the journal, and adds it to the waiting jobs."""
         self.append("plan", job=msgspec.to_builtins(job))
         self.waiting.append(self.totals.pending[job.id])
 
     def count_host_shrink(self, job: Job, result: FollowUp) -> None:
+        """Records the result of a shrink on hosts in the journal, and logs it."""
         self.append("count", id=job.id, said=msgspec.to_builtins(result))
         self.counted = True
         self._log(f"{job.id}  {result.message}")
 
     def count_follow_up(self, job: Job, code: int, why: str) -> None:
-        """Count the result of a replay or a shrink."""
+        """Records the result of a replay or a simulated shrink. Retries a failed shrink once, with another run."""
         folder = self.folder / "failures" / job.group / job.kind
         result = follow_up.result_of(job, self.folder, code, why, folder)
         self.append("count", id=job.id, said=result)
@@ -309,7 +328,7 @@ class CampaignState:
     # ---- retention -------------------------------------------------------------------------------------------------
 
     def apply_retention(self) -> None:
-        """Remove the runs on hosts that are beyond the plan's limits."""
+        """Deletes the runs that exceed the plan's retention limits, and keeps only their compressed outcomes."""
         while retention.overfull(self.totals, self.plan.retention):
             self._highlights = {name: self._highlights_of(name) for name in self.totals.kept}
             name = retention.next_to_remove(self.totals, self.plan.retention, self._highlights)
@@ -322,13 +341,14 @@ class CampaignState:
             self.append("thin", id=name, bytes=self.totals.kept[name].bytes - remaining_bytes)
 
     def _highlights_of(self, name: str) -> retention.Highlights:
+        """Returns the highlights of the kept run with this id, from the cache or from its outcome file."""
         return self._highlights.get(name) or retention.Highlights.of(
             self.totals.kept[name].target, outcomes.load(self.folder / "runs" / name) or JobOutcome()
         )
 
 
 def _refuse_to_overwrite(folder: Path) -> None:
-    """Raise UsageError if there are results: with an empty journal, ids and folders would be reused."""
+    """Raises UsageError if the folder has results, because an empty journal would reuse their ids and folders."""
     runs = folder / "runs"
     ran = runs.is_dir() and any(runs.iterdir())
     if ran or (folder / "summary.json").exists():

@@ -1,4 +1,4 @@
-"""The command line: one file a command.  click lives here alone."""
+"""The command line, with one module per command. No other package uses click."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ atexit.register(gc.freeze)
 
 
 def main(arguments: list[str] | None = None) -> None:
-    """Run the command line and exit with its code.
+    """Runs the command line, and exits with its exit code.
 
-    Until its modules are loaded there is nothing to clean up, and Ctrl-C ends the process at once, without a traceback
-    of an import.  If the interpreter itself crashes, it says where each thread was.
+    While modules are being imported there is nothing to clean up, so Ctrl-C ends the process at once, without a
+    traceback. If the interpreter itself crashes, it prints the stack of each thread.
     """
     if sys.__stderr__ is not None and not faulthandler.is_enabled():
         faulthandler.enable(sys.__stderr__)

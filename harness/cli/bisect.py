@@ -28,15 +28,13 @@ from onethrone.harness.cli.options import (
     flags,
     jobs_option,
 )
-from onethrone.harness.common import exit_codes
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.common.terminal import colored, with_rows
-from onethrone.harness.common.toml import did_you_mean
+from onethrone.harness.formats.toml import did_you_mean
 from onethrone.harness.plan import checks, supplies, system_option, trust
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import HOSTS_HELP, Options
 from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.process import exit_codes
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
 from onethrone.harness.runs.options import (
@@ -49,9 +47,11 @@ from onethrone.harness.runs.options import (
 )
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Profile, System, Versioned
+from onethrone.harness.terminal.printing import colored, with_rows
+from onethrone.harness.terminal.progress import Progress
 
 if TYPE_CHECKING:
-    from onethrone.harness.experiments.bisect.bisection import Bisection
+    from onethrone.harness.series.bisect.bisection import Bisection
 
 NAME = "bisect"
 RUNS, RUNS_MAX = 3, 1000
@@ -150,9 +150,12 @@ def bisect(
 
 
 def _load(path: Path, options: Options) -> tuple[Plan, Bisection]:
-    """The plan and the state of a bisection to resume.  Raises UsageError."""
-    from onethrone.harness.experiments.bisect.bisection import load as load_bisection
-    from onethrone.harness.experiments.bisect.runner import PLAN
+    """Loads the plan and the saved state of the bisection in `path`, to resume it. Raises UsageError.
+
+    New safety limits in `options` are also saved in the plan file.
+    """
+    from onethrone.harness.series.bisect.bisection import load as load_bisection
+    from onethrone.harness.series.bisect.runner import PLAN
 
     bisection = load_bisection(path)
     plan = with_consent(load(path / PLAN, trust_of(options), also=_unsafe_values(bisection), resumed=path), options)
@@ -165,8 +168,8 @@ def _load(path: Path, options: Options) -> tuple[Plan, Bisection]:
 def _search(
     run_folder: folders.RunFolder, plan: Plan, bisection: Bisection, jobs: int | None, quiet: bool, options: Options
 ) -> None:
-    """Try releases until there is an answer."""
-    from onethrone.harness.experiments.bisect.runner import BisectRunner
+    """Runs the schedule on releases until the bisection is finished. Updates `bisection` as it goes."""
+    from onethrone.harness.series.bisect.runner import BisectRunner
     from onethrone.harness.series.runner import resumable
 
     progress = Progress(quiet=quiet)
@@ -178,8 +181,8 @@ def _search(
 
 
 def _print(run_folder: folders.RunFolder, bisection: Bisection, as_json: bool) -> int:
-    """Print the answer, and return the exit code."""
-    from onethrone.harness.experiments.bisect.bisection import rows
+    """Prints the result of the bisection, and returns the exit code: 0 if it found a release, and otherwise 2."""
+    from onethrone.harness.series.bisect.bisection import rows
 
     answer = bisection.answer()
     if as_json:
@@ -197,13 +200,16 @@ def _print(run_folder: folders.RunFolder, bisection: Bisection, as_json: bool) -
 def _new_bisection(
     run: Path, versions: str, install: str | None, guarantee: str | None, options: Options
 ) -> tuple[Plan, Bisection]:
-    """The plan of every run, and a bisection without runs.  Raises UsageError."""
-    from onethrone.harness.experiments.bisect.bisection import Bisection, Release
-    from onethrone.harness.experiments.bisect.runner import release_plan
-    from onethrone.harness.experiments.bisect.versions import PLACEHOLDER, Installer
+    """Validates the options for bisecting `run`, and returns the plan for all runs and the initial search state.
+
+    Raises UsageError.
+    """
     from onethrone.harness.plan import custom
-    from onethrone.harness.report.next_steps import refuse_if_it_needs_its_test
+    from onethrone.harness.report.next_steps import require_repeatable_violation
     from onethrone.harness.runs.scheduling.run_schedule import load_schedule
+    from onethrone.harness.series.bisect.bisection import BisectedRelease, Bisection
+    from onethrone.harness.series.bisect.runner import release_plan
+    from onethrone.harness.series.bisect.versions import PLACEHOLDER, Installer
     from onethrone.harness.simulator.source_run import violated_guarantees
 
     file = schedule_file(run)
@@ -225,7 +231,7 @@ def _new_bisection(
     custom_names = [custom.name_of(reference) for reference in plan.guarantees or ()]
     (guarantee, *_) = catalog.current_names([(guarantee or violated[0]).replace("_", "-")], custom_names)
     if guarantee in violated and guarantee in custom_names:
-        refuse_if_it_needs_its_test(file.parent, guarantee, "bisect")
+        require_repeatable_violation(file.parent, guarantee, "bisect")
     profile = under_test.profile()
     plan = custom.for_search(plan, guarantee)
     guarantees = (*catalog.guarantees_of(profile.election), *map(custom.name_of, plan.guarantees or ()))
@@ -241,18 +247,18 @@ def _new_bisection(
         onethrone=version.full(),
         started=datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC"),
         source=str(run),
-        system=_subject(profile),
+        system=_software_name(profile),
         guarantee=guarantee,
         hosts=host_spec(plan.hosts).text,
         runs_per_release=RUNS,
-        releases=[Release(name) for name in names],
+        releases=[BisectedRelease(name) for name in names],
         failed=getattr(settings, "version", "") if has_failed else "",
         installer=Installer(install, str(Path.cwd())) if install else None,
     )
 
 
-def _subject(profile: Profile) -> str:
-    """Whose releases are searched: the system's, or with a lease those of the candidates' library."""
+def _software_name(profile: Profile) -> str:
+    """Returns the name of the software whose releases are searched: the system, or a lock test's client library."""
     release = profile.settings.get("version")
     return next(
         (library for library, used in profile.candidate_traits.libraries.items() if used == release), profile.name
@@ -260,16 +266,16 @@ def _subject(profile: Profile) -> str:
 
 
 def _save_plan(plan: Plan, bisection: Bisection, folder: Path, *, sealed: bool = True) -> None:
-    """Raises OSError."""
-    from onethrone.harness.experiments.bisect.runner import PLAN, SCHEDULE
+    """Writes the bisection's plan into `folder`, with a seal that also covers the install command. Raises OSError."""
+    from onethrone.harness.series.bisect.runner import PLAN, SCHEDULE
 
     text = plan.with_key("nemesis.schedule", SCHEDULE).to_toml()
     trust.write(folder / PLAN, text, _unsafe_values(bisection), sealed=sealed)
 
 
 def _versions(text: str, system: System, install: str | None) -> list[str]:
-    """The versions to search, oldest first.  Raises UsageError."""
-    from onethrone.harness.experiments.bisect.versions import parse_versions, select_releases
+    """Returns the releases that the --versions value `text` selects, oldest first. Raises UsageError."""
+    from onethrone.harness.series.bisect.versions import parse_versions, select_releases
 
     try:
         if install:
@@ -286,7 +292,7 @@ def _versions(text: str, system: System, install: str | None) -> list[str]:
 
 
 def _unsafe_values(bisection: Bisection) -> list[trust.UnsafeValue]:
-    """The unsafe values in bisect.json: the install command, and everything that goes into it."""
+    """Returns the values in bisect.json that need trust: the install command, its directory, and the versions."""
     if bisection.installer is None:
         return []
     return [
@@ -297,8 +303,8 @@ def _unsafe_values(bisection: Bisection) -> list[trust.UnsafeValue]:
 
 
 def _create_folder(plan: Plan, bisection: Bisection, results: Path) -> folders.RunFolder:
-    """A folder with the plan and the schedule."""
-    from onethrone.harness.experiments.bisect.runner import SCHEDULE
+    """Creates the folder of a new bisection under `results`, with its plan and schedule. Raises UsageError."""
+    from onethrone.harness.series.bisect.runner import SCHEDULE
 
     run_folder = folders.create(results.resolve(), NAME)
     try:

@@ -41,24 +41,26 @@ from onethrone.harness.cli.options import (
     Duration,
     WholeNumber,
     dask_workers,
-    described_system,
     flag,
     flags,
+    prepare_system,
     with_system,
 )
-from onethrone.harness.common import durations, exit_codes, provenance, toml
-from onethrone.harness.common.progress import Progress, current
-from onethrone.harness.common.toml import Document
+from onethrone.harness.filesystem import provenance
+from onethrone.harness.formats import durations, toml
+from onethrone.harness.formats.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import candidate_options, system_option, trust
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED
-from onethrone.harness.plan.file import own_copy
+from onethrone.harness.plan.file import copy_system
 from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, Options, TimePlan
 from onethrone.harness.plan.schema import Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.process import exit_codes
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.options import limits_of
 from onethrone.harness.systems import registry
+from onethrone.harness.terminal.progress import Progress, current
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.generator import MIN_DURATION_S
 
@@ -81,7 +83,7 @@ class _Options:
     hosts: tuple[str, ...]
     jobs: int | None
     scheduler: str | None
-    of_run: Options
+    run_options: Options
     dry_run: bool
     init: bool
     resume: bool
@@ -91,30 +93,34 @@ class _Options:
 
     @property
     def changes(self) -> list[str]:
-        return list(self.of_run.get("settings", ()))
+        """The KEY=VALUE settings from --set."""
+        return list(self.run_options.get("settings", ()))
 
     @property
     def target_limits(self) -> Document:
-        """The table `limits` of each target."""
-        given: Document = dict(self.of_run)
+        """The `limits` table that options such as --max-lost-writes give to every target."""
+        given: Document = dict(self.run_options)
         return {OPTIONS[name].flag.key.removeprefix("limits."): given[name] for name in _LIMIT_OPTIONS if name in given}
 
     @property
     def has_limits(self) -> bool:
-        return "max_down" in self.of_run or "never" in self.of_run
+        """True if --max-down or --never was given."""
+        return "max_down" in self.run_options or "never" in self.run_options
 
     @property
     def own_hosts(self) -> bool:
-        return "yes_i_own_these_hosts" in self.of_run
+        """True if --yes-i-own-these-hosts was given."""
+        return "yes_i_own_these_hosts" in self.run_options
 
     def plan_keys(self) -> Document:
-        """The keys of a plan that the options set, except for its targets."""
-        hosts: Document = {"ensembles": list(self.hosts), "ssh_config": str(self.of_run.get("ssh_config", ""))}
-        hosts |= {} if self.resume else {"jobs": self.jobs}
-        time = {"limit_s": self.of_run.get("time_limit_s"), "speedup": self.of_run.get("speedup")}
-        time["start_timeout_s"] = self.of_run.get("start_timeout_s")
+        """Returns the keys of a campaign plan that the options set, except for its targets."""
+        hosts: Document = {"ensembles": list(self.hosts), "ssh_config": str(self.run_options.get("ssh_config", ""))}
+        if not self.resume:
+            hosts["jobs"] = self.jobs
+        time = {"limit_s": self.run_options.get("time_limit_s"), "speedup": self.run_options.get("speedup")}
+        time["start_timeout_s"] = self.run_options.get("start_timeout_s")
         keys = {
-            "seed": self.of_run.get("seed"),
+            "seed": self.run_options.get("seed"),
             "length": self.length_s and durations.notation(self.length_s),
             "time": {key: value for key, value in time.items() if value} or None,
             "hosts": {key: value for key, value in hosts.items() if value} or None,
@@ -197,7 +203,7 @@ def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
     """
     if not options.keys().isdisjoint(candidate_options.KEYWORDS):
         systems = (str(with_system(options | {"system": ",".join(systems)})["system"]),)
-    given = _Options(systems=systems, of_run=options, **values)
+    given = _Options(systems=systems, run_options=options, **values)
     _check_options(given)
     _check_hosts(given)
     if given.init:
@@ -206,7 +212,7 @@ def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
 
 
 def _check_options(options: _Options) -> None:
-    """Raise UsageError for options that contradict each other."""
+    """Raises UsageError for options that contradict each other."""
     shaping = options.plan_keys().keys() - {"length"}
     if options.init and (options.resume or options.dry_run):
         other = "--resume" if options.resume else "--dry-run"
@@ -234,6 +240,7 @@ def _check_options(options: _Options) -> None:
 
 
 def _check_hosts(options: _Options) -> None:
+    """Raises UsageError if a --hosts value has too few hosts for an election."""
     least = MIN_REPLICATED if options.systems or options.path else MIN_PARTICIPANTS  # the plan's check knows the system
     for hosts in options.hosts:
         if (count := len(provisioners.parse(hosts).names)) < least:
@@ -244,8 +251,9 @@ def _check_hosts(options: _Options) -> None:
 
 
 def _start(options: _Options) -> int:
-    plan = plans.with_limits(_new_plan(options), limits_of(options.of_run))
-    plan, speeds = fast_targets.expanded(plan, _speedup(plan, options))
+    """Plans and runs a new campaign, or only prints its forecast with --dry-run. Returns the exit code."""
+    plan = plans.with_limits(_new_plan(options), limits_of(options.run_options))
+    plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options))
     expected = forecast.forecast(plan, plan.length_s)
     forecast.refuse_if_too_short(expected)
     if options.dry_run:
@@ -253,7 +261,7 @@ def _start(options: _Options) -> int:
     if options.own_hosts:
         plan = plans.with_consent(plan)
     url_of(plan)
-    _check_cluster(plan, options)
+    _check_dask_cluster(plan, options)
     progress = Progress(quiet=options.quiet)
     progress.hold_clock()  # times count from the start of the campaign itself
     progress.announce(_opening(plan))
@@ -268,15 +276,15 @@ def _start(options: _Options) -> int:
 
 
 def _opening(plan: plans.CampaignPlan) -> str:
-    """Such as "testing etcd for 8 h".  Only the user's own hosts are worth naming."""
+    """Returns the campaign's first line of output, such as "testing etcd for 8 h". It names only existing hosts."""
     names = dict.fromkeys(plans.system_label(target.system_name) for target in plan.targets)
     own = [hosts for hosts in dict.fromkeys(plan.hosts.ensembles) if not provisioners.parse(hosts).provisioned]
     hosts = f" on {join_with_and(own)}" if own else ""
     return f"testing {join_with_and(list(names))}{hosts} for {durations.text(plan.length_s)}"
 
 
-def _check_cluster(plan: plans.CampaignPlan, options: _Options) -> None:
-    """Raise UsageError if the cluster of --scheduler is out of reach, or of no use to this plan."""
+def _check_dask_cluster(plan: plans.CampaignPlan, options: _Options) -> None:
+    """Raises UsageError if the Dask cluster of --scheduler is unreachable, or cannot run any of this plan's runs."""
     if not options.scheduler:
         return
     if not mirror.lab_plan(plan).hosts.ensembles:
@@ -289,9 +297,12 @@ def _check_cluster(plan: plans.CampaignPlan, options: _Options) -> None:
 
 
 def _speedup(plan: plans.CampaignPlan, options: _Options) -> float | None:
-    """The speedup that the options or the plan's file give, if any.  The plan of an earlier campaign is complete."""
-    if options.systems or "speedup" in options.of_run:
-        return options.of_run.get("speedup")
+    """Returns the speedup that the options or the plan file set explicitly, or None to choose one automatically.
+
+    The saved plan of an earlier campaign always counts as explicit.
+    """
+    if options.systems or "speedup" in options.run_options:
+        return options.run_options.get("speedup")
     path = options.path or DEFAULT
     if provenance.in_run(path) or "speedup" in toml.read(path, file_format="campaign plan").get("time", {}):
         return plan.time.speedup
@@ -299,7 +310,10 @@ def _speedup(plan: plans.CampaignPlan, options: _Options) -> float | None:
 
 
 def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]) -> plans.CampaignPlan:
-    """The plan without the kinds of fault that its hosts cannot do.  Raises UsageError if it cannot run there."""
+    """Checks the hosts and tries to start each system, and returns the plan without unsupported fault types.
+
+    Raises UsageError if the campaign cannot run on these hosts.
+    """
     from onethrone.harness.campaign.planning import host_check
 
     if lacking := host_check.check(plan, log):
@@ -313,7 +327,8 @@ def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[st
 
 
 def _resume(options: _Options) -> int:
-    folder = _folder(options.path, options.results)
+    """Continues an earlier campaign, or only prints its forecast with --dry-run. Returns the exit code."""
+    folder = _folder_to_resume(options.path, options.results)
     plan = _resumed_plan(folder, options)
     plan = plans.with_hosts(plan, jobs=options.jobs or plan.hosts.jobs)
     url_of(plan)
@@ -321,23 +336,27 @@ def _resume(options: _Options) -> int:
     length_s = options.length_s or max(0.0, plan.length_s - active_s)
     if options.dry_run:
         return _print_forecast(forecast.forecast(plan, length_s), options.as_json)
-    _check_cluster(plan, options)
+    _check_dask_cluster(plan, options)
     return _run_session(folder, plan, length_s, True, options)
 
 
 def _print_forecast(expected: forecast.Forecast, as_json: bool, speeds: Sequence[str] = ()) -> int:
+    """Prints what a campaign would test, followed by the notes on speedups in `speeds`. Returns exit code 0."""
     lines = [*forecast.describe(expected, verbose=current().verbose), *speeds]
     click.echo(msgspec.json.encode(expected).decode() if as_json else "\n".join(lines))
     return exit_codes.PASSED
 
 
 def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
-    """The plan of a resumed campaign.  Its children only read it, so this is the one check of its origin."""
+    """Loads the plan of a campaign to resume, checks its trust and consent, and saves any new safety limits in it.
+
+    This is the only trust check, because the campaign's child processes just read the plan.
+    """
     from onethrone.harness.runs import consent
 
     path = folder / PLAN
-    plan = plans.load(path, trust.Trust("trust" in options.of_run), resumed=folder)
-    plan = plans.with_limits(plan, limits_of(options.of_run))
+    plan = plans.load(path, trust.Trust("trust" in options.run_options), resumed=folder)
+    plan = plans.with_limits(plan, limits_of(options.run_options))
     if options.dry_run:
         return plan
     if options.own_hosts:
@@ -346,44 +365,49 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
         consent.check_all(plans.hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
     if options.has_limits:  # they also hold when it is resumed again
         try:
-            trust.write(path, plan.to_toml(), sealed="trust" not in options.of_run)
+            trust.write(path, plan.to_toml(), sealed="trust" not in options.run_options)
         except OSError as error:
             raise UsageError(f"cannot write the file: {error.strerror}", where=str(path)) from None
     return plan
 
 
 def _new_plan(options: _Options) -> plans.CampaignPlan:
-    """The plan of a new campaign."""
+    """Builds the plan of a new campaign from --system and the other options, or loads it from the plan file."""
     if options.systems:
-        systems = tuple(_described(options, system, TimePlan()) for system in options.systems)
+        systems = tuple(_prepared_system(options, system, TimePlan()) for system in options.systems)
         options = dataclasses.replace(options, systems=systems)
-        return plans.from_document(_document(options), limit_is_option="time_limit_s" in options.of_run)
+        return plans.from_document(_document(options), limit_is_option="time_limit_s" in options.run_options)
     if options.path is None and not DEFAULT.exists():
         raise UsageError(
             f"nothing to test: no --system was given, and there is no {DEFAULT} in this folder",
             remedy=_NAME_YOUR_SYSTEM,
         )
-    trusted = trust.Trust("trust" in options.of_run)
+    trusted = trust.Trust("trust" in options.run_options)
     return plans.load(
-        options.path or DEFAULT, trusted, changes=options.plan_keys(), describe=partial(_described, options)
+        options.path or DEFAULT, trusted, changes=options.plan_keys(), describe=partial(_prepared_system, options)
     )
 
 
-def _described(options: _Options, system: str, time: TimePlan) -> str:
-    """The system, after its first boot if it is a Compose file.  `time` is that of the campaign's plan."""
+def _prepared_system(options: _Options, system: str, time: TimePlan) -> str:
+    """Returns the system to test. A Compose file is booted once to detect its cluster, and becomes a system file.
+
+    `time` is the `[time]` table of the campaign's plan. Raises UsageError.
+    """
     if options.length_s and options.length_s < MIN_DURATION_S and registry.is_compose(system):
         raise UsageError(f"--for {durations.text(options.length_s)} is too short for a single run", remedy="Try 10m.")
     from_plan = {"start_timeout_s": time.boot_limit_s, "time_limit_s": time.limit_s}
-    of_run = {keyword: value for keyword, value in options.of_run.items() if keyword != "speedup"}  # only some runs
-    return described_system(system, cast(Options, from_plan | of_run))
+    run_options = {
+        keyword: value for keyword, value in options.run_options.items() if keyword != "speedup"
+    }  # only some runs
+    return prepare_system(system, cast(Options, from_plan | run_options))
 
 
 def _document(options: _Options) -> Document:
-    """The plan that --system and the other options stand for, as if it were read from a file."""
+    """Returns the campaign plan that --system and the other options describe, as if it were parsed from TOML."""
     ensembles = [ensemble for text in options.systems for ensemble in system_option.ensembles(text)]
     runs = [with_settings(system_option.with_ensemble(Plan(), ensemble), options.changes) for ensemble in ensembles]
     specs = [provisioners.parse(hosts) for hosts in options.hosts]
-    seed = random.SystemRandom().randrange(0, SEED_MAX // 2, 1000)  # each night tries other schedules
+    seed = random.SystemRandom().randrange(0, SEED_MAX // 2, 1000)  # each campaign tries other schedules
     keys = options.plan_keys()
     largest = max(max(_usual_sizes(run)) for run in runs)
     hosts = {"ensembles": [f"lab:{largest}"]} | keys.pop("hosts", {})
@@ -397,9 +421,10 @@ def _document(options: _Options) -> Document:
 
 
 def _target_table(run: Plan, sizes: list[int]) -> Document:
-    """The target of a run's system, with the settings that differ from its defaults."""
+    """Returns the `[[targets]]` table for a run's system, with its non-default settings and cluster `sizes`."""
     defaults = registry.load(run.system).Settings()
-    given, default = (msgspec.to_builtins(each) for each in (run.system_settings or defaults, defaults))
+    given = msgspec.to_builtins(run.system_settings or defaults)
+    default = msgspec.to_builtins(defaults)
     settings = {key: value for key, value in given.items() if value != default.get(key)}
     table: Document = {"system": {run.system: settings} if settings else run.system}
     if run.hosts.systems:
@@ -408,6 +433,7 @@ def _target_table(run: Plan, sizes: list[int]) -> Document:
 
 
 def _usual_sizes(run: Plan) -> list[int]:
+    """Returns the cluster sizes at which a campaign tests this run's system by default."""
     if usual := usual_hosts(run.system, run.system_settings):
         return [usual]
     three_suffice = set(run.hosts.systems) <= set(provisioners.parse("lab:3").names)
@@ -415,7 +441,10 @@ def _usual_sizes(run: Plan) -> list[int]:
 
 
 def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans.CampaignPlan]:
-    """Create the folder of a new campaign, with its complete plan.  That names its own copies of candidates."""
+    """Creates the folder of a new campaign, and saves its plan there. Raises UsageError.
+
+    Returns the folder and the saved plan, which refers to the campaign's own copies of candidates and Compose files.
+    """
     from onethrone.harness.results import folder as folders
 
     run_folder = folders.create(results.resolve(), plan.name)
@@ -433,8 +462,11 @@ def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans
 
 
 def _with_copy(target: plans.Target, folder: Path) -> plans.Target:
-    """Raises OSError."""
-    copy = own_copy(target.system, target.system_settings, folder)
+    """Copies a lock test's or Compose target's files into `folder`, and returns the target that uses them.
+
+    Any other target is returned unchanged. Raises OSError.
+    """
+    copy = copy_system(target.system, target.system_settings, folder)
     if copy == target.system:
         return target
     return msgspec.structs.replace(
@@ -443,12 +475,15 @@ def _with_copy(target: plans.Target, folder: Path) -> plans.Target:
 
 
 def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resumed: bool, options: _Options) -> int:
+    """Runs the campaign in `folder` for `length_s` seconds, prints its verdict, and returns the exit code."""
     from onethrone.harness.results import folder as folders
 
     progress = Progress(quiet=options.quiet)
     log = progress.log
     run_folder = folders.reopen(folder)
-    session = Controller(folder, plan, length_s, log, trust.Trust("trust" in options.of_run), options.scheduler or "")
+    session = Controller(
+        folder, plan, length_s, log, trust.Trust("trust" in options.run_options), options.scheduler or ""
+    )
     progress.announce(f"live report: {folders.resolve(folder) / 'report.html'}")
     if resumed and length_s:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)
@@ -458,7 +493,7 @@ def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resume
 
 
 def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = None) -> int:
-    """Print the verdict that a campaign's journal gives so far, and return its exit code.  Raises UsageError.
+    """Prints a campaign's verdict so far, based on its journal, and returns its exit code. Raises UsageError.
 
     Args:
         summary: More fields for `--json`.
@@ -478,7 +513,10 @@ def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = 
 
 
 def _check_again(plan: plans.CampaignPlan, log: Callable[[str], None]) -> None:
-    """Warn of unusable hosts, even with --quiet.  Refusing would leave aborted runs unjudged and workers idle."""
+    """Checks the hosts of a resumed campaign, and warns if they are unusable, even with --quiet.
+
+    Refusing to continue would leave aborted runs unchecked and workers idle.
+    """
     from onethrone.harness.campaign.planning import host_check
 
     try:
@@ -492,7 +530,7 @@ def _check_again(plan: plans.CampaignPlan, log: Callable[[str], None]) -> None:
 
 
 def _summary(folder: Path) -> dict[str, Any]:
-    """The content of summary.json.  Warns if the session could not write it at its end."""
+    """Returns the content of the campaign's summary.json. Prints a warning if the final version was not written."""
     result: dict[str, Any] = {}
     try:
         result = json.loads(_old_files.upgrade_saved((folder / "summary.json").read_bytes(), "summary.json"))
@@ -505,14 +543,15 @@ def _summary(folder: Path) -> dict[str, Any]:
 
 
 def _init(options: _Options) -> int:
+    """Writes a new plan file for --init, and returns exit code 0. Raises UsageError if the file already exists."""
     path = options.path or DEFAULT
     text = TEMPLATE.format(path=path)
     if options.systems:
-        if "candidate" in options.of_run:
-            options = dataclasses.replace(options, systems=(_keep_beside(options.systems[0], path),))
+        if "candidate" in options.run_options:
+            options = dataclasses.replace(options, systems=(_copy_next_to_plan(options.systems[0], path),))
         document = _document(options)
-        plan = plans.from_document(document, limit_is_option="time_limit_s" in options.of_run)
-        plan, _ = fast_targets.expanded(plan, _speedup(plan, options))
+        plan = plans.from_document(document, limit_is_option="time_limit_s" in options.run_options)
+        plan, _ = fast_targets.with_fast_variants(plan, _speedup(plan, options))
         forecast.refuse_if_too_short(forecast.forecast(plan, plan.length_s))
         text = short_plan(document, str(path))
     try:
@@ -530,8 +569,8 @@ def _init(options: _Options) -> int:
     return 0
 
 
-def _keep_beside(system: str, plan: Path) -> str:
-    """Copy the temporary file of --candidate beside a new plan, and return the copy.  Raises UsageError."""
+def _copy_next_to_plan(system: str, plan: Path) -> str:
+    """Copies the temporary system file of --candidate next to a new plan, and returns its path. Raises UsageError."""
     copy = plan.parent / Path(system).name
     for path in (plan, copy):
         if os.path.lexists(path) or copy == plan:
@@ -543,8 +582,8 @@ def _keep_beside(system: str, plan: Path) -> str:
     return str(copy)
 
 
-def _folder(path: Path | None, results: Path) -> Path:
-    """The folder of the campaign to resume: the named one, or the latest."""
+def _folder_to_resume(path: Path | None, results: Path) -> Path:
+    """Returns the folder of the campaign to resume: `path`, or else the latest in `results`. Raises UsageError."""
     if path is not None:
         if not (path / journal.FILE).is_file():
             raise UsageError(f"{path}: not a campaign folder (it has no {journal.FILE})")

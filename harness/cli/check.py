@@ -1,6 +1,6 @@
-"""`onethrone check PATH`: the verdict again, from the history alone.
+"""`onethrone check PATH`: computes a run's verdict again, from its history alone.
 
-Exit codes: 0 valid, 1 invalid, 2 unknown, 254 when PATH holds no history that can be read (the error says where).
+Exit codes: 0 passed, 1 failed, 2 inconclusive, 254 if PATH has no readable history.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ import msgspec
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.impact import worst_first
 from onethrone.checker.plural import plural
-from onethrone.checker.reported_errors import ReportedError
-from onethrone.checker.results import Result, Violation
+from onethrone.checker.reported_errors import LoggedError
+from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.summary import label
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.options import TRUST, VERBOSE, RunPath, flag
-from onethrone.harness.common import exit_codes
-from onethrone.harness.common.progress import current, working
+from onethrone.harness.process import exit_codes
 from onethrone.harness.results import run_op, verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import is_campaign, resolve
+from onethrone.harness.terminal.progress import current, working
 
 if TYPE_CHECKING:
     from onethrone.harness.report.explanation import Explanation
@@ -45,7 +45,7 @@ VIOLATIONS_SHOWN = 10
 @TRUST
 @click.option("--json", "as_json", is_flag=True, help="Print the full result as one JSON object.")
 @VERBOSE
-@ci_options.given
+@ci_options.add_options
 def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: bool, ci: CiFiles | None) -> None:
     """Check a saved run again, and print its verdict. This starts no cluster.
 
@@ -90,57 +90,61 @@ def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: boo
         text = _with_details(path, verdict, as_json)
     click.echo(text, nl=False)
     if ci:
-        ci.write_run(resolve(path), verdict)
-    sys.exit(exit_codes.of(verdict.valid))
+        from onethrone.harness.incidents.report.hooks import INCIDENTS  # slow to import
+
+        ci.write_run(resolve(path), verdict, INCIDENTS)
+    sys.exit(exit_codes.for_verdict(verdict.valid))
 
 
 def check_with_progress(
     path: Path, guarantees: tuple[str, ...] = (), trusted: bool = False, *, run_custom: bool = False
 ) -> Verdict:
-    """`check`, which shows how far it is if the history is large.
+    """Checks a saved run and returns its verdict, showing progress if the history is large.
 
-    The run's custom promises run again with `run_custom`, or if more are given.  Otherwise their saved results stay.
+    The run's custom guarantees are executed again if `run_custom` is set or more `guarantees` are given. Otherwise
+    their saved results are reused.
     """
     with working("checking the history") as work:
         if not guarantees and not (run_custom and run_op.custom_guarantees(path)):
             return verdict_file.recheck(path, work.advance)
         from onethrone.harness.plan import custom  # slow to import
 
-        with contextlib.redirect_stdout(sys.stderr):  # what a promise prints must not get into our JSON
+        with contextlib.redirect_stdout(sys.stderr):  # what a guarantee prints must not get into our JSON
             return check(path, work.advance, custom.guarantees_of_run(path, guarantees, trusted=trusted))
 
 
 def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
+    """Returns the output of `onethrone check` for a run or an imported incident: JSON, full details or a summary."""
     run = run_op.run_of(path)
     if run is None or run.imported is None:
         if as_json or current().verbose:
-            return verdict_file.text(verdict) if as_json else render(verdict, _causes(path, verdict))
+            return verdict_file.text(verdict) if as_json else render(verdict, _explainer(path, verdict))
         from onethrone.harness.report.conclusion import conclusion
 
         return f"{conclusion(path, verdict)}\n"
-    from onethrone.harness.report.changes import incident
-    from onethrone.harness.report.incident import incident_text  # slow to import, and rarely needed
+    from onethrone.harness.incidents.analysis import summarize
+    from onethrone.harness.incidents.report import terminal_text
 
     if as_json:
-        return verdict_file.text(verdict, incident=msgspec.to_builtins(incident.of_history(path)))
-    return (incident_text.render if current().verbose else incident_text.brief)(resolve(path), verdict)
+        return verdict_file.text(verdict, incident=msgspec.to_builtins(summarize.summarize_history(path)))
+    return (terminal_text.render if current().verbose else terminal_text.brief)(resolve(path), verdict)
 
 
-def _causes(path: Path, verdict: Verdict) -> Callable[[Violation], Explanation] | None:
-    """What tells the story of each violation, from one more pass over the history; None if there are none."""
+def _explainer(path: Path, verdict: Verdict) -> Callable[[ViolationRecord], Explanation] | None:
+    """Reads the history again, and returns a function that explains a violation. Returns None if there are none."""
     if not verdict.violations:
         return None
-    from onethrone.harness.report.causes.record import RunRecord  # slow to import, and rarely needed
-    from onethrone.harness.report.explanation import tell
+    from onethrone.harness.report.causes.record import RunEvidence  # slow to import, and rarely needed
+    from onethrone.harness.report.explanation import explain_violation
 
     with working("looking for causes"):
-        return partial(tell, RunRecord.of(read(path), verdict.worst_first))
+        return partial(explain_violation, RunEvidence.of(read(path), verdict.worst_first))
 
 
-def render(verdict: Verdict, explain: Callable[[Violation], Explanation] | None = None) -> str:
-    """The verdict for a terminal: a sentence, a line per promise, what was broken, why it is unknown, and notes.
+def render(verdict: Verdict, explain: Callable[[ViolationRecord], Explanation] | None = None) -> str:
+    """Formats a verdict in full detail: a summary, a line per guarantee, the violations, and all reasons and notes.
 
-    With `story`, each violation has its cause, and the worst one of each promise has its whole story.
+    With `explain`, each violation shows its cause, and the worst one of each guarantee also shows what happened.
     """
     lines = [verdict.summary, ""]
     width = max(len(result.name) for result in verdict.results)
@@ -160,7 +164,8 @@ def render(verdict: Verdict, explain: Callable[[Violation], Explanation] | None 
         "Impact of data faults": verdict.fault_impact,
         "Outages during DNS faults": verdict.dns_outages,
     }.items():
-        lines += ["", *_set_aside(title, cases)] if cases else []
+        if cases:
+            lines += ["", *_uncounted_section(title, cases)]
     if verdict.reasons:
         lines += ["", "Inconclusive because:"] + [f"  - {reason}" for reason in verdict.reasons]
     if reasons := verdict.untestable.reasons:
@@ -177,25 +182,31 @@ def render(verdict: Verdict, explain: Callable[[Violation], Explanation] | None 
     return "\n".join(lines) + "\n"
 
 
-def _set_aside(title: str, cases: list[Violation]) -> list[str]:
+def _uncounted_section(title: str, cases: list[ViolationRecord]) -> list[str]:
+    """Returns the lines of a titled section that lists events which are not counted as violations."""
     lines = [f"{title} (not counted as violations):"]
     lines += [f"  {case.time / 1e9:.3f} s  {case.message}" for case in cases[:VIOLATIONS_SHOWN]]
-    return lines + ([f"  ... and {len(cases) - VIOLATIONS_SHOWN} more"] if len(cases) > VIOLATIONS_SHOWN else [])
+    if len(cases) > VIOLATIONS_SHOWN:
+        lines.append(f"  ... and {len(cases) - VIOLATIONS_SHOWN} more")
+    return lines
 
 
-def _reported_error(error: ReportedError) -> str:
+def _reported_error(error: LoggedError) -> str:
+    """Formats an error that servers logged as a list item, with its hosts and the time of its first occurrence."""
     line = f": {error.line}" if error.line else ""
     return f"  - {error.description} ({', '.join(error.hosts)}); first at {error.time / 1e9:.3f} s{line}"
 
 
 def _stats(result: Result) -> str:
+    """Formats the scalar statistics of a guarantee's result on one line."""
     shown = {name: value for name, value in result.stats.items() if not isinstance(value, list | dict)}
     return "; ".join(
         f"{label(result.name, name)} {value}{' s' if name.endswith('_s') else ''}" for name, value in shown.items()
     )
 
 
-def _violations(result: Result, explain: Callable[[Violation], Explanation] | None) -> list[str]:
+def _violations(result: Result, explain: Callable[[ViolationRecord], Explanation] | None) -> list[str]:
+    """Returns the lines that list a guarantee's worst violations, with their causes if `explain` is given."""
     lines = [f"{result.name}: violated {plural(result.violation_count, 'time')}"]
     for position, violation in enumerate(worst_first([result])[:VIOLATIONS_SHOWN]):
         lines.append(f"  {violation.time / 1e9:.3f} s  {violation.message}")
@@ -203,7 +214,9 @@ def _violations(result: Result, explain: Callable[[Violation], Explanation] | No
         lines.append(f"      ops {ops}; servers {servers or 'none'}")
         if explain is not None:
             why, *events = str(explain(violation)).splitlines()
-            lines += [f"      why: {why}", *(f"      {event}" for event in events if not position)]
+            lines.append(f"      why: {why}")
+            if position == 0:
+                lines += [f"      {event}" for event in events]
     if result.violation_count > VIOLATIONS_SHOWN:
         lines.append(f"  ... and {result.violation_count - VIOLATIONS_SHOWN} more")
     return lines

@@ -29,10 +29,10 @@ _SUMMARY = click.option(
 )
 
 
-def given(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options to a command, which gets them as the argument `ci`: None if there is nothing to write.
+def add_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Decorates a command with --junit and --summary. It receives them as `ci`, which is None if nothing is written.
 
-    The command writes its result.  If it raises instead, the files report the error.
+    The command must write its result to `ci`. If it raises instead, the error is written to the files.
     """
 
     @functools.wraps(command)
@@ -51,6 +51,7 @@ def given(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _begin(junit: Path | None, summary: Path | None, name: str) -> CiFiles:
+    """Validates the paths of --junit and --summary, and returns their writer, already started. Raises UsageError."""
     from onethrone.harness.report.outputs.ci_files import CiFiles  # slow to import
 
     if Path() in (junit, summary):  # an unset variable of a shell
@@ -63,6 +64,7 @@ def _begin(junit: Path | None, summary: Path | None, name: str) -> CiFiles:
 
 
 def _describe(error: BaseException) -> str:
+    """Returns the text that the CI files show for an exception that ended the command."""
     if isinstance(error, KeyboardInterrupt):
         return "interrupted"
     if isinstance(error, UsageError | HarnessError | click.ClickException):

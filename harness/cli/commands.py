@@ -19,10 +19,10 @@ import click
 from onethrone.checker import synonyms
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
 from onethrone.harness.cli import old_options
-from onethrone.harness.common import exit_codes
-from onethrone.harness.common.exit_codes import HARNESS_FAILED, PASSED, WRONG_INPUT
-from onethrone.harness.common.terminal import OutputLost, escaped_streams
+from onethrone.harness.process import exit_codes
+from onethrone.harness.process.exit_codes import HARNESS_FAILED, PASSED, WRONG_INPUT
 from onethrone.harness.results.folder import folder_of_error
+from onethrone.harness.terminal.printing import OutputLost, escaped_streams
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -63,10 +63,13 @@ _SUMMARIES = {name: summary for section in _SECTIONS.values() for name, summary 
 
 
 class _Commands(click.Group):
+    """The top-level command group, which imports each subcommand only when it is needed."""
+
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(_SUMMARIES)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Imports and returns the subcommand with this name, or returns None if there is none."""
         if cmd_name not in _SUMMARIES:
             return None
         module = importlib.import_module(f"{__package__}.{cmd_name}")
@@ -83,13 +86,15 @@ class _Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Finds the subcommand as click does, and translates deprecated names in its arguments."""
         name, command, arguments = super().resolve_command(ctx, args)
         if command is not None:
             arguments = old_options.upgrade(command, arguments, quiet=ctx.resilient_parsing)
         return name, command, arguments
 
     def invoke(self, ctx: click.Context) -> Any:
-        from onethrone.harness.common.progress import Progress
+        """Runs the subcommand with a default progress display. Reports a broken pipe as HarnessError."""
+        from onethrone.harness.terminal.progress import Progress
 
         display = Progress(quiet="--quiet" in ctx.args)
         display.hold_clock()  # a command that counts time does so on a display of its own
@@ -101,7 +106,7 @@ class _Commands(click.Group):
             raise HarnessError(f"a child process died or failed to start: {error}") from error
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Our own commands come from the table: to complete a name, none of them is imported."""
+        """Completes subcommand names and top-level options, without importing any subcommand."""
         from click.shell_completion import CompletionItem
 
         names = [CompletionItem(name, help=summary) for name, summary in _SUMMARIES.items()]
@@ -111,6 +116,7 @@ class _Commands(click.Group):
         ]
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Lists the subcommands in `--help`, grouped into sections."""
         width = max(map(len, _SUMMARIES))
         for title, section in _SECTIONS.items():
             with formatter.section(title):
@@ -121,15 +127,17 @@ _METAVARS = {"integer": "N", "number": "N", "text": "NAME"}
 
 
 def _name_values(command: click.Command) -> None:
-    """Give options without a metavar a short one: `--seed N`, not INTEGER."""
+    """Gives a short metavar to each option that has none, also in subcommands: `--seed N`, not `--seed INTEGER`."""
     for param in command.params:
         if isinstance(param, click.Option) and param.metavar is None and not param.is_flag:
             param.metavar = _METAVARS.get(param.type.name)
-    for subcommand in command.commands.values() if isinstance(command, click.Group) else ():
-        _name_values(subcommand)
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            _name_values(subcommand)
 
 
 def _print_version(ctx: click.Context, param: click.Parameter, requested: bool) -> None:
+    """Prints the version and exits, if --version was given."""
     if requested and not ctx.resilient_parsing:
         from onethrone.harness.results import version
 
@@ -172,13 +180,14 @@ def onethrone() -> None:
 
 
 def main(arguments: list[str] | None = None) -> None:
-    """Run the command line and exit with its code; an error is one clear line, never a traceback."""
+    """Runs the command line, and exits with its exit code. Errors are printed as messages, without a traceback."""
     with escaped_streams():
-        code = _exit_code(arguments)
+        code = _run_command(arguments)
     sys.exit(code)
 
 
-def _exit_code(arguments: list[str] | None) -> int:
+def _run_command(arguments: list[str] | None) -> int:
+    """Runs the command that the arguments name, reports any exception, and returns the exit code."""
     try:
         result: Any = onethrone.main(args=arguments, prog_name="onethrone", standalone_mode=False)
     except click.exceptions.Exit as stop:
@@ -189,7 +198,7 @@ def _exit_code(arguments: list[str] | None) -> int:
 
 
 def _report_error(error: BaseException, as_json: bool) -> int:
-    """Say why a command ended without a result, and give its exit code."""
+    """Prints the error that ended a command, also as JSON with `as_json`, and returns the exit code."""
     if isinstance(error, OSError) and error.errno == errno.ENAMETOOLONG:  # of an option, a plan or a host
         error = UsageError("the file name is too long", where=str(error.filename))
     code, text = _exit_code_and_message(error)
@@ -211,7 +220,7 @@ def _report_error(error: BaseException, as_json: bool) -> int:
 
 
 def _exit_code_and_message(error: BaseException) -> tuple[int, str]:
-    """The exit code, and what to say ("" for nothing)."""
+    """Returns the exit code for an exception, and the message to print, which is empty if there is nothing to say."""
     if isinstance(error, SystemExit):
         return error.code if isinstance(error.code, int) else HARNESS_FAILED, ""
     if isinstance(error, OutputLost):

@@ -10,9 +10,11 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.cli.options import VERBOSE, flag
-from onethrone.harness.common import exit_codes, progress, provenance
+from onethrone.harness.filesystem import provenance
+from onethrone.harness.process import exit_codes
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.terminal import progress
 
 _NAME_BOTH = "Pass two campaign folders: onethrone compare BEFORE AFTER."
 _FOR_RUNS = (
@@ -61,11 +63,13 @@ def compare(folders: tuple[Path, ...], results: Path, out: Path | None, as_json:
     else:
         report = page and str(resolve(Path(page)))
         click.echo(compare_report.result(comparison, report, verbose=progress.current().verbose))
-    return exit_codes.of(comparison.valid)
+    return exit_codes.for_verdict(comparison.valid)
 
 
 def _campaigns(folders: tuple[Path, ...], results: Path) -> tuple[Path, Path]:
-    """The earlier campaign and the later one.  Raises UsageError."""
+    """Returns the folders of the earlier and the later campaign, and looks up any that are not given. Raises
+    UsageError.
+    """
     from onethrone.harness.campaign.analysis import previous
 
     if len(folders) > 2:

@@ -1,8 +1,9 @@
-"""Completion in bash, zsh and fish: commands and options, and values where they are cheap to know.
+"""Tab completion in bash, zsh and fish, for commands, options, and values that are cheap to look up.
 
-A shell asks by running `onethrone` with `_ONETHRONE_COMPLETE` set; click answers for commands and options.  What is
-known of values is in `COMPLETERS`, by the name of the parameter: a command that calls a run `run` and a bug `bug` gets
-their completion for free.  Answers must come at once: nothing here imports paramiko, networkx or a history.
+A shell asks for completions by running `onethrone` with `_ONETHRONE_COMPLETE` set, and click completes commands and
+options. `COMPLETERS` completes values by the name of the parameter, so any command with a parameter called `run` or
+`bug` gets completion for free. Answers must be instant, so nothing here imports paramiko or networkx, or reads a
+history.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import click
 from click.shell_completion import CompletionItem, get_completion_class
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import user_dirs
+from onethrone.harness.filesystem import user_dirs
 
 VARIABLE = "_ONETHRONE_COMPLETE"
 """Set by a shell that asks for completions."""
@@ -73,7 +74,7 @@ def completion(ctx: click.Context, shell: str, install: bool) -> None:
 
 
 def bugs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """The catalog's bugs, and what else the option takes (`NAME|all`)."""
+    """Completes the names of planted bugs, and the extra words in the option's metavar, such as `all` in `NAME|all`."""
     from onethrone.node.bugs import names
 
     others = (param.metavar or "").split("|")[1:]
@@ -81,7 +82,7 @@ def bugs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[Co
 
 
 def fault_types(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Kinds of fault, the last of a list with commas."""
+    """Completes the last fault type in a comma-separated list, without offering those that are already listed."""
     from onethrone.nemesis.faults import FAULT_TYPES
 
     done, comma, last = incomplete.rpartition(",")
@@ -94,7 +95,7 @@ def fault_types(ctx: click.Context, param: click.Parameter, incomplete: str) -> 
 
 
 def runs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Folders of runs, the newest first; for any other path, the shell's own completion of files."""
+    """Completes run folders, newest first. If none matches, falls back to the shell's own file completion."""
     results = Path(ctx.params.get("results") or "results")
     matches = [text for text in map(str, _run_folders(results)) if text.startswith(incomplete)]
     if not matches:
@@ -103,7 +104,7 @@ def runs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[Co
 
 
 def _run_folders(results: Path) -> Iterator[Path]:
-    """`latest`, each name's `latest`, and then the folders by their times."""
+    """Yields the `latest` links in `results`, and then its run folders, newest first. Skips campaigns."""
     stamps: list[tuple[str, Path]] = []
     try:
         if (results / "latest").exists() and not _is_campaign(results / "latest"):
@@ -111,7 +112,8 @@ def _run_folders(results: Path) -> Iterator[Path]:
         for name in sorted(os.scandir(results), key=lambda entry: entry.name):
             if name.is_dir(follow_symlinks=False):
                 latest = results / name.name / "latest"
-                yield from [latest] if latest.exists() and not _is_campaign(latest) else []
+                if latest.exists() and not _is_campaign(latest):
+                    yield latest
                 stamps += [(entry.name, Path(entry.path)) for entry in os.scandir(name) if not entry.is_symlink()]
             if len(stamps) > FOLDERS_MAX:
                 break
@@ -121,7 +123,7 @@ def _run_folders(results: Path) -> Iterator[Path]:
 
 
 def _is_campaign(folder: Path) -> bool:
-    """Commands take runs; one of a campaign's runs is further below."""
+    """Returns True if the folder belongs to a campaign."""
     return (folder / "campaign.jsonl").exists()
 
 
@@ -135,7 +137,7 @@ COMPLETERS: dict[str, Completer] = {
 
 
 class _CompletedType(click.ParamType[object]):
-    """Takes the place of a parameter's type while a shell asks."""
+    """A click type that only completes values. It replaces a parameter's real type during tab completion."""
 
     name = "known"
 
@@ -147,12 +149,13 @@ class _CompletedType(click.ParamType[object]):
 
 
 def add_completers(command: click.Command) -> None:
-    """Let a command, and those below it, complete the values that are known."""
+    """Enables value completion for the parameters of a command and its subcommands, by replacing their types."""
     for param in command.params:
         if command.name == "failover" and param.name == "faults":
             continue  # it takes other names, such as the shapes of a partition
         # An argument with a metavar of its own ([PLAN.toml|FOLDER]) is not a run.
         if param.name in COMPLETERS and not (isinstance(param, click.Argument) and param.metavar):
             param.type = _CompletedType(COMPLETERS[param.name])
-    for subcommand in command.commands.values() if isinstance(command, click.Group) else ():
-        add_completers(subcommand)
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            add_completers(subcommand)

@@ -24,25 +24,25 @@ from onethrone.harness.cli.options import (
     jobs_option,
     with_system,
 )
-from onethrone.harness.common import exit_codes
-from onethrone.harness.common.progress import Progress, current
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import candidate_options, run_length, system_option
-from onethrone.harness.plan.file import own_copy
-from onethrone.harness.plan.hosts import HostsPlan, on_hosts
+from onethrone.harness.plan.file import copy_system
+from onethrone.harness.plan.hosts import HostsPlan, with_host_spec
 from onethrone.harness.plan.options import HOSTS_HELP, Options
 from onethrone.harness.plan.schema import Plan, system_of, usual_hosts
 from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.process import exit_codes
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs.options import overridden, trust_of, with_consent
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.notation import EnsembleSpec
+from onethrone.harness.terminal.progress import Progress, current
 
 if TYPE_CHECKING:
-    from onethrone.harness.experiments.failover.baseline import Baseline
-    from onethrone.harness.experiments.failover.measurement import FailoverPlan
-    from onethrone.harness.experiments.failover.metrics import Failover
+    from onethrone.harness.series.failover.baseline import Baseline
+    from onethrone.harness.series.failover.measurement import FailoverPlan
+    from onethrone.harness.series.failover.metrics import Failover
 
 NAME = "failover"
 """The folder of all measurements in the results."""
@@ -144,7 +144,7 @@ def failover(
     For a program that holds a lock, this measures how long another copy takes to become leader, and how long the old
     and the new leader overlap.
     """
-    from onethrone.harness.experiments.failover.measurement import Measurement, check
+    from onethrone.harness.series.failover.measurement import Measurement, check
     from onethrone.harness.series.runner import resumable
 
     before = _baseline(baseline) if baseline is not None else None
@@ -170,21 +170,22 @@ def failover(
     with resumable(run_folder, NAME, "measurement", progress, trust_of(options), jobs or 1) as series:
         result = Measurement(series, plan, progress, before).run()
     _print(result, run_folder.path, as_json)
-    return exit_codes.of(result.valid)
+    return exit_codes.for_verdict(result.valid)
 
 
 def _refuse_unknown_faults(faults: str, budget_s: float | None) -> None:
-    """Raises UsageError.  This needs no system, so it comes before the first boot of a Compose file."""
-    from onethrone.harness.experiments.failover.schedules import check_names, fault_names
-    from onethrone.harness.experiments.failover.tolerance import SIZED
+    """Raises UsageError for an unknown name in --faults. This runs early, before a Compose file's slow first boot."""
+    from onethrone.harness.series.failover.schedules import check_names, fault_names
+    from onethrone.harness.series.failover.tolerance import SIZED
 
     names = fault_names(faults.split(",")) if faults else ()
     check_names([name for name in names if not (budget_s and name in SIZED)])
 
 
 def _baseline(path: Path) -> Baseline:
-    from onethrone.harness.experiments.failover import metrics
-    from onethrone.harness.experiments.failover.baseline import Baseline
+    """Loads the earlier measurement that --baseline names."""
+    from onethrone.harness.series.failover import metrics
+    from onethrone.harness.series.failover.baseline import Baseline
 
     file = folders.resolve(path)  # `latest` leads to this measurement as soon as it begins
     return Baseline(metrics.load(file, "--baseline"), str(file))
@@ -193,10 +194,13 @@ def _baseline(path: Path) -> Baseline:
 def _resumed(
     folder: Path | None, results: Path, options: Options, faults: str | None, rounds: int | None, budget_s: float | None
 ) -> tuple[Path, FailoverPlan]:
-    """The folder and the plan of the measurement to resume.  Raises UsageError."""
-    from onethrone.harness.experiments.failover.measurement import load_failover_plan
+    """Returns the folder and the plan of the measurement to resume. Raises UsageError."""
+    from onethrone.harness.series.failover.measurement import load_failover_plan
 
-    if conflicts := [name for name in _FIXED_OPTIONS if name in options] + ["faults"] * (faults is not None):
+    conflicts = [name for name in _FIXED_OPTIONS if name in options]
+    if faults is not None:
+        conflicts.append("faults")
+    if conflicts:
         raise UsageError(f"{Option(conflicts[0])} cannot be changed with --resume; remove the option")
     path = _latest(folder, results)
     plan = load_failover_plan(path, rounds, trust_of(options))
@@ -210,16 +214,17 @@ def _resumed(
 def _from_options(
     options: Options, given: str, faults: str | None, rounds: int | None, budget_s: float | None
 ) -> FailoverPlan:
-    """The plan of a new measurement, of the systems as they were `given`.  Raises UsageError."""
+    """Builds the plan of a new measurement. `given` is --system as the user wrote it. Raises UsageError."""
     spec = provisioners.parse(str(options.get("hosts", f"lab:{HOSTS}")), cast(Path, options.get("ssh_config")))
-    base, system = Plan(hosts=on_hosts(HostsPlan(), spec)), str(options.get("system", registry.DEFAULT))
+    base, system = Plan(hosts=with_host_spec(HostsPlan(), spec)), str(options.get("system", registry.DEFAULT))
     plan = _new_plan(system, (faults or "").split(","), rounds or (TOLERANCE_ROUNDS if budget_s else ROUNDS), base)
     plan = _with_defaults(plan, "hosts" not in options, faults is None, given)
     return _with_search(plan, budget_s, faults is None) if budget_s else plan
 
 
 def _print(result: Failover, folder: Path, as_json: bool) -> None:
-    from onethrone.harness.experiments.failover import metrics, report
+    """Prints the result of a measurement, as JSON or as a summary. With -v, the full table comes first."""
+    from onethrone.harness.series.failover import metrics, report
 
     if as_json:
         click.echo(json.dumps(json.loads((folder / metrics.FILE).read_bytes()) | {"folder": str(folder)}))
@@ -230,18 +235,19 @@ def _print(result: Failover, folder: Path, as_json: bool) -> None:
 
 
 def _with_each_run(plan: FailoverPlan, change: Callable[[Plan], Plan]) -> FailoverPlan:
+    """Returns the measurement's plan with `change` applied to the run plan of each system."""
     return plan._replace(systems=tuple(measured._replace(plan=change(measured.plan)) for measured in plan.systems))
 
 
 def _new_plan(system: str, faults: list[str], rounds: int, plan: Plan) -> FailoverPlan:
-    """The plan that the command line describes.  Raises UsageError."""
-    from onethrone.harness.experiments.failover.measurement import FailoverPlan, MeasuredSystem
-    from onethrone.harness.experiments.failover.schedules import fault_names
+    """Builds a measurement's plan for the systems in a --system value, each based on `plan`. Raises UsageError."""
+    from onethrone.harness.series.failover.measurement import FailoverPlan, MeasuredSystem
+    from onethrone.harness.series.failover.schedules import fault_names
 
     measured = []
     by_name = {str(ensemble): ensemble for ensemble in system_option.ensembles(system)}
     for number, (name, ensemble) in enumerate(by_name.items(), 1):
-        run_plan = _plan(plan, ensemble)
+        run_plan = _run_plan(plan, ensemble)
         of_runs = f"{number}-{_profile_name(run_plan)}"
         measured.append(MeasuredSystem(name, run_plan.replace(name=of_runs)))
     started = datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC")
@@ -249,18 +255,21 @@ def _new_plan(system: str, faults: list[str], rounds: int, plan: Plan) -> Failov
 
 
 def _profile_name(plan: Plan) -> str:
-    """`plan.system` may be a path.  With a lease or a Compose file, the number of hosts may still be wrong."""
+    """Returns the system's own name (`plan.system` may be a path), even if the plan's number of hosts is not final."""
     return system_of(plan, Ensemble({}) if usual_hosts(plan.system, plan.system_settings) else None).profile().name
 
 
 def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool, given: str) -> FailoverPlan:
-    """The plan with the defaults that depend on its systems.  A temporary file gets the name that was `given`."""
+    """Returns the plan with default hosts and faults that suit its systems, where the two flags ask for them.
+
+    The systems are labeled as in `given`, the user's --system value, instead of by the paths of temporary files.
+    """
     systems, sizes = [], [usual_hosts(run.system, run.system_settings) for _, run in plan.systems]
     names = [Path(measured.system).name for measured in plan.systems]
     names = list(map(str, system_option.ensembles(given))) if given else names
     for measured, size, name in zip(plan.systems, sizes, names, strict=True):
         hosts = measured.plan.hosts
-        hosts = on_hosts(hosts, provisioners.parse(f"lab:{size}")) if size and default_hosts else hosts
+        hosts = with_host_spec(hosts, provisioners.parse(f"lab:{size}")) if size and default_hosts else hosts
         systems.append(measured._replace(system=name, plan=measured.plan.replace(hosts=hosts)))
     are_leases = all(registry.is_lease(run.system) for _, run in plan.systems)
     faults = tuple((LEASE_FAULTS if are_leases else FAULTS).split(",")) if default_faults else plan.faults
@@ -268,11 +277,11 @@ def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool
 
 
 def _with_search(plan: FailoverPlan, budget_s: float, default_faults: bool) -> FailoverPlan:
-    """The plan that searches its faults with a size, and times the others.  Raises UsageError.
+    """Returns the plan for --tolerance: faults with a variable severity are searched, and the others are timed.
 
-    One fault is always timed, since a tolerance is only the cost of a timeout, and the failover is its benefit.
+    At least one fault is always timed, because a timeout trades tolerance against failover time. Raises UsageError.
     """
-    from onethrone.harness.experiments.failover.tolerance import SIZED
+    from onethrone.harness.series.failover.tolerance import SIZED
 
     has_lease = any(registry.is_lease(measured.plan.system) for measured in plan.systems)
     usual = tuple(name for name, fault in SIZED.items() if has_lease or not fault.needs_lease)
@@ -286,12 +295,15 @@ def _with_search(plan: FailoverPlan, budget_s: float, default_faults: bool) -> F
 
 
 def _with_copies(plan: FailoverPlan, folder: folders.RunFolder) -> FailoverPlan:
-    """The plan with its own copies of the files of candidates.  Raises UsageError."""
+    """Copies the files of lock tests and Compose systems into `folder`, and returns the plan that uses the copies.
+
+    Raises UsageError.
+    """
     systems = []
     for number, measured in enumerate(plan.systems, 1):
         run = measured.plan
         try:
-            copy = own_copy(run.system, run.system_settings, folder.path / "plans" / str(number))
+            copy = copy_system(run.system, run.system_settings, folder.path / "plans" / str(number))
         except OSError as error:
             raise UsageError(f"{folder.path}: cannot copy {run.system} into this folder: {error.strerror}") from None
         settings = registry.convert_settings(run.system_settings, copy) if copy != run.system else run.system_settings
@@ -299,8 +311,8 @@ def _with_copies(plan: FailoverPlan, folder: folders.RunFolder) -> FailoverPlan:
     return plan._replace(systems=tuple(systems))
 
 
-def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
-    """The plan of one ensemble.  A system with many groups has one, unless its settings say otherwise."""
+def _run_plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
+    """Returns the run plan for one measured system. A multi-group system gets one group, unless its settings differ."""
     if ensemble.default is None:  # `election_ms=500` reads as a host and its system
         raise UsageError(
             f"{str(ensemble)!r} must start with the name of a system, as in etcd/election_ms=500 or "
@@ -316,8 +328,8 @@ def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
 
 
 def _latest(folder: Path | None, results: Path) -> Path:
-    """The folder of the measurement to resume: the named one, or the latest."""
-    from onethrone.harness.experiments.failover.metrics import FILE
+    """Returns the folder of the measurement to resume: `folder`, or else the latest in `results`. Raises UsageError."""
+    from onethrone.harness.series.failover.metrics import FILE
 
     path = folder or results / NAME / "latest"
     if not (path / FILE).is_file():

@@ -77,6 +77,7 @@ class GroupedCommand(click.Command):
         return groups
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Writes the options into `--help`, with a section for each heading."""
         sections = {
             heading: [row for option in options if (row := option.get_help_record(ctx))]
             for heading, options in self.grouped_options(ctx).items()

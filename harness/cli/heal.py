@@ -10,11 +10,11 @@ import click
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import JSON, SSH, SSH_CONFIG
-from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.process import exit_codes, signals
 
 _MESSAGES = {
     "gone": "cleaned up {name}",
@@ -91,7 +91,7 @@ def heal(
 
 
 def hosts_from_options(hosts_option: str | None, ssh_config: Path | None) -> HostSpec:
-    """The hosts of --hosts, or all that the config names.  Raises UsageError."""
+    """Returns the hosts that --hosts names, or else all hosts in the SSH config. Raises UsageError."""
     from onethrone.harness.hosts.ssh.host_names import host_names
 
     if hosts_option:

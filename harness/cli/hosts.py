@@ -17,11 +17,12 @@ from onethrone.harness import UsageError
 from onethrone.harness.cli.heal import hosts_from_options
 from onethrone.harness.cli.images import images
 from onethrone.harness.cli.options import JSON, SSH, SSH_CONFIG, TRUST, VERBOSE
-from onethrone.harness.common import exit_codes, progress
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import Hosts, Provisioner, RunningHosts
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan.options import Options
+from onethrone.harness.process import exit_codes
+from onethrone.harness.terminal import progress
 
 DIRECTORY = click.option(
     "--dir", "directory", type=click.Path(path_type=Path), help="The folder that was passed to `onethrone hosts up`."
@@ -85,12 +86,12 @@ def check(
 
     Exits with 254 if a host is unusable, or cannot reach another host on the system's ports.
     """
-    from onethrone.harness.common import toml
+    from onethrone.harness.formats import toml
     from onethrone.harness.hosts.check import render
     from onethrone.harness.plan import checks
     from onethrone.harness.plan import schema as plans
     from onethrone.harness.plan.file import load
-    from onethrone.harness.plan.hosts import host_spec, on_hosts
+    from onethrone.harness.plan.hosts import host_spec, with_host_spec
     from onethrone.harness.runs.cluster import check_together
     from onethrone.harness.runs.options import trust_of
 
@@ -101,10 +102,10 @@ def check(
         spec = replace(spec, ssh_config=ssh_config or spec.ssh_config)
     else:
         spec = hosts_from_options(hosts_option, ssh_config)
-    plan = plan.replace(hosts=on_hosts(plan.hosts, spec))
+    plan = plan.replace(hosts=with_host_spec(plan.hosts, spec))
     if ssh:
         plan = plan.with_key("hosts.ssh", ssh)
-    toml.refuse(plan_path or "", [problem for problem in checks.problems(plan) if problem.table == "hosts"])
+    toml.raise_problems(plan_path or "", [problem for problem in checks.problems(plan) if problem.table == "hosts"])
     ports = plans.system_of(plan).profile().ports
     with registry.hosts_for(spec, _log) as up_hosts:
         reports, reach = check_together(up_hosts, plan.hosts, ports)
@@ -138,7 +139,7 @@ def up(hosts_option: str, directory: Path, as_json: bool) -> None:
     """
     created = registry.up(registry.parse(hosts_option), directory, persistent=True, log=_log)
     if as_json:
-        click.echo(json.dumps(_facts(created) | {"ephemeral": False}))
+        click.echo(json.dumps(_hosts_json(created) | {"ephemeral": False}))
         return
     first, last = created.names[0], created.names[-1]
     click.echo((f"{first} is" if first == last else f"{first} to {last} are") + f" up in {created.directory}")
@@ -171,7 +172,9 @@ def list_(as_json: bool) -> None:
     """List the test hosts on this machine, and who is using them."""
     groups = _running()
     if as_json:
-        facts = [_facts(group.hosts) | {"ephemeral": group.owner_pid != 0, "users": group.users} for group in groups]
+        facts = [
+            _hosts_json(group.hosts) | {"ephemeral": group.owner_pid != 0, "users": group.users} for group in groups
+        ]
         click.echo(json.dumps({"hosts": facts}))
         return
     for group in groups:
@@ -213,10 +216,12 @@ hosts.add_command(images)
 
 
 def _log(message: str) -> None:
+    """Prints a progress message on standard error."""
     click.echo(message, err=True)
 
 
 def _provisioners() -> Iterator[Provisioner]:
+    """Yields every installed provisioner of hosts. Prints an error for each one that cannot be loaded."""
     for scheme in registry.schemes():
         try:
             yield registry.provisioner(scheme)
@@ -225,10 +230,12 @@ def _provisioners() -> Iterator[Provisioner]:
 
 
 def _running() -> list[RunningHosts]:
+    """Returns all sets of test hosts that are up on this machine."""
     return [group for provisioner in _provisioners() for group in provisioner.list()]
 
 
 def _no_hosts_in(path: Path) -> UsageError:
+    """Returns the error for a folder in which no hosts are up."""
     return UsageError(
         "no hosts are up in this folder",
         where=str(path),
@@ -237,7 +244,7 @@ def _no_hosts_in(path: Path) -> UsageError:
 
 
 def _only(groups: Sequence[RunningHosts]) -> RunningHosts:
-    """Raises UsageError if there is none, or more than one."""
+    """Returns the only set of running hosts in `groups`. Raises UsageError if there is none, or more than one."""
     if not groups:
         raise UsageError("no hosts are up", remedy="Create some with `onethrone hosts up`.")
     if len(groups) > 1:
@@ -247,6 +254,7 @@ def _only(groups: Sequence[RunningHosts]) -> RunningHosts:
 
 
 def _only_idle() -> RunningHosts:
+    """Returns the only set of running hosts that is not in use. Raises UsageError unless there is exactly one."""
     groups = _running()
     idle = [group for group in groups if not group.users]
     if groups and not idle:
@@ -257,7 +265,8 @@ def _only_idle() -> RunningHosts:
     return _only(idle)
 
 
-def _facts(group: Hosts) -> dict[str, object]:
+def _hosts_json(group: Hosts) -> dict[str, object]:
+    """Returns the folder, SSH config and addresses of a set of hosts, for JSON output."""
     return {
         "directory": str(group.directory),
         "ssh_config": str(group.ssh_config),

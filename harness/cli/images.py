@@ -8,7 +8,7 @@ import click
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import JSON
-from onethrone.harness.hosts.provision.images import Image, Recipe, built
+from onethrone.harness.hosts.provision.images import HostImage, Recipe, built_images
 
 
 @click.group(short_help="Build, list and remove images for containers and VMs.")
@@ -43,14 +43,14 @@ def build(recipe: str, boots: bool, as_json: bool) -> None:
 
     RELEASE is bookworm (the default) or trixie. Both the release and the packages are optional.
     """
-    _show([Image(Recipe.parse(recipe, boots=boots).folder())], as_json)
+    _show([HostImage(Recipe.parse(recipe, boots=boots).folder())], as_json)
 
 
 @images.command(name="list")
 @JSON
 def list_(as_json: bool) -> None:
     """List the images on this machine."""
-    _show(built(), as_json)
+    _show(built_images(), as_json)
 
 
 @images.command()
@@ -60,7 +60,7 @@ def remove(name: str) -> None:
 
     NAME is the name that `onethrone hosts images list` shows.
     """
-    selected = [image for image in built() if image.path.name == name]
+    selected = [image for image in built_images() if image.path.name == name]
     if not selected:
         raise UsageError(f"there is no image {name!r}", remedy="Run `onethrone hosts images list` to see all images.")
     for image in selected:
@@ -68,7 +68,8 @@ def remove(name: str) -> None:
         click.echo(f"removed {image.path.name}")
 
 
-def _show(selected: list[Image], as_json: bool) -> None:
+def _show(selected: list[HostImage], as_json: bool) -> None:
+    """Prints the name and size of each image, as text or as JSON."""
     if as_json:
         facts = [{"name": image.path.name, "path": str(image.path), "bytes": image.size_bytes} for image in selected]
         click.echo(json.dumps({"images": facts}))

@@ -1,6 +1,6 @@
-"""`onethrone import LOG...`: a run's folder from the logs of an incident.
+"""`onethrone import LOG...`: turns the logs of an incident into a run's folder.
 
-Exit codes: 1 if two leaders shared an epoch, else 2, since logs cannot prove a run valid; 254 for wrong input.
+Exit codes: 1 if two leaders shared an epoch, or else 2, since logs cannot prove that a run passed; 254 for bad input.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ import msgspec
 
 from onethrone.checker.history import read
 from onethrone.harness.cli.options import JSON, RESULTS, VERBOSE
-from onethrone.harness.common import exit_codes
-from onethrone.harness.common.progress import current
+from onethrone.harness.process import exit_codes
+from onethrone.harness.terminal.progress import current
 
 
 @click.command("import")
@@ -67,19 +67,19 @@ def command(
     Exits with 1 if two servers were leader in the same epoch. Otherwise it exits with 2 (inconclusive), because logs
     cannot prove that nothing went wrong.
     """
-    from onethrone.harness.importer.run import ImportOptions, import_logs
-    from onethrone.harness.report.changes import incident_file
-    from onethrone.harness.report.incident import incident_text
+    from onethrone.harness.incidents.analysis import summary_file
+    from onethrone.harness.incidents.importer.run import ImportOptions, import_logs
+    from onethrone.harness.incidents.report import terminal_text
     from onethrone.harness.results import verdict_file
 
     folder, verdict = import_logs(logs, ImportOptions(system, zone, year, since, until, name, results))
-    incident = incident_file.read(folder.path)
+    incident = summary_file.read(folder.path)
     assert incident is not None
     if as_json:
         imported = next(iter(read(folder.history))).value["imported"]
         more = {"folder": str(folder.path), "imported": imported, "incident": msgspec.to_builtins(incident)}
         click.echo(json.dumps(json.loads(verdict_file.text(verdict)) | more))
     else:
-        render = incident_text.render if current().verbose else incident_text.brief
+        render = terminal_text.render if current().verbose else terminal_text.brief
         click.echo(render(folder.path, verdict, incident), nl=False)
-    sys.exit(exit_codes.of(verdict.valid))
+    sys.exit(exit_codes.for_verdict(verdict.valid))

@@ -17,6 +17,7 @@ Row = dict[str, str | bool]
 
 
 def _systems() -> Iterator[Row]:
+    """Yields a row for each built-in or installed system."""
     from onethrone.harness.systems import registry
 
     for name in registry.names():
@@ -28,6 +29,7 @@ def _systems() -> Iterator[Row]:
 
 
 def _stores() -> Iterator[Row]:
+    """Yields a row for each lock service that --store accepts by name."""
     from onethrone.harness.systems.lease import stores
 
     for name in stores.names():
@@ -35,6 +37,7 @@ def _stores() -> Iterator[Row]:
 
 
 def _faults() -> Iterator[Row]:
+    """Yields a row for each fault type, with what it needs and whether it is used by default."""
     from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
 
     for name, fault_type in FAULT_TYPES.items():
@@ -47,13 +50,15 @@ def _faults() -> Iterator[Row]:
 
 
 def _bugs() -> Iterator[Row]:
+    """Yields a row for each bug that can be planted, with the guarantee that it violates."""
     from onethrone.node import bugs
 
     for bug in map(bugs.info, bugs.names()):
         yield {"name": bug.name, "description": bug.description, "violates": bug.guarantee}
 
 
-def _own(kind: Literal["guarantee", "workload"]) -> Iterator[Row]:
+def _installed(kind: Literal["guarantee", "workload"]) -> Iterator[Row]:
+    """Yields a row for each guarantee or workload that an installed plug-in provides."""
     from onethrone.checker.custom import description_of
     from onethrone.harness.plan import custom
 
@@ -66,18 +71,20 @@ def _own(kind: Literal["guarantee", "workload"]) -> Iterator[Row]:
 
 
 def _guarantees() -> Iterator[Row]:
+    """Yields a row for each built-in guarantee, and then for each installed one."""
     from onethrone.checker import catalog
     from onethrone.checker.vocabulary import ZAB
 
     for name, guarantee in catalog.guarantees().items():
         yield {"name": name, "description": ZAB.fill(guarantee.statement), "built_in": True}
-    yield from _own("guarantee")
+    yield from _installed("guarantee")
 
 
 def _workloads() -> Iterator[Row]:
+    """Yields rows for the workloads `default` and `none`, and then for each installed workload."""
     yield {"name": "default", "description": "The built-in clients, which write and read unique values."}
     yield {"name": "none", "description": "No clients."}
-    yield from _own("workload")
+    yield from _installed("workload")
 
 
 _LISTS = {
@@ -119,7 +126,10 @@ def list_command(subject: str, as_json: bool) -> None:
 
 
 def _describe(row: Row) -> str:
+    """Returns a row's description, followed by notes such as "[default]"."""
     notes = [f"{fact} {row[fact]}" for fact in ("needs", "violates") if row.get(fact)]
-    notes += ["default"] if row.get("default") else []
-    notes += ["built in"] if row.get("built_in") else []
+    if row.get("default"):
+        notes.append("default")
+    if row.get("built_in"):
+        notes.append("built in")
     return f"{row['description']} [{'; '.join(notes)}]" if notes else str(row["description"])

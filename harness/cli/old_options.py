@@ -29,6 +29,7 @@ def upgrade(command: click.Command, arguments: Sequence[str], *, quiet: bool = F
 
 
 def _current_arguments(command: click.Command, arguments: Sequence[str], notify: Callable[[str], None]) -> list[str]:
+    """Returns the arguments with deprecated option names and values replaced. Calls `notify` for each replacement."""
     options = {name: param for param in command.params if isinstance(param, click.Option) for name in param.opts}
     current: list[str] = []
     pending = list(arguments)
@@ -53,6 +54,7 @@ def _current_arguments(command: click.Command, arguments: Sequence[str], notify:
 
 
 def _current_value(value: str, names: Mapping[str, str], notify: Callable[[str], None]) -> str:
+    """Returns an argument with its old names replaced according to `names`. Calls `notify` for each replacement."""
     for rename in _old_files.renames_in(value, names):
         notify(f"{rename.old[0]} is deprecated; use {rename.new[0]}")
     return _old_files.with_new_names(value, names)

@@ -16,11 +16,12 @@ from typing import Any, Literal, get_args, get_origin
 import click
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.common import files, progress
-from onethrone.harness.common.durations import duration_s
+from onethrone.harness.filesystem import files
+from onethrone.harness.formats.durations import duration_s
 from onethrone.harness.plan.options import OPTIONS, Declaration, Options, StrPath
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.folder import is_campaign, names_failure
+from onethrone.harness.terminal import progress
 
 NOTICE_AFTER_S = 2.0
 """Seconds without an answer from a Dask scheduler before the user is told what we wait for."""
@@ -31,6 +32,7 @@ Command = Callable[..., Any]
 
 
 def _set_verbose(ctx: click.Context, param: click.Parameter, is_given: bool) -> None:
+    """Makes the current progress display verbose until the command ends, if -v was given."""
     if is_given and not ctx.resilient_parsing:
         display = progress.current()
         display.verbose = True
@@ -49,7 +51,7 @@ QUIET = click.option("--quiet", is_flag=True, help="Print only the result.")
 
 
 def jobs_option(text: str) -> Callable[[Command], Command]:
-    """`--jobs N`, with this help."""
+    """Returns a decorator that adds `--jobs N` with this help text."""
     return click.option("--jobs", metavar="N", type=WholeNumber(1, 1024), help=text)
 
 
@@ -94,7 +96,7 @@ class Number(click.ParamType):  # type: ignore[type-arg]  # generic in new versi
 
 
 class NamedPath(click.Path):
-    """A path that is not empty.  `Path` would take an unset variable of a shell for the current folder."""
+    """A path that must not be empty. Otherwise an unset shell variable would mean the current folder."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if value == "":
@@ -103,12 +105,14 @@ class NamedPath(click.Path):
 
 
 class RunPath(NamedPath):
-    """The path of a run, or a schedule of one.  A packed run is unpacked beside its file, and the folder is taken.
+    """The path of a run or its schedule. A packed run is unpacked next to its zip file, and that folder is used.
 
-    A campaign's failure stands for one of its runs (`harness.campaign.analysis.failure_names`), and so does a
-    campaign's folder, unless the command takes those (`or_campaign`).  The folder of a search on hosts stands for a
-    failing run, unless the command needs only its schedule (`or_search`).  Imported logs are refused if the command
-    repeats a run's faults (`needs_faults`).
+    A campaign failure's ID resolves to one of its runs (`harness.campaign.analysis.failure_names`).
+
+    Args:
+        or_campaign: Accept a campaign's folder as it is, instead of resolving it to one of its runs.
+        or_search: Accept the folder of a shrink on hosts as it is, instead of resolving it to its failing run.
+        needs_faults: Refuse imported logs, because the command repeats a run's faults.
     """
 
     def __init__(self, *, or_campaign: bool = False, or_search: bool = False, needs_faults: bool = False) -> None:
@@ -118,13 +122,16 @@ class RunPath(NamedPath):
         self._needs_faults = needs_faults
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Resolves the argument to a path, and unpacks it if it is a pack. Does neither during tab completion."""
         path = Path(os.fsdecode(super().convert(value, param, ctx)))
         if ctx and ctx.resilient_parsing:
             return path
         if names_failure(path) or (is_campaign(path) and not self._or_campaign):
             from onethrone.harness.campaign.analysis import failure_names
 
-            name, path = path, failure_names.run_of(path, (ctx and ctx.params.get("results")) or Path("results"))
+            name = path
+            results = ctx.params.get("results") if ctx else None
+            path = failure_names.run_of(name, results or Path("results"))
             click.echo(f"onethrone: {name} refers to {path}", err=True)
         elif not self._or_search and os.path.isdir(path):
             path = shrink_file.failing_run(path) or path
@@ -138,6 +145,7 @@ class RunPath(NamedPath):
 
 
 def _unpacked(pack: Path) -> Path:
+    """Unpacks a packed run and returns its folder. The first time, warns about any Python tests in it."""
     from onethrone.harness.results import packed_run
 
     existed = packed_run.folder_of(pack).exists()
@@ -151,7 +159,7 @@ def _unpacked(pack: Path) -> Path:
 
 
 def complete_system(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """The names of systems, also behind a host."""
+    """Completes a system's name, also after a comma or `HOST=`."""
     from onethrone.harness.systems import registry
 
     last = max(incomplete.rfind(","), incomplete.rfind("=")) + 1
@@ -159,13 +167,14 @@ def complete_system(ctx: click.Context, param: click.Parameter, incomplete: str)
 
 
 def _complete_store(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Completes the name of a lock service."""
     from onethrone.harness.systems.lease import stores
 
     return [name for name in stores.names() if name.startswith(incomplete)]
 
 
 def dask_workers(scheduler: str, quiet: bool) -> int:
-    """How many tasks the cluster of `--scheduler` runs at once.  Raises UsageError."""
+    """Connects to the Dask cluster of --scheduler, and returns how many tasks it runs at once. Raises UsageError."""
     from onethrone.harness.simulator.sweep import CONNECT_S, DaskClusterGone, workers_of
 
     waiting = f"onethrone: waiting up to {CONNECT_S} s for the scheduler at {scheduler}"
@@ -187,7 +196,7 @@ def dask_workers(scheduler: str, quiet: bool) -> int:
 
 
 class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new versions of click only
-    """Seconds, from `90`, `90s`, `10m`, `8h` or `1d`, as in plans.  `least_s` and `most_s` are inclusive."""
+    """A duration such as `90`, `90s`, `10m` or `8h`, converted to seconds. `least_s` and `most_s` are inclusive."""
 
     name = "duration"
 
@@ -214,11 +223,11 @@ _ONLY_IN_A_SHELL: dict[str, dict[str, Any]] = {
     "results": {"type": NamedPath(path_type=Path), "default": Path("results"), "is_eager": True},
     "trust": {"allow_from_autoenv": False},
 }
-"""By keyword, what click needs beyond an option's declaration."""
+"""Extra arguments of `click.option` for some options, by keyword."""
 
 
 def flag(keyword: str, parameter: str = "", **changes: Any) -> Callable[[Command], Command]:
-    """The flag of an option of a run.
+    """Returns a decorator that adds one of the run options to a command.
 
     Args:
         keyword: Its name in `Options`.
@@ -235,12 +244,15 @@ def flag(keyword: str, parameter: str = "", **changes: Any) -> Callable[[Command
 
 
 def _click_type(keyword: str, option: Declaration) -> dict[str, Any]:
+    """Returns the arguments of `click.option`, such as `type` and `multiple`, that match an option's declared type."""
     if option.type is bool:
         return {"is_flag": True}
     if option.type is int:
         return {"type": WholeNumber(option.least, option.most)}
     if option.type is float:
-        return {"type": (Duration if keyword.endswith("_s") else Number)(option.least, option.most)}
+        if keyword.endswith("_s"):
+            return {"type": Duration(option.least, option.most)}
+        return {"type": Number(option.least, option.most)}
     if get_origin(option.type) is Literal:
         return {"type": click.Choice(get_args(option.type))}
     is_union = get_origin(option.type) in (types.UnionType, typing.Union)
@@ -250,11 +262,12 @@ def _click_type(keyword: str, option: Declaration) -> dict[str, Any]:
 
 
 def flags(*keywords: str, **helps: str) -> Callable[[Command], Command]:
-    """Add options of a run to a command, which gets those that were given as `options`, an `Options`.
+    """Returns a decorator that adds run options to a command. The command receives the given ones as the dict
+    `options`.
 
     Args:
-        keywords: Their names in `Options`.
-        helps: More of them, which come first, each with its help in this command.
+        keywords: The options' names in `Options`.
+        helps: More options, which are listed first, each with its help text for this command.
     """
 
     def decorate(command: Command) -> Command:
@@ -263,7 +276,7 @@ def flags(*keywords: str, **helps: str) -> Callable[[Command], Command]:
             options = values.pop("options", {})
             for keyword in (*helps, *keywords):
                 value = values.pop(keyword.removesuffix("_s"))
-                if any(isinstance(text, str) and not text.strip() for text in _each(value)):  # an unset variable
+                if any(isinstance(text, str) and not text.strip() for text in _as_tuple(value)):  # an unset variable
                     raise UsageError(
                         "the value is empty", where=Option(keyword), remedy="Pass a value, or omit the option."
                     )
@@ -278,33 +291,39 @@ def flags(*keywords: str, **helps: str) -> Callable[[Command], Command]:
     return decorate
 
 
-def _each(value: object) -> tuple[object, ...]:
+def _as_tuple(value: object) -> tuple[object, ...]:
+    """Returns the values of a repeatable option unchanged, and wraps a single value in a tuple."""
     return value if isinstance(value, tuple) else (value,)
 
 
 def with_system(options: Options, *, boots: bool = True) -> Options:
-    """The options with `system` in place of --store and its companions.  Its file lasts as long as the command.
+    """Returns the options with --store and its related options replaced by a temporary system file under `system`.
 
-    A Compose file becomes a system file, too.  Without `boots`, nothing is started to complete that.
+    A Compose file also becomes a system file. If `boots` is False, it is not started to detect its cluster. The file
+    exists until the command ends.
 
     Raises:
-        UsageError: The options do not go together.
+        UsageError: The options cannot be combined.
     """
     from onethrone.harness.plan import candidate_options
 
     ctx = click.get_current_context()
     system, notices = candidate_options.system_for(options, ctx.with_resource(ExitStack()))
-    for notice in () if ctx.params.get("quiet") else notices:
-        click.echo(f"onethrone: {notice}", err=True)
-    system = described_system(system, options, boots=boots)
+    if not ctx.params.get("quiet"):
+        for notice in notices:
+            click.echo(f"onethrone: {notice}", err=True)
+    system = prepare_system(system, options, boots=boots)
     used = set(candidate_options.KEYWORDS) - ({"upload"} if candidate_options.supplies_a_pack(options) else set())
     others = {keyword: value for keyword, value in options.items() if keyword not in used}
     return typing.cast(Options, others | ({"system": system} if system else {}))
 
 
-def described_system(system: str, options: Options, *, boots: bool = True) -> str:
-    """`harness.runs.options.described`, for as long as the command lasts.  A dry run boots nothing."""
-    from onethrone.harness.runs.options import described
+def prepare_system(system: str, options: Options, *, boots: bool = True) -> str:
+    """Returns the system to test. A Compose file is booted once, and replaced by a temporary system file.
+
+    Nothing is booted in a dry run, or if `boots` is False. See `harness.runs.options.boot_compose_once`.
+    """
+    from onethrone.harness.runs.options import boot_compose_once
 
     ctx = click.get_current_context()
     display = progress.Progress(quiet=bool(ctx.params.get("quiet")))
@@ -312,7 +331,7 @@ def described_system(system: str, options: Options, *, boots: bool = True) -> st
     dry_run = ctx.params.get("dry_run") or not boots
     if results := ctx.params.get("results"):  # most commands take it apart from the other options
         options = options | {"results": results}
-    return described(system, options, ctx.with_resource(ExitStack()), display, dry_run=dry_run)
+    return boot_compose_once(system, options, ctx.with_resource(ExitStack()), display, dry_run=dry_run)
 
 
 SSH, SSH_CONFIG, RESULTS, TRUST = flag("ssh"), flag("ssh_config"), flag("results"), flag("trust", "trusted")

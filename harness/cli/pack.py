@@ -13,7 +13,6 @@ import click
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RunPath, flag
-from onethrone.harness.common.terminal import printable
 from onethrone.harness.pack import packing
 from onethrone.harness.pack.packing import Pack
 from onethrone.harness.plan import file as plan_file
@@ -23,6 +22,7 @@ from onethrone.harness.runs import programs
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.compose import copies
 from onethrone.harness.systems.toml_system import sources
+from onethrone.harness.terminal.printing import printable
 
 
 @click.command()
@@ -56,13 +56,13 @@ def pack(run: Path, out: Path | None, results: Path) -> None:
     packed = packing.pack(run, out)
     click.echo(packed.path)
     command = f"onethrone run --schedule {shlex.quote(packed.path.name)}"
-    lines = [*_to_supply(packed, run), *_masked(packed, run), f"the recipient can run it with: {command}"]
+    lines = [*_supply_notices(packed, run), *_masking_notices(packed, run), f"the recipient can run it with: {command}"]
     for line in lines:
         click.echo(f"onethrone: {printable(line)}", err=True)
 
 
-def _to_supply(packed: Pack, run: Path) -> Iterator[str]:
-    """What the pack lacks, and how its receiver supplies that."""
+def _supply_notices(packed: Pack, run: Path) -> Iterator[str]:
+    """Yields a notice for each file, secret, module or variable that the pack's recipient has to supply."""
     for item in packed.needed:
         if item.kind != FILE:
             yield f"the pack does not include the secret {item.name}; the recipient must {item.how_to_set}"
@@ -88,8 +88,8 @@ def _to_supply(packed: Pack, run: Path) -> Iterator[str]:
         yield f"the recipient must set {join_with_and(list(variables))}"
 
 
-def _masked(packed: Pack, run: Path) -> Iterator[str]:
-    """What was masked, and what may still be there."""
+def _masking_notices(packed: Pack, run: Path) -> Iterator[str]:
+    """Yields notices on which secrets were masked or omitted, and which may still be in the pack."""
     for name in packed.omitted:
         yield f"the pack does not include {name}, which may contain a secret and is not needed to repeat the run"
     variables = copies.variables_in(run)

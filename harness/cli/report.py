@@ -15,15 +15,16 @@ from onethrone.checker.history import HistoryError, locate, read
 from onethrone.harness import UsageError
 from onethrone.harness.cli.check import check_with_progress
 from onethrone.harness.cli.options import RunPath
-from onethrone.harness.common import files
-from onethrone.harness.common.progress import working
-from onethrone.harness.common.rerun import report_path, rerun_command
-from onethrone.harness.common.terminal import OutputLost
+from onethrone.harness.filesystem import files
+from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.report.edn import checked_ops, edn
 from onethrone.harness.report.outputs.junit import run_junit
 from onethrone.harness.report.outputs.markdown import run_markdown, run_summary
 from onethrone.harness.report.outputs.page import write_report
 from onethrone.harness.results import folder as folders
+from onethrone.harness.results.rerun import report_path, rerun_command
+from onethrone.harness.terminal.printing import OutputLost
+from onethrone.harness.terminal.progress import working
 
 TEXT_FORMATS = ("md", "summary", "junit")
 FORMATS = ("html", *TEXT_FORMATS, "edn")
@@ -67,7 +68,7 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
         if form == "edn":
             _export(path, out)
         elif form in TEXT_FORMATS:
-            _text(path, form, out, as_json)
+            _write_text_report(path, form, out, as_json)
         elif folders.is_campaign(path):
             _campaign_page(path, out, group, as_json)
         else:
@@ -88,7 +89,7 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
 
 
 def _check_options(form: str, group: str | None, as_json: bool) -> None:
-    """Raises UsageError for an option that the format has no use for."""
+    """Raises UsageError if --group or --json is given with a format that does not support it."""
     for option, is_set, forms in (
         ("--group", group is not None, ["html"]),
         ("--json", as_json, ["html", "md"]),
@@ -100,16 +101,19 @@ def _check_options(form: str, group: str | None, as_json: bool) -> None:
 
 
 def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool) -> None:
+    """Checks a run again, writes its HTML report, and prints the report's path."""
     verdict = check_with_progress(path)
     if group is not None and group not in verdict.groups:
         remedy = "The report lists the groups." if verdict.groups else "The run has no groups. Remove --group."
         raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
-    page = write_report(path, verdict, out or report_path(path), rerun_command(folders.resolve(path)), group=group)
+    page = write_report(
+        path, verdict, out or report_path(path), rerun_command(folders.resolve(path)), group=group, incidents=INCIDENTS
+    )
     click.echo(json.dumps({"report": str(page), "valid": verdict.valid}) if as_json else str(page))
 
 
 def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: bool) -> None:
-    """Write a campaign's report again, in its folder.  Raises UsageError, OSError."""
+    """Rewrites the HTML report in a campaign's folder, and prints its path. Raises UsageError or OSError."""
     from onethrone.harness.campaign.outputs.report import write
 
     if out is not None or group is not None:
@@ -124,6 +128,7 @@ def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: b
 
 
 def _render(path: Path, form: str) -> str:
+    """Returns the report of a run or a campaign in a text format: "md", "summary" or "junit"."""
     from onethrone.harness.campaign.analysis import results
     from onethrone.harness.campaign.outputs import junit, markdown
 
@@ -132,12 +137,16 @@ def _render(path: Path, form: str) -> str:
         return junit.junit(campaign).decode() if form == "junit" else markdown.markdown(campaign)
     verdict = check_with_progress(path)
     if form == "junit":
-        return run_junit(folders.resolve(path), verdict).decode()
-    return run_markdown(path, verdict) if form == "md" else run_summary(folders.resolve(path), verdict)
+        return run_junit(folders.resolve(path), verdict, incidents=INCIDENTS).decode()
+    return (
+        run_markdown(path, verdict, incidents=INCIDENTS)
+        if form == "md"
+        else run_summary(folders.resolve(path), verdict, incidents=INCIDENTS)
+    )
 
 
-def _text(path: Path, form: str, out: Path | None, as_json: bool) -> None:
-    """Print the Markdown or the XML, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
+def _write_text_report(path: Path, form: str, out: Path | None, as_json: bool) -> None:
+    """Prints a Markdown or JUnit report, or writes it to `out`. Raises HistoryError, UsageError or OSError."""
     text = _render(path, form)
     if out is not None:
         files.write_atomically(out, text.encode())
@@ -150,6 +159,7 @@ def _text(path: Path, form: str, out: Path | None, as_json: bool) -> None:
 
 
 def _export(path: Path, out: Path | None) -> None:
+    """Writes a run's history in Jepsen's EDN format, to `out` or to standard output."""
     if folders.is_campaign(path):
         raise UsageError("--to edn cannot export a whole campaign; pass one of its runs", where=str(path))
     history = read(locate(path))
@@ -165,7 +175,7 @@ def _export(path: Path, out: Path | None) -> None:
 
 @contextlib.contextmanager
 def _open_output(out: Path | None) -> Iterator[IO[bytes]]:
-    """Standard output, or a file that gets its name only when it is complete."""
+    """Opens `out` for writing bytes, or standard output if it is None. A regular file is replaced atomically."""
     if out is None:
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()

@@ -1,4 +1,4 @@
-"""`onethrone run`: from the options to a plan, and from a plan to an exit code."""
+"""`onethrone run`: builds a plan from the options, runs it, and prints the verdict."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ from onethrone.harness.cli.options import (
     flags,
     with_system,
 )
-from onethrone.harness.common import exit_codes
-from onethrone.harness.common.progress import Progress, current
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import read
 from onethrone.harness.plan.options import OPTIONS, Options
+from onethrone.harness.process import exit_codes
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs.options import (
     plan_of,
     results_of,
     schedule_file,
-    untrusted,
+    untrusted_error,
 )
+from onethrone.harness.terminal.progress import Progress, current
 
 if TYPE_CHECKING:
     from onethrone.harness.report.outputs.ci_files import CiFiles
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 @click.command(cls=GroupedCommand)
 @flags("system", *(keyword for keyword in OPTIONS if keyword != "system"))
 @click.option("--dry-run", is_flag=True, help="Only print what would happen on each host, and when.")
-@ci_options.given
+@ci_options.add_options
 @JSON
 @QUIET
 @VERBOSE
@@ -69,7 +69,7 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
     if schedule:
         options["schedule"] = schedule = folders.resolve(schedule)  # `latest` may move while we read
     options = with_system(options)
-    untrusted_plan = untrusted(options) if dry_run else None
+    untrusted_plan = untrusted_error(options) if dry_run else None
     if untrusted_plan and any(item.reaches_plug_in for item in untrusted_plan.unsafe):
         return _dry_run_unloaded(untrusted_plan, schedule, as_json)
     resources = click.get_current_context().with_resource(ExitStack())
@@ -80,26 +80,30 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
     progress = Progress(quiet=quiet)
     for line in notices:
         progress.announce(line)
-    with redirect_stdout(sys.stderr) if as_json else nullcontext():  # the user's promises and clients may print
+    with redirect_stdout(sys.stderr) if as_json else nullcontext():  # the user's guarantees and clients may print
         outcome = execute(plan, results_of(options), progress, keep="keep" in options)
     _print_outcome(outcome, as_json, progress)
     if as_json and outcome.repair:
         click.echo(f"onethrone: {outcome.repair}", err=True)
     if ci:
-        ci.write_run(outcome.folder.path, outcome.verdict, "\n".join(filter(None, [outcome.failure, outcome.repair])))
+        from onethrone.harness.incidents.report.hooks import INCIDENTS  # slow to import
+
+        ci.write_run(
+            outcome.folder.path, outcome.verdict, INCIDENTS, "\n".join(filter(None, [outcome.failure, outcome.repair]))
+        )
     return outcome.exit_code
 
 
 def _print_outcome(outcome: RunOutcome, as_json: bool, progress: Progress) -> None:
-    """The verdict, and for a run that repeats an incident both sequences of leaders."""
+    """Prints a run's verdict. If the run reproduces an incident, also compares its leaders with the incident's."""
+    from onethrone.harness.incidents.report.comparison import compare_run_folder
     from onethrone.harness.report.conclusion import conclusion
-    from onethrone.harness.report.incident.comparison import of_run
-    from onethrone.harness.report.next_steps import brief
+    from onethrone.harness.report.next_steps import make_briefing
     from onethrone.harness.results.best_effort import warn_on_error
 
     comparison = None
     with warn_on_error(f"{outcome.folder.path}: cannot compare the run with the original incident"):
-        comparison = None if outcome.failure else of_run(outcome.folder.path, outcome.verdict.words)
+        comparison = None if outcome.failure else compare_run_folder(outcome.folder.path, outcome.verdict.words)
     if as_json:
         click.echo(json.dumps(outcome.to_json() | ({"comparison": comparison.to_dict()} if comparison else {})))
         return
@@ -109,16 +113,18 @@ def _print_outcome(outcome: RunOutcome, as_json: bool, progress: Progress) -> No
     if comparison:
         click.echo(f"{comparison}\n")
     if not progress.verbose:
-        click.echo(outcome.around(conclusion(path, outcome.verdict, with_explanation=with_explanation)))
+        click.echo(
+            outcome.with_failure_and_repair(conclusion(path, outcome.verdict, with_explanation=with_explanation))
+        )
         return
     click.echo(outcome.summary)
     if with_explanation and outcome.valid is False:
         with warn_on_error(f"{path}: cannot explain what happened"):
-            click.echo(f"\n{brief(path, outcome.verdict)}", err=True)
+            click.echo(f"\n{make_briefing(path, outcome.verdict)}", err=True)
 
 
 def _dry_run(plan: plans.Plan, as_json: bool, is_untrusted: bool) -> int:
-    """Print what a run would do; as JSON the schedule, as --schedule takes it."""
+    """Prints what a run would do, and returns exit code 0. As JSON, prints the schedule in the form of --schedule."""
     from onethrone.harness.runs import dry_run
     from onethrone.harness.runs.scheduling import run_schedule
 
@@ -130,7 +136,10 @@ def _dry_run(plan: plans.Plan, as_json: bool, is_untrusted: bool) -> int:
 
 
 def _dry_run_unloaded(untrusted_plan: trust.Untrusted, schedule: Path | None, as_json: bool) -> int:
-    """The same for a foreign plan whose system cannot be created without running the plan's code."""
+    """Prints a dry run of an untrusted plan without creating its system, which could execute code. Returns 0.
+
+    Raises `untrusted_plan` if JSON is requested but the schedule cannot be determined without the system.
+    """
     from onethrone.harness.runs import dry_run
 
     plan = read(untrusted_plan.path)

@@ -10,7 +10,7 @@ import click
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RESULTS, WholeNumber
-from onethrone.harness.common import signals
+from onethrone.harness.process import signals
 
 
 @click.command()

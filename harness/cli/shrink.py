@@ -37,14 +37,13 @@ from onethrone.harness.cli.options import (
     flags,
     jobs_option,
 )
-from onethrone.harness.common import durations, exit_codes, signals
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.common.terminal import Row, colored, with_rows
-from onethrone.harness.common.toml import did_you_mean
+from onethrone.harness.formats import durations
+from onethrone.harness.formats.toml import did_you_mean
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import supplies
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.run_op import custom_guarantees
 from onethrone.harness.runs.options import (
@@ -54,12 +53,14 @@ from onethrone.harness.runs.options import (
     with_start_timeout,
     within_limits,
 )
+from onethrone.harness.terminal.printing import Row, colored, with_rows
+from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
 
 if TYPE_CHECKING:
-    from onethrone.harness.experiments.suspects import Suspects
     from onethrone.harness.results.folder import RunFolder
     from onethrone.harness.results.shrink_file import ShrunkOnHosts
+    from onethrone.harness.series.shrink_on_hosts.suspects import Suspects
     from onethrone.harness.shrink.run import ShrinkResult
 
 NAME = "shrunk"
@@ -164,7 +165,7 @@ def shrink_command(options: Options, **values: Any) -> int:
 
 
 def _known_guarantee(name: str, run: Path) -> str:
-    """The promise that a user means, perhaps by the word of the run's report.  Raises UsageError."""
+    """Resolves a --guarantee value, which may be a synonym or the report's wording, to its name. Raises UsageError."""
     from onethrone.harness.plan import custom
     from onethrone.harness.plan.file import read
     from onethrone.harness.report.violations import in_own_words
@@ -184,7 +185,7 @@ def _known_guarantee(name: str, run: Path) -> str:
 
 
 def _check_run(options: _Options) -> Plan | None:
-    """Check the run and the options before a folder is created. Return the plan, if the run is shrunk on hosts."""
+    """Validates the run and the options. Returns the plan for shrinking on hosts, or None to use the simulator."""
     from onethrone.harness.simulator.source_run import load_source_run
 
     run = options.run
@@ -211,6 +212,7 @@ def _check_run(options: _Options) -> Plan | None:
 
 
 def _in_simulator(options: _Options, folder: Path) -> int:
+    """Shrinks the run in the simulator, saves the result in `folder`, prints it, and returns the exit code."""
     from onethrone.harness.shrink import shrink
 
     jobs = options.jobs or len(os.sched_getaffinity(0))
@@ -243,7 +245,7 @@ def _in_simulator(options: _Options, folder: Path) -> int:
 
 
 def _pytest(test: str) -> str:
-    """The command that runs a test.  Onethrone is installed without pytest."""
+    """Returns the shell command that runs a test file, with a hint if pytest is not installed."""
     install = "" if find_spec("pytest") else " # install pytest in Onethrone's environment first: docs/install.md"
     return f"pytest {shlex.quote(test)}{install}"
 
@@ -251,7 +253,11 @@ def _pytest(test: str) -> str:
 def _conclude(
     shrunk: ShrinkResult | ShrunkOnHosts, is_complete: bool, run: Path, rows: list[Row], steps: list[str], quiet: bool
 ) -> None:
-    """Print the story of the smallest case's failing `run`, and the result with more `rows`."""
+    """Prints what happened in the smallest failing `run` (unless `quiet`), and then a summary of the search.
+
+    `rows` are extra rows for the summary, and `steps` are commands to try next. `is_complete` is False if smaller cases
+    remain untried.
+    """
     from onethrone.harness.report.next_steps import explanation_of
     from onethrone.harness.results import verdict_file
 
@@ -259,9 +265,8 @@ def _conclude(
         if not quiet and (explanation := explanation_of(run, shrunk.guarantee)):
             click.echo(explanation.replace("\n", "\n  ") + "\n")
     verdict = verdict_file.read(run / "results.json")
-    impact = (
-        [each.text for each in verdict.impact if catalog.guarantee_of(each.code) == shrunk.guarantee] if verdict else []
-    )
+    impacts = verdict.impact if verdict else []
+    impact = [entry.text for entry in impacts if catalog.guarantee_of(entry.code) == shrunk.guarantee]
     faults = f"{shrunk.faults} of {plural(shrunk.faults_before, 'fault')}"
     headline = f"Shrunk to {faults} on {shrunk.servers} servers. The run still violates {shrunk.guarantee}."
     why = "the search was interrupted" if shrunk.interrupted else "increase --budget or --runs to try them"
@@ -277,7 +282,7 @@ def _conclude(
 
 
 def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
-    """Report that the run did not fail again, and where the runs on hosts are that tried it."""
+    """Reports that the run did not fail again, and where any attempts are saved. Returns exit code 2."""
     print(f"onethrone: {error}", file=sys.stderr)
     files = {"folder": str(folder)} if _has_files(folder) else {}
     if files:
@@ -288,6 +293,7 @@ def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
 
 
 def _link_or_discard(run_folder: RunFolder) -> None:
+    """Points the `latest` link at the result folder if it has files, and otherwise deletes the folder."""
     if _has_files(run_folder.path):
         run_folder.link_by_name()
     else:
@@ -295,15 +301,16 @@ def _link_or_discard(run_folder: RunFolder) -> None:
 
 
 def _has_files(folder: Path) -> bool:
+    """Returns True if the folder exists and is not empty."""
     return folder.is_dir() and any(folder.iterdir())
 
 
 def _plan_on_hosts(run: Path, trusted: bool, guarantee: str, supplied: supplies.Supplies) -> Plan | None:
-    """The plan of a run that the simulator cannot repeat; None if it can, or if there is no plan."""
+    """Returns the run's plan if it must be shrunk on hosts, or None if it can be simulated or has no plan."""
     from onethrone.harness.plan import checks, custom
     from onethrone.harness.plan.file import load, read
     from onethrone.harness.plan.trust import Trust
-    from onethrone.harness.report.next_steps import refuse_if_it_needs_its_test
+    from onethrone.harness.report.next_steps import require_repeatable_violation
     from onethrone.harness.simulator.source_run import violated_guarantees
     from onethrone.harness.systems import registry
 
@@ -317,7 +324,7 @@ def _plan_on_hosts(run: Path, trusted: bool, guarantee: str, supplied: supplies.
     if not is_custom and {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:
         return None  # the simulator needs nothing that the plan brings
     if is_custom:
-        refuse_if_it_needs_its_test(file.parent, guarantee, "shrink")
+        require_repeatable_violation(file.parent, guarantee, "shrink")
     plan = checks.check(load(file, Trust(trusted), of_run=True, supplied=supplied), file)
     return (
         custom.for_search(plan, guarantee) if is_custom or not registry.is_simulated(plans.system_name(plan)) else None
@@ -325,10 +332,11 @@ def _plan_on_hosts(run: Path, trusted: bool, guarantee: str, supplied: supplies.
 
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
-    from onethrone.harness.experiments.shrink import CASES, Effort, shrink_on_hosts
-    from onethrone.harness.plan import originals, written_schedule
+    """Shrinks the run by repeating it on hosts, saves the result in `folder`, prints it, and returns the exit code."""
+    from onethrone.harness.plan import original_system, written_schedule
     from onethrone.harness.plan.schema import host_names, hosts_of_services
     from onethrone.harness.plan.trust import Trust
+    from onethrone.harness.series.shrink_on_hosts.runner import CASES, Effort, shrink_on_hosts
 
     schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed, hosts_of_services(plan))
     guarantees, suspects = _what_was_violated(options, schedule)
@@ -337,7 +345,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     progress.announce(
         f"shrinking {plural(len(schedule.faults), 'fault')} on hosts, for up to {durations.text(options.budget)}"
     )
-    for notice in originals.notices(plan):
+    for notice in original_system.notices(plan):
         progress.announce(notice)
     with signals.handled(signals.TERMINATING, _Interrupt()), progress.as_current():
         shrunk = shrink_on_hosts(
@@ -359,16 +367,19 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
 
 
 def _what_was_violated(options: _Options, schedule: schedules.Schedule) -> tuple[tuple[str, ...], Suspects]:
-    """The promises to keep broken, worst first, and the suspects if the run has a history.  Raises UsageError."""
+    """Returns the guarantees that smaller runs must still violate, worst first, and the faults suspected as the cause.
+
+    There are no suspects if the run has no usable history. Raises UsageError.
+    """
     from onethrone.checker.history import HistoryError
     from onethrone.checker.schema import InvalidValue
-    from onethrone.harness.experiments.suspects import Suspects, find_suspects
     from onethrone.harness.results.verdict_file import recheck
+    from onethrone.harness.series.shrink_on_hosts.suspects import Suspects, find_suspects
     from onethrone.harness.simulator.source_run import violated_guarantees
 
     run = options.run if options.run.is_dir() else options.run.parent
     named = catalog.current_names([options.guarantee], custom_guarantees(run))[:1] if options.guarantee else ()
-    if schedule_file(options.run).name == "schedule.json":  # the history beside another file is of other faults
+    if schedule_file(options.run).name == "schedule.json":  # for any other file, the history has different faults
         with contextlib.suppress(HistoryError, InvalidValue):
             verdict = recheck(run)
             if named and verdict.violated and named[0] not in verdict.violated:
@@ -387,7 +398,7 @@ def _what_was_violated(options: _Options, schedule: schedules.Schedule) -> tuple
 
 
 class _Interrupt:
-    """Raises KeyboardInterrupt once. Later signals are ignored, so that the best case can still be saved."""
+    """A signal handler that raises KeyboardInterrupt only once, so that the best case can still be saved."""
 
     def __init__(self) -> None:
         self.received = False

@@ -32,10 +32,7 @@ from onethrone.harness.cli.options import (
     dask_workers,
     flag,
 )
-from onethrone.harness.common import exit_codes
-from onethrone.harness.common.bug_names import check_bug
-from onethrone.harness.common.progress import Progress, current, time_left
-from onethrone.harness.common.terminal import Row, colored, with_rows
+from onethrone.harness.process import exit_codes
 from onethrone.harness.report.conclusion import LISTED_MAX, REASON_CHARS_MAX, conclusion
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.results import folder as folders
@@ -53,6 +50,9 @@ from onethrone.harness.simulator.run import schedule_for_seed
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun
 from onethrone.harness.simulator.source_run import SourceRun, load_source_run
 from onethrone.harness.simulator.sweep import Sweep, SweepSpec, SweepTally, classify, wilson
+from onethrone.harness.systems.bug_names import check_bug
+from onethrone.harness.terminal.printing import Row, colored, with_rows
+from onethrone.harness.terminal.progress import Progress, current, time_left
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.schedule import ScheduleError
 
@@ -91,14 +91,16 @@ class _Options:
 
     @property
     def many(self) -> bool:
+        """True if --seeds or --until asks for a sweep over many seeds."""
         return self.seeds is not None or self.until is not None
 
     @property
     def workers(self) -> int:
+        """The number of worker processes: --jobs, or one per available core."""
         return self.jobs or len(os.sched_getaffinity(0))
 
     def check(self) -> None:
-        """Raise UsageError for options that contradict each other."""
+        """Raises UsageError for options that contradict each other."""
         if self.seed is not None and self.many:
             raise UsageError(
                 "--seed cannot be combined with --seeds or --until",
@@ -161,7 +163,7 @@ class _Options:
 @click.option("--jobs", type=WholeNumber(1, 1024), help="Number of parallel processes. Default: one per core.")
 @click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster.")
 @RESULTS
-@ci_options.given
+@ci_options.add_options
 @JSON
 @QUIET
 @VERBOSE
@@ -209,7 +211,7 @@ def simulate_command(**values: Any) -> int:
 
 
 def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> SweepSpec:
-    """Combine the options with the run that --schedule names. Raises UsageError."""
+    """Returns what to simulate: the `source` run from --schedule, overridden by the options. Raises UsageError."""
     world = source.overridden(
         servers=options.servers,
         observers=options.observers,
@@ -229,6 +231,7 @@ def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> Sweep
 
 
 def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: Progress) -> int:
+    """Searches for each planted bug in clusters of these `sizes`, prints the result, and returns the exit code."""
     seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
     progress.announce("searching for each planted bug, except the rare ones")
     with progress.as_current():
@@ -239,15 +242,18 @@ def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, pro
 def _conclude(
     options: _Options, valid: Valid, headline: str, rows: Callable[[bool], list[Row]], result: dict[str, Any]
 ) -> int:
-    """Report the result of many runs, and return its exit code.  `rows` takes whether to give all details."""
+    """Prints the result of many runs, writes the CI files, and returns the exit code.
+
+    `rows(verbose)` returns the rows of the summary, and `result` is the JSON output.
+    """
     click.echo(json.dumps(result) if options.as_json else with_rows(colored(headline, valid), rows(current().verbose)))
     if options.ci:
         options.ci.write_verdict(valid, with_rows(headline, rows(True)))
-    return exit_codes.of(valid)
+    return exit_codes.for_verdict(valid)
 
 
 def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, options: _Options) -> int:
-    """Search for one planted bug, and save the run that shows it."""
+    """Searches for a seed that exposes one planted bug, saves and prints that run, and returns the exit code."""
     saver.check_place()
     with progress.working(f"looking for {saver.spec.bug}", at_most_s=budget_of(saver.spec)):
         search = find_bug(saver.spec, range(SEED_MAX), sizes)
@@ -263,6 +269,7 @@ def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, op
 
 
 def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
+    """Simulates one seed, saves the run, prints its verdict, and returns the exit code."""
     started = time.monotonic()
     run, folder = saver.run_and_save(seed)
     wall_s = time.monotonic() - started
@@ -292,12 +299,14 @@ def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
         click.echo(report_in(folder) or folder)
         click.echo(f"to repeat: {saver.command(seed)}")
     if options.ci:
-        options.ci.write_run(folder, run.verdict, "\n".join(run.failures))
-    return exit_codes.of(run.valid)
+        from onethrone.harness.report.incident_hooks import NO_INCIDENTS  # slow to import
+
+        options.ci.write_run(folder, run.verdict, NO_INCIDENTS, "\n".join(run.failures))
+    return exit_codes.for_verdict(run.valid)
 
 
 class _RunSaver:
-    """Runs a seed, and saves its folder."""
+    """Simulates single seeds and saves each as a run's folder."""
 
     def __init__(
         self,
@@ -314,15 +323,16 @@ class _RunSaver:
         self._source = source
 
     def check_place(self) -> None:
-        """Raise UsageError if no run could be saved, before anything is run."""
+        """Raises UsageError if the results folder is not writable."""
         folders.check_writable(self._results)
 
     def run_and_save(self, seed: int) -> tuple[SimulatedRun, Path]:
+        """Simulates a seed, and returns the run and the folder in which it was saved."""
         recipe = self.spec.recipe(seed)._replace(parameters=self._source.parameters_for(seed))
         return recipe.run_and_save(self._results, NAME)
 
     def command(self, seed: int | range) -> str:
-        """The command that runs one seed, or many. It omits what the source run already implies."""
+        """Returns the shell command that repeats a seed or a range of seeds. It omits what the source run implies."""
         spec, source = self.spec, self._source.settings
         settings = spec.settings
         seeds = ["--seeds", f"{seed.start}:{seed.stop}"] if isinstance(seed, range) else ["--seed", str(seed)]
@@ -348,6 +358,7 @@ class _RunSaver:
 
 
 def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress: Progress) -> int:
+    """Simulates many seeds in parallel, saves the first failing runs, prints a summary, and returns the exit code."""
     seeds, until, workers, scheduler = options.seeds, options.until, options.workers, options.scheduler or ""
     until_s = float("inf") if until is None else until
     if seeds is None:
@@ -377,6 +388,7 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
 
 
 def _show_tally(progress: Progress, total: int | None, until_s: float | None, tally: SweepTally) -> None:
+    """Updates the progress display with the numbers of finished and failing seeds, and the time left."""
     seeds = f"{tally.runs} of {plural(total, 'seed')}" if total else plural(tally.runs, "seed")
     text = f"{seeds}, {tally.runs - tally.counts[True] or 'none'} failing"
     about_s = max(1.0, tally.wall_s * (total - tally.runs) / tally.runs) if total and tally.runs else None
@@ -384,13 +396,17 @@ def _show_tally(progress: Progress, total: int | None, until_s: float | None, ta
 
 
 def _format_length(seconds: float) -> str:
+    """Formats a duration in seconds, minutes or hours, whichever suits its size."""
     if seconds < 120:
         return f"{seconds:.0f} s"
     return f"{seconds / 3600:.1f} h" if seconds >= 7200 else f"{seconds / 60:.1f} min"
 
 
 def _save_failing(saver: _RunSaver, tally: SweepTally) -> dict[int, Path]:
-    """Save the first failing seeds. A different result this time is a defect of the simulator, and is reported."""
+    """Simulates the first failing seeds again to save them, and returns their folders by seed.
+
+    Sorts `tally.failing`. A seed that cannot be saved or gives a different result is added to `tally.problems`.
+    """
     saved: dict[int, Path] = {}
     tally.failing.sort(key=lambda result: (result.valid is not False, result.seed))
     for result in [result for result in tally.failing if result.seconds][:SAVED_MAX]:
@@ -410,7 +426,7 @@ def _save_failing(saver: _RunSaver, tally: SweepTally) -> dict[int, Path]:
 def _sweep_json(
     saver: _RunSaver, source: SourceRun, tally: SweepTally, saved: dict[int, Path], workers: int
 ) -> dict[str, Any]:
-
+    """Returns the result of a sweep as `--json` prints it. `saved` maps failing seeds to their folders."""
     spec = saver.spec
     runs = tally.runs
     reproduced = {}
@@ -459,6 +475,7 @@ def _sweep_json(
 
 
 def _headline(tally: SweepTally) -> str:
+    """Returns a sweep's verdict as one sentence that starts with PASSED, FAILED or INCONCLUSIVE."""
     seeds = plural(tally.runs, "seed")
     if tally.valid is False:
         guarantees = join_with_and([guarantee for guarantee, _ in tally.violated.most_common()])
@@ -472,6 +489,7 @@ def _headline(tally: SweepTally) -> str:
 
 
 def _next_command(saver: _RunSaver, tally: SweepTally, saved: dict[int, Path], seeds: Iterable[int]) -> str:
+    """Returns the command to suggest after a sweep: shrink or repeat a failure, or try the next seeds. May be empty."""
     if tally.failing:
         first = tally.failing[0]
         can_shrink = first.valid is False and first.seed in saved
@@ -482,11 +500,13 @@ def _next_command(saver: _RunSaver, tally: SweepTally, saved: dict[int, Path], s
 
 
 def _sweep_rows(tally: SweepTally, result: dict[str, Any], next_command: str, verbose: bool) -> list[Row]:
-    """For a terminal.  `result` is what `--json` prints."""
+    """Returns the labeled rows of a sweep's summary for the terminal. `result` is what `--json` prints."""
     failing, listed = result["failing"], None if verbose else LISTED_MAX
     impact = [f"{catalog.title_of(code)} ({plural(seeds, 'seed')})" for code, seeds in result["codes"].items()]
-    reasons = [f"seed {one.seed}: {one.summary.strip().splitlines()[-1]}" for one in tally.failing[:1]]
-    outage_s, saved = tally.longest.leaderless_s, next((one["run"] for one in failing if one["run"]), None)
+    reasons = [f"seed {first.seed}: {first.summary.strip().splitlines()[-1]}" for first in tally.failing[:1]]
+    outage_s = tally.longest.leaderless_s
+    saved = next((failure["run"] for failure in failing if failure["run"]), None)
+    details = _sweep_details(result) if verbose and tally.runs else ()
     return [
         ("Reason", [truncate(reason, REASON_CHARS_MAX) for reason in reasons] if tally.valid == "unknown" else ""),
         ("Impact", impact[:listed]),
@@ -494,13 +514,14 @@ def _sweep_rows(tally: SweepTally, result: dict[str, Any], next_command: str, ve
         ("Rate", [_rate(*item) for item in result["reproduced"].items()][:listed]),
         ("Outage", f"at most {format_duration(outage_s)} without a leader" if outage_s and not failing else ""),
         ("Tested", f"{plural(tally.runs, 'seed')}, {_format_length(tally.seconds)} of simulated time"),
-        *(_sweep_details(result) if verbose and tally.runs else ()),
+        *details,
         ("Report", str((saved and (report_in(Path(saved)) or saved)) or "")),
         ("Next", next_command),
     ]
 
 
 def _rate(guarantee: str, rate: dict[str, Any]) -> str:
+    """Describes how many runs violated a guarantee, with the 95% confidence interval."""
     low, high = (f"{100 * end:.0f}" for end in rate["interval_95"])
     return (
         f"{guarantee} was violated in {rate['runs']} of {plural(rate['of'], 'run')} (95% confidence: {low}% to {high}%)"
@@ -508,7 +529,9 @@ def _rate(guarantee: str, rate: dict[str, Any]) -> str:
 
 
 def _sweep_details(result: dict[str, Any]) -> Iterator[Row]:
-    if (canary := result["canary"])["runs"]:
+    """Yields the extra summary rows for -v: the self-test, the speed, retried batches, and each failing seed."""
+    canary = result["canary"]
+    if canary["runs"]:
         yield (
             "Canary",
             f"a bug planted as a self-test was found in {canary['found']} of {plural(canary['runs'], 'run')}",
@@ -526,6 +549,8 @@ def _sweep_details(result: dict[str, Any]) -> Iterator[Row]:
 
 
 class _Endless(Iterable[int]):
+    """The seeds from `first` upward, for an open range such as `--seeds 0:`."""
+
     def __init__(self, first: int) -> None:
         self._first = first
 
@@ -534,7 +559,7 @@ class _Endless(Iterable[int]):
 
 
 def _parse_seeds(text: str) -> range | _Endless:
-    """Parse `--seeds`. As in a Python range, "0:1000" excludes 1000; "0:" has no end."""
+    """Parses `--seeds`. As in a Python range, "0:1000" excludes 1000. "0:" has no end. Raises UsageError."""
     match = re.fullmatch(r"([0-9]+):([0-9]+)?", text.strip())
     if match is None:
         raise UsageError(f"--seeds {text!r}: expected a range such as 0:1000, which runs seeds 0 to 999")
@@ -549,14 +574,14 @@ def _parse_seeds(text: str) -> range | _Endless:
 
 
 def _parse_groups(text: str) -> tuple[tuple[int, ...], ...]:
-    """Parse `--groups`, such as "1,2,3/4,5,6", into the server ids of each group."""
+    """Parses `--groups`, such as "1,2,3/4,5,6", into the server IDs of each group. Raises UsageError."""
     if not _GROUPS.fullmatch(text):
         raise UsageError(f"--groups {text!r}: expected the server IDs in each group, as in 1,2,3/4,5,6/7,8,9")
     return tuple(tuple(map(int, group.split(","))) for group in text.split("/"))
 
 
 def _parse_weights(text: str) -> dict[int, int]:
-    """Parse `--weights`, such as "4=2,9=0", into weights by server id."""
+    """Parses `--weights`, such as "4=2,9=0", into weights by server ID. Raises UsageError."""
     if not _WEIGHTS.fullmatch(text):
         raise UsageError(f"--weights {text!r}: expected ID=WEIGHT pairs, as in 4=2,9=0")
     return {int(sid): int(weight) for sid, weight in (pair.split("=") for pair in text.split(","))}

@@ -29,11 +29,11 @@ from onethrone.harness.cli.options import (
     flags,
     with_system,
 )
-from onethrone.harness.common import exit_codes, progress
 from onethrone.harness.plan import candidate_options, checks, system_option
 from onethrone.harness.plan.options import HOSTS_HELP, Options
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.process import exit_codes
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs.options import (
     overridden,
@@ -45,15 +45,16 @@ from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.lease.file import default_hosts
 from onethrone.harness.systems.lease.from_options import CandidateOptions
 from onethrone.harness.systems.packages import uploads
+from onethrone.harness.terminal import progress
 
 if TYPE_CHECKING:
-    from onethrone.harness.experiments.system_check.check import SystemCheck
+    from onethrone.harness.system_check.check import SystemCheck
 
 SERVERS = 3
-"""The size of an ensemble of which nothing else is known."""
+"""The default number of servers."""
 LAB = f"lab:{SERVERS}"
 NETWORK = "10.42.0"
-"""Where its servers are, as in a lab."""
+"""The address prefix that servers are assumed to have, as in a lab."""
 
 
 @click.group()
@@ -114,6 +115,7 @@ def init(path: Path | None, source: str | None, options: Options) -> int:
 
 
 def _init_candidates(path: Path | None, source: str | None, options: CandidateOptions) -> int:
+    """Writes the system file of a lock test for `system init`, prints the next step, and returns exit code 0."""
     from onethrone.harness.systems import scaffold
 
     if source:
@@ -215,28 +217,32 @@ def check(
     text = _system_to_check(name, options)
     lab = default_hosts(text, changes)
     plan = with_settings(system_option.apply(source_plan(None, None, hosts or lab or LAB)[0], text, where=""), changes)
-    words = candidate_options.words(candidate_options.candidates_of(options))
-    described = shlex.join([*filter(None, [name]), *words, *(word for change in changes for word in ("--set", change))])
+    words = candidate_options.command_line_words(candidate_options.candidates_of(options))
+    system_arguments = shlex.join(
+        [*filter(None, [name]), *words, *(word for change in changes for word in ("--set", change))]
+    )
     if registry.is_lease(plan.system) and (log_paths or poll):
         raise UsageError("a candidate's log patterns can only be tried in a run", remedy=f"Use --hosts {lab} instead.")
     if hosts:
         plan = checks.check(overridden(plan, options), "")
         plan = with_consent(plan.replace(name=f"{system_of(plan).profile().name}-check"), options)
-        on_hosts = shlex.join(["--hosts", hosts, *(["-F", plan.hosts.ssh_config] if plan.hosts.ssh_config else [])])
+        ssh_arguments = ["-F", plan.hosts.ssh_config] if plan.hosts.ssh_config else []
+        host_arguments = shlex.join(["--hosts", hosts, *ssh_arguments])
         if timeout_s := plan.time.boot_limit_s:
-            on_hosts += f" --start-timeout {timeout_s:g}"
-        return _check_on_hosts(plan, results, described, on_hosts, as_json, quiet)
+            host_arguments += f" --start-timeout {timeout_s:g}"
+        return _check_on_hosts(plan, results, system_arguments, host_arguments, as_json, quiet)
     if log_paths or poll:
         result = _check_logs(plan, log_paths, poll, server, addresses)
         return _print(
             result,
             as_json,
-            [] if result.problems else [f"Next: onethrone system check {described} --hosts {lab or LAB}"],
+            [] if result.problems else [f"Next: onethrone system check {system_arguments} --hosts {lab or LAB}"],
         )
-    return _validate(plan, described, as_json)
+    return _validate(plan, system_arguments, as_json)
 
 
 def _system_to_check(name: str | None, options: Options) -> str:
+    """Returns the system that the argument `name` or the --store options describe, in the notation of --system."""
     if not name and options.keys().isdisjoint(candidate_options.KEYWORDS):
         raise click.UsageError(
             "Pass a system file or a system name, or use --store and --candidate.", click.get_current_context()
@@ -249,8 +255,11 @@ def _system_to_check(name: str | None, options: Options) -> str:
     return str(with_system(options | {"system": name or ""}, boots="hosts" in options)["system"])
 
 
-def _validate(plan: Plan, described: str, as_json: bool) -> int:
-    """Loading the system has found every mistake that shows without a run."""
+def _validate(plan: Plan, system_arguments: str, as_json: bool) -> int:
+    """Validates the system without starting it, prints its guarantees, and returns exit code 0. Raises UsageError.
+
+    `system_arguments` are the command-line arguments that name the system, for the suggested next command.
+    """
     under_test, hosts = system_of(plan), host_names(plan)
     profile = under_test.profile()
     guarantees = [spec for spec in profile.guarantees if spec.guarantee in catalog.guarantees_of(profile.election)]
@@ -266,7 +275,8 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
         click.echo(json.dumps({"guarantees": [spec.guarantee for spec in enforced], "findings": [], "exit_code": 0}))
         return exit_codes.PASSED
     deadlines = [
-        f"{one.guarantee} ({'always' if one.kind == 'always' else f'within {one.deadline_s:g} s'})" for one in enforced
+        f"{spec.guarantee} ({'always' if spec.kind == 'always' else f'within {spec.deadline_s:g} s'})"
+        for spec in enforced
     ]
     if lease := profile.lease:
         assumed = " (assumed)" if lease.assumed else ""
@@ -278,18 +288,25 @@ def _validate(plan: Plan, described: str, as_json: bool) -> int:
         click.echo(f"enforced guarantees: {', '.join(deadlines) or 'none'}")
         click.echo(f"not enforced: {', '.join(unenforced) or 'none'}")
     click.echo("The system file is valid, but has not been tried in a run yet.")
-    click.echo(f"Next: onethrone system check {described} --hosts {plan.hosts.make}")
+    click.echo(f"Next: onethrone system check {system_arguments} --hosts {plan.hosts.make}")
     return exit_codes.PASSED
 
 
-def _check_on_hosts(plan: Plan, results: Path, described: str, on_hosts: str, as_json: bool, quiet: bool) -> int:
-    from onethrone.harness.experiments.system_check import check as system_check
+def _check_on_hosts(
+    plan: Plan, results: Path, system_arguments: str, host_arguments: str, as_json: bool, quiet: bool
+) -> int:
+    """Tries the system in a short run, prints the findings, and returns the exit code.
 
-    result, outcome = system_check.on_hosts(plan, results, progress.Progress(quiet=quiet))
+    `system_arguments` and `host_arguments` repeat the user's command-line arguments in the suggested next commands.
+    """
+    from onethrone.harness.system_check import check as system_check
+
+    result, outcome = system_check.check_on_hosts(plan, results, progress.Progress(quiet=quiet))
     folder = shlex.quote(str(folders.resolve(outcome.folder.path)))
-    next_steps = [f"Next: onethrone run {'' if described.startswith('--') else '--system '}{described} {on_hosts}"]
+    system_flag = "" if system_arguments.startswith("--") else "--system "
+    next_steps = [f"Next: onethrone run {system_flag}{system_arguments} {host_arguments}"]
     if result.problems:
-        again = f"To try other patterns on the same logs: onethrone system check {described} --log {folder}"
+        again = f"To try other patterns on the same logs: onethrone system check {system_arguments} --log {folder}"
         next_steps = [] if system_of(plan).profile().lease else [again]
     is_brief = result.exit_code == exit_codes.PASSED and not progress.current().verbose
     exit_code = _print(result, as_json, [f"The run and its logs are in {folder}.", *next_steps], is_brief)
@@ -299,18 +316,24 @@ def _check_on_hosts(plan: Plan, results: Path, described: str, on_hosts: str, as
 
 
 def _print(result: SystemCheck, as_json: bool, next_steps: Sequence[str], is_brief: bool = False) -> int:
+    """Prints the findings of a system check and the next steps, or JSON. Returns the check's exit code."""
     if as_json:
         click.echo(json.dumps(msgspec.to_builtins(result)))
     else:
         summary = f"Found {plural(result.problems, 'problem')}." if result.problems else "Found no problems."
-        click.echo("\n".join([*(result.brief_lines() if is_brief else result.lines()), summary, *next_steps]))
+        lines = result.brief_lines() if is_brief else result.lines()
+        click.echo("\n".join([*lines, summary, *next_steps]))
     return result.exit_code
 
 
 def _check_logs(
     plan: Plan, paths: Sequence[Path], poll: Path | None, server: int | None, addresses: str | None
 ) -> SystemCheck:
-    from onethrone.harness.experiments.system_check import check as system_check
+    """Tries the system's patterns on recorded logs and poll output, and returns the findings. Raises UsageError.
+
+    `paths` is a run's folder, or one log file per server, starting with server number `server`.
+    """
+    from onethrone.harness.system_check import check as system_check
     from onethrone.harness.systems import explain
 
     run, host = _run_of(paths)
@@ -326,19 +349,22 @@ def _check_logs(
         raise UsageError(
             f"no server in this run has the log file {under_test.server(hosts[0]).parser().path}", where=str(run)
         )
-    given = {own: path for own, path in zip(hosts, paths, strict=False) if path != run}
-    logs |= {own: partial(system_check.read_lines, path) for own, path in given.items()}
+    given = {writer: path for writer, path in zip(hosts, paths, strict=False) if path != run}
+    logs |= {writer: partial(system_check.read_lines, path) for writer, path in given.items()}
     if poll:
         answers = explain.poll_lines(under_test.server(hosts[0]).parser(), "\n".join(system_check.read_lines(poll)))
         read_log = logs.get(hosts[0], tuple)
         logs[hosts[0]] = lambda: itertools.chain(read_log(), answers)
-    result = system_check.on_logs(under_test, nodes, logs)
+    result = system_check.check_on_logs(under_test, nodes, logs)
     only = hosts[0] if run and (host or server) else None  # the other logs were read for the names in them
     return msgspec.structs.replace(result, servers={only: result.servers[only]}) if only in result.servers else result
 
 
 def _run_of(paths: Sequence[Path]) -> tuple[Path | None, str]:
-    """The run's folder if the only path is one, or is a log in one; and that log's host."""
+    """Returns (run folder, host) if the only path is a host's log in a run, and (run folder, "") if it is a folder.
+
+    Returns (None, "") in any other case.
+    """
     if len(paths) != 1:
         return None, ""
     if paths[0].is_dir():
@@ -348,11 +374,12 @@ def _run_of(paths: Sequence[Path]) -> tuple[Path | None, str]:
 
 
 def _numbered_nodes(count: int) -> dict[str, Node]:
+    """Returns servers n1 to n`count` by name, with the addresses that they would have in a lab."""
     return {f"n{sid}": Node(f"n{sid}", sid, f"{NETWORK}.{sid}") for sid in range(1, count + 1)}
 
 
 def _with_addresses(nodes: dict[str, Node], text: str) -> dict[str, Node]:
-    """One server for each address, named like those in `nodes` if there are as many."""
+    """Returns a server for each address in --addresses, named as in `nodes` if there are as many. Raises UsageError."""
     addresses = [address.strip() for address in text.split(",")]
     if not all(addresses) or len(set(addresses)) < len(addresses) or not SERVERS <= len(addresses) <= 99:
         raise UsageError(f"must be 3 to 99 different addresses, separated by commas, not {text!r}", where="--addresses")

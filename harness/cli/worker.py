@@ -1,4 +1,4 @@
-"""What a child process does: `python -m onethrone.harness.cli.worker PARENT TASK ...`.
+"""The entry point of child processes: `python -m onethrone.harness.cli.worker PARENT TASK ...`.
 
     run FOLDER RESULTS HOW    a run on hosts (`harness.series.process`)
     check-run CAMPAIGN ID HOW a finished run on hosts: check it, and compact it if it passed
@@ -24,25 +24,26 @@ _PR_SET_PDEATHSIG = 1
 
 
 def main(argv: list[str]) -> int:
+    """Runs a child's task, and returns its exit code. `argv` has the parent's PID, the task, and its arguments."""
     parent, task, *arguments = argv
-    _end_with(int(parent))
+    _exit_with_parent(int(parent))
     sys.dont_write_bytecode = False  # container images often set it, and each child would compile for a second or more
     if task == "command":
         from onethrone.harness.cli.commands import main as onethrone
 
         onethrone(arguments)
     if task == "run":
-        from onethrone.harness.common.terminal import escaped_streams
         from onethrone.harness.series import process
+        from onethrone.harness.terminal.printing import escaped_streams
 
-        os.dup2(2, 1)  # custom promises and clients may print, and so may their subprocesses
+        os.dup2(2, 1)  # custom guarantees and clients may print, and so may their subprocesses
         with escaped_streams():
             return process.main(Path(arguments[0]), Path(arguments[1]), arguments[2])
     if task in ("runner", "check"):
         from onethrone.harness.campaign.remote import runner
 
         return runner.serve(float(arguments[0])) if task == "runner" else runner.check(Path(arguments[0]))
-    os.nice(10)  # beside runs on hosts, whose servers keep time
+    os.nice(10)  # these tasks must not take CPU time from the servers of concurrent runs
     campaign = Path(arguments[0])
     if task == "check-run":
         from onethrone.harness.campaign.jobs.host_run import check_run
@@ -59,12 +60,13 @@ def main(argv: list[str]) -> int:
     return 0
 
 
-def _end_with(parent: int) -> None:
+def _exit_with_parent(parent: int) -> None:
+    """Asks the kernel to send SIGTERM when the parent process dies. Exits at once if the parent is already gone."""
     signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the parent stops us with it, even if it ignores it itself
     if sys.platform == "linux":
         ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
-    if os.getppid() != parent:  # it was gone before the kernel knew
-        from onethrone.harness.common import exit_codes
+    if os.getppid() != parent:  # the parent died before prctl took effect
+        from onethrone.harness.process import exit_codes
 
         sys.exit(exit_codes.HARNESS_FAILED)
 

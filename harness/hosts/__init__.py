@@ -1,4 +1,4 @@
-"""The hosts of a run: reached over SSH, inspected, and driven through an injector on each."""
+"""Connects to the hosts of a run over SSH, checks them, and controls the fault injector on each host."""
 
 STATE_DIRECTORY = "/var/lib/onethrone"
-"""The folder on each host that holds the folders of runs, unless a plan names another."""
+"""The default folder on each host under which every run gets its own folder."""

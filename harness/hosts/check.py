@@ -1,8 +1,8 @@
-"""What each host can and cannot do, before a run finds out.
+"""Checks what each host supports, before a run depends on it.
 
-A host is *usable* when a run can use it at all: SSH, root, Python.  What it lacks beyond that rules out
-some kinds of fault, which are refused at plan time with the reason that was found here (`Schedule.refusals`).
-Everything is tested on the host, by the injector's own `nemesis.injector.capabilities`, whose source is sent there.
+A host is *usable* if it offers SSH, root access and Python. Anything else that is missing only rules out some fault
+types, which are then refused at planning time with the reason found here (`Schedule.refusals`).
+The checks run on the host itself: we send it the source of `nemesis.injector.capabilities`.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import Any, Protocol
 
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import HostError, Text, UsageError
-from onethrone.harness.common import signals
 from onethrone.harness.hosts import STATE_DIRECTORY, clock_permission, privileges
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.harness.process import signals
 from onethrone.nemesis.fault_types.backends import Backend
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.injector import capabilities as probe
@@ -28,7 +28,7 @@ from onethrone.nemesis.injector import capabilities as probe
 PYTHON_MIN = (3, 9)
 DISK_FREE_MIN_BYTES = 1 << 30
 DISK_NEEDED_BYTES = 64 << 20
-"""With less a host is unusable.  In a lab, at 10 requests a second, a server writes 17 MB an hour."""
+"""A host with less free disk space is unusable. In a lab, a server writes 17 MB an hour at 10 requests a second."""
 CLOCK_OFFSET_MAX_NS = 1_000_000_000
 
 _PROBE = Path(probe.__file__)
@@ -39,12 +39,14 @@ _PACKAGES = {"ip": "iproute2", "tc": "iproute2", "timeout": "coreutils", "sha256
 
 
 class _AddFinding(Protocol):
+    """A callback that appends a `HostFinding` to the report of the host being checked."""
+
     def __call__(self, level: str, what: str, remedy: str = "") -> None: ...
 
 
 @dataclass
 class HostFinding:
-    """The result of one check.  `level` is `fine`, `lacking` (some faults are ruled out) or `unusable`."""
+    """The result of one check. `level` is `fine`, `lacking` (some faults are ruled out) or `unusable`."""
 
     level: str
     what: str
@@ -53,7 +55,10 @@ class HostFinding:
 
 @dataclass
 class HostReport:
-    """The results for one host.  `capabilities` maps each to "" if the host has it, otherwise to the reason."""
+    """The check results for one host.
+
+    `capabilities` maps each capability to "" if the host has it, and otherwise to the reason why it is unavailable.
+    """
 
     host: str
     findings: list[HostFinding] = field(default_factory=list)
@@ -64,7 +69,7 @@ class HostReport:
 
     @property
     def usable(self) -> bool:
-        """Whether a run can use it at all."""
+        """Whether a run can use the host, which is the case if no finding has the level `unusable`."""
         return all(finding.level != "unusable" for finding in self.findings)
 
 
@@ -75,10 +80,10 @@ def check_hosts(
     *,
     directory: str = STATE_DIRECTORY,
 ) -> list[HostReport]:
-    """Check all hosts, ten at a time; the reports come in the order of the names.
+    """Checks the hosts, ten at a time, and returns their reports in the order of `names`.
 
-    `directory`: where on each host a run will keep its files.  Each step has a deadline of its own; three hosts of a
-    lab took 2 s.
+    `directory` is where a run will keep its files on each host. Every step has its own timeout. Three lab hosts take
+    about 2 s.
     """
 
     def check_one(name: str) -> HostReport:
@@ -94,7 +99,7 @@ def check_host(
     *,
     directory: str = STATE_DIRECTORY,
 ) -> HostReport:
-    """Check one host.  Problems with the host or its SSH config are in the report, and are not raised."""
+    """Checks one host and returns its report. Problems with the host or its SSH config are reported, not raised."""
     report = HostReport(name)
     with Remote(name, ssh_config, ssh=ssh) as remote:
         try:
@@ -115,6 +120,11 @@ def check_host(
 
 
 def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
+    """Runs all checks on a connected host, and adds the findings to `report`. Stops early if Python is unsuitable.
+
+    The checks cover root access, Python, capabilities, file access, the clock offset and the SSH session limit.
+    """
+
     def add(level: str, what: str, remedy: str = "") -> None:
         report.findings.append(HostFinding(level, what, remedy))
 
@@ -139,12 +149,12 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
     add("fine", "Python " + ".".join(map(str, numbers)))
 
     tests = [f"{name}={backend.test}" for name, backend in BACKENDS.items() if backend.test]
-    # With a deadline on the host, as rule 4 of `root` says.
+    # The timeout goes inside sudo, because the login user cannot kill a process that runs as root.
     probe_command = sudo + remote.limited(_PROBE_DEADLINE_S, "python3", "-", directory, *tests)
     answer = remote.run(probe_command, input=_PROBE.read_bytes(), deadline_s=_PROBE_DEADLINE_S + 3, idempotent=True)
     _read_probe(json.loads(answer.stdout), report, directory, add)
     if report.usable:
-        privileges.rehearse(remote, sudo, directory)
+        privileges.check_run_folder_access(remote, sudo, directory)
         add("fine", f"runs can store their files in {directory}")
     _measure_clock(remote, report, add)
     sessions = remote.count_sessions(SESSIONS_MAX)
@@ -156,7 +166,7 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
 
 
 def _remedy(backend: Backend, reason: str) -> str:
-    """What to do about a host that lacks the back end for this reason."""
+    """Returns advice for a host on which the fault backend is unavailable for the given reason."""
     if backend.privilege and ("not permitted" in reason or not backend.remedy):
         return (
             "Root is missing a Linux capability on this host. If it is a container, start it with --cap-add "
@@ -166,6 +176,7 @@ def _remedy(backend: Backend, reason: str) -> str:
 
 
 def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: _AddFinding) -> None:
+    """Stores the capability probe's output in `report`, and adds findings on capabilities, tools and disk space."""
     report.capabilities = facts.pop("capabilities")
     report.facts = facts
     for capability, reason in report.capabilities.items():
@@ -178,6 +189,7 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: 
         if not reason:
             add("fine", f"{capability} works")
         elif backend and fault_types:
+            # If the backend that this one builds on is unavailable too, give the advice for that root cause.
             while report.capabilities.get(backend.builds_on):
                 backend = BACKENDS[backend.builds_on]
             add(
@@ -187,13 +199,7 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: 
             )
         else:
             add("fine", f"{capability} is not available ({reason}), but no fault needs it")
-    clock_problem = clock_permission.obstacle(facts)
-    add(
-        "fine",
-        f"faults cannot set the host's clock ({clock_problem})"
-        if clock_problem
-        else "faults can set the host's clock (with --allow-host-clock)",
-    )
+    add("fine", _describe_clock_access(facts))
     for tool, package in _PACKAGES.items():
         if not facts["tools"][tool]:
             add("lacking", f"{tool} is not installed", f"Install it (Debian: apt-get install {package}).")
@@ -208,8 +214,19 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: 
         add("fine", f"{free / 1e9:.1f} GB of disk space is free")
 
 
+def _describe_clock_access(facts: dict[str, Any]) -> str:
+    """Returns a sentence that says whether faults can set the clock of the host with these facts."""
+    if problem := clock_permission.why_clock_cannot_be_set(facts):
+        return f"faults cannot set the host's clock ({problem})"
+    return "faults can set the host's clock (with --allow-host-clock)"
+
+
 def _measure_clock(remote: Remote, report: HostReport, add: _AddFinding) -> None:
-    """The host's wall clock against ours; it was read at some time between sending and receiving (Cristian)."""
+    """Measures the offset of the host's wall clock from ours, stores it in `report`, and adds a finding.
+
+    This is Cristian's algorithm: the fastest of several round trips gives the offset, give or take half of its
+    duration.
+    """
     deadline_s = 15.0 * remote.slowness
     process = remote.spawn(["python3", "-u", "-c", _CLOCK_SERVER], deadline_s=deadline_s)
     try:
@@ -247,18 +264,27 @@ def _measure_clock(remote: Remote, report: HostReport, add: _AddFinding) -> None
 
 
 def render(reports: Sequence[HostReport], *, verbose: bool = False) -> str:
-    """What is not fine, with the remedy; if `verbose`, also what is.  Usable hosts that are alike share their lines."""
+    """Formats the reports for the terminal: each problem with its remedy, and with `verbose` also the checks that
+    passed.
+
+    Usable hosts with identical findings are listed together.
+    """
     alike: dict[tuple[str, ...], list[str]] = {}
     for report in reports:
         lacking = sum(finding.level == "lacking" for finding in report.findings)
-        state = (
-            "unusable" if not report.usable else f"usable, with {plural(lacking, 'limitation')}" if lacking else "fine"
-        )
+        if not report.usable:
+            state = "unusable"
+        elif lacking:
+            state = f"usable, with {plural(lacking, 'limitation')}"
+        else:
+            state = "fine"
         lines = [state]
         for finding in report.findings:
             if verbose or finding.level != "fine":
                 label = "limited" if finding.level == "lacking" else finding.level
                 lines.append(f"  {label:<9} {finding.what}")
-                lines += [f"            {finding.remedy}"] if finding.remedy else []
+                if finding.remedy:
+                    lines.append(f"            {finding.remedy}")
+        # An unusable host has its name in the key, so it is never grouped with another host.
         alike.setdefault(("" if report.usable else report.host, *lines), []).append(report.host)
     return "\n".join(f"{join_with_and(hosts)}: " + "\n".join(key[1:]) for key, hosts in alike.items())

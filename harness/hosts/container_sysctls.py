@@ -9,13 +9,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 
-from onethrone.harness.common import signals
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.harness.process import signals
 from onethrone.nemesis.injector.network.addresses import DEVICE
 
 DOCKER_DEFAULTS = {
     "net.ipv4.ip_unprivileged_port_start": "0",
-    # Any user may ping.  Docker's range is larger, but a lab without root has no more group ids than these.
+    # Any user may ping. Docker's range is larger, but a lab without root has no more group ids than these.
     "net.ipv4.ping_group_range": "0 65534",
     # This also keeps containers from getting past a partition with their link-local IPv6 addresses.
     f"net.ipv6.conf.{DEVICE}.disable_ipv6": "1",
@@ -23,9 +23,9 @@ DOCKER_DEFAULTS = {
 
 
 def apply(remotes: Mapping[str, Remote], sysctls: Mapping[str, Mapping[str, str]]) -> list[str]:
-    """Set the sysctls of each host that has a container.  Returns a warning for each of the user's that failed.
+    """Sets Docker's default sysctls, and the given ones, on each host in `sysctls`. Raises HostError.
 
-    Raises HostError.
+    Returns a warning for each of the user's sysctls that the kernel refused.
     """
 
     def configure(host: str) -> list[str]:
@@ -40,7 +40,7 @@ def apply(remotes: Mapping[str, Remote], sysctls: Mapping[str, Mapping[str, str]
 
 
 def script(sysctls: Mapping[str, str]) -> str:
-    """A shell script that sets the defaults and these sysctls, and prints the name of each that the kernel refuses."""
+    """Returns a shell script that sets Docker's defaults and `sysctls`, and prints each name that is refused."""
     lines = []
     for name, value in {**DOCKER_DEFAULTS, **sysctls}.items():
         path = "/proc/sys/" + name.replace(".", "/")

@@ -1,7 +1,7 @@
-"""A folder of a host, fetched whole: what its server left on its disk.
+"""Downloads a server's data folder from a host.
 
-It comes as one compressed archive, over one command.  A host may send anything, so what arrives is bounded: only plain
-files are taken, out of the folder itself and no other, and no more than `MAX_BYTES` of them all together.
+One command sends the folder as a compressed archive. The host is not trusted, so we extract only regular files at the
+top level of the folder, and the total size is limited to `MAX_BYTES`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from onethrone.harness.hosts.ssh.remote import Remote
 
 MAX_BYTES = 48 << 20
 ARCHIVE_MAX_BYTES = MAX_BYTES + (8 << 20)
-"""With the headers and the padding of each file."""
+"""Maximum size of the decompressed archive, which includes tar's headers and padding."""
 
 _SEND = """
 kib=$(du -sk -- "$1" | cut -f1) || exit 1
@@ -27,7 +27,10 @@ tar -C "$1" -czf - .
 
 
 def fetch(remote: Remote, path: str, local: Path, deadline_s: float) -> None:
-    """Copies the files in the folder `path` into a new folder `local`, or leaves none.  Raises HostError."""
+    """Copies the files in the host's folder `path` into the new folder `local`.
+
+    On failure, removes `local` and raises HostError.
+    """
     argv = ["sh", "-c", _SEND, "sh", path, str(MAX_BYTES >> 10)]
     packed = remote.run(argv, deadline_s=deadline_s, idempotent=True).stdout
     try:
@@ -39,13 +42,16 @@ def fetch(remote: Remote, path: str, local: Path, deadline_s: float) -> None:
 
 
 def _unpack(packed: bytes, local: Path) -> None:
-    gzip = zlib.decompressobj(wbits=31)
+    """Extracts the top-level regular files of a tar.gz archive into `local`. Raises ValueError if it is too large."""
+    gzip = zlib.decompressobj(wbits=31)  # 31 selects the gzip format
     data = gzip.decompress(packed, ARCHIVE_MAX_BYTES)
     if gzip.unconsumed_tail:
         raise ValueError("the archive is larger than the host reported")
     with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as archive:
         for member in archive:
             name = member.name.removeprefix("./")
-            file = archive.extractfile(member) if member.isreg() and "/" not in name and name != ".." else None
+            if not member.isreg() or "/" in name or name == "..":
+                continue
+            file = archive.extractfile(member)
             if file is not None:
                 (local / name).write_bytes(file.read())

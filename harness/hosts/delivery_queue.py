@@ -1,6 +1,6 @@
 """A queue of calls that one background thread makes in order.
 
-The thread that reads an injector's channel must always be ready for the next reply.  Parsing a server's log can take
+The thread that reads an injector's channel must always be ready for the next reply. Parsing a server's log can take
 far longer than receiving it, so that thread only queues the log lines and events here.
 """
 
@@ -11,15 +11,15 @@ from collections import deque
 from collections.abc import Callable
 
 IDLE_S = 2.0
-"""Seconds without work after which the thread ends.  The next call starts a new one."""
+"""Seconds without work after which the thread ends. The next call starts a new one."""
 
 
 class DeliveryQueue:
-    """Makes calls one after the other, in the order in which they were added.  Any thread may use it.
+    """Makes calls one after the other, in the order in which they were added. Any thread may use it.
 
     Args:
         name: The name of the background thread.
-        on_error: Receives the exception if a call raises one.  No call is made after that.
+        on_error: Receives the exception if a call raises one. No call is made after that.
     """
 
     def __init__(self, name: str, on_error: Callable[[Exception], None]) -> None:
@@ -46,7 +46,7 @@ class DeliveryQueue:
                 threading.Thread(target=self._work, name=self._name, daemon=True).start()
 
     def wait_for(self, count: int, timeout_s: float) -> bool:
-        """Waits until the first `count` calls have returned, or the queue is closed.  Returns False on a timeout."""
+        """Waits until the first `count` calls have returned, or the queue is closed. Returns False on a timeout."""
         with self._changed:
             return self._changed.wait_for(lambda: self._finished >= count or self._is_closed, timeout_s)
 
@@ -58,6 +58,9 @@ class DeliveryQueue:
             self._changed.notify_all()
 
     def _work(self) -> None:
+        """Makes the queued calls until the queue is idle or closed. A call that raises is reported, and closes the
+        queue.
+        """
         while (call := self._next_call()) is not None:
             try:
                 call()
@@ -71,6 +74,9 @@ class DeliveryQueue:
                 self._changed.notify_all()
 
     def _next_call(self) -> Callable[[], None] | None:
+        """Waits for the next call and returns it. Returns None if the queue is idle or closed; the thread must then
+        exit.
+        """
         with self._changed:
             self._changed.wait_for(lambda: self._calls or self._is_closed, IDLE_S)
             if self._calls:

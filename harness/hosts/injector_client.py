@@ -4,22 +4,22 @@
     injector.start(build("onethrone.nemesis.injector"))
     injector.request("start", server={...}).expect()
 
-The model.  An `Injector` has a channel to its host's daemon (see `nemesis.injector` for the protocol), a thread that
-reads it, and a table of requests that are not answered yet.  The stamps of all messages go into a `HostClock` and a
-`WallClock`, which map the host's times to ours.  Log lines and events go to a second thread, in their order, so that a
-reply never waits for a flood of log lines to be parsed.
+An `Injector` has a channel to its host's daemon (see `nemesis.injector` for the protocol), a thread that reads the
+channel, and a table of unanswered requests. The timestamps of all messages go into a `HostClock` and a
+`HostWallClock`, which map the host's times to ours. Log lines and events go to a second thread, in their order, so that
+a reply never waits for a flood of log lines to be parsed.
 
 The rules:
 
-1.  A request has an id and a deadline.  When the channel breaks it is sent again, under the same id, on the next one;
-    the host does it once.  What is not answered in time is *unknown*, never done and never not done.
-2.  A channel that breaks or stays silent is replaced.  The streams resume at the offset that was reached, the
-    events at their number: nothing is lost and nothing comes twice.  When that fails for twice `heal_after_s`, the
-    host has healed itself and is *lost*: every request to it fails at once.
-3.  Nothing counts as received before it was used, and nothing that fails here is ignored: whatever else
-    ends either thread makes the host lost, with the reason.
-4.  A request normally returns after the lines and events that preceded its reply were delivered.  It waits for that no
-    longer than `CATCH_UP_S`.  A caller that depends on that order must call `catch_up` or `drain`.
+1.  Every request has an id and a deadline. If the channel breaks, the request is resent with the same id on the next
+    channel, and the host executes it only once. A request that is not answered in time has an *unknown* outcome.
+2.  A channel that breaks or goes silent is replaced. Streams resume at their last offset and events at their last
+    number, so nothing is lost or duplicated. If reconnecting fails for twice `heal_after_s`, the host has undone its
+    faults by itself and counts as *lost*: every request to it fails at once.
+3.  A line counts as received only after its callback has returned. Any unexpected error in either thread marks the
+    host as lost, with that error as the reason.
+4.  A request normally returns after the lines and events that preceded its reply were delivered. It waits for that no
+    longer than `CATCH_UP_S`. A caller that depends on that order must call `catch_up` or `drain`.
 """
 
 from __future__ import annotations
@@ -38,26 +38,26 @@ from functools import partial
 from typing import Any
 
 from onethrone.harness import DeadlinePassed, HostError, describe_unexpected
-from onethrone.harness.common import signals
 from onethrone.harness.hosts.delivery_queue import DeliveryQueue
-from onethrone.harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
+from onethrone.harness.hosts.host_clock import HostClock, HostWallClock, TimeUnknown
 from onethrone.harness.hosts.reboots import BootClock
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.process import signals
 from onethrone.nemesis.injector.deadlines import DeadlineScale
 from onethrone.nemesis.injector.relay import NO_INJECTOR
 
 LOG = logging.getLogger(__name__)
 
 Line = str | dict[str, str]
-"""A line, or what its host reports about one that is not text: `line`, its beginning, and `reason`."""
+"""A log line. For a line that is not text, a dict with its beginning (`line`) and the problem (`reason`)."""
 OnLines = Callable[[str, str, list[Line]], None]
 OnEvent = Callable[[str, dict[str, Any]], None]
 
 ARCHIVE = "onethrone-injector.pyz"
-"""The injector's program, in its own folder on a host."""
+"""The file name of the injector's program on a host."""
 STALLED = "stalled"
-"""An event that we derive from the host's clock, since the host cannot notice it: a `Stall`."""
+"""The name of the event for a `HostStall`. We derive it from the host's clock, since the host cannot notice a stall."""
 HEARTBEAT_S = 0.5
 SEND_DEADLINE_S = 2.0
 CATCH_UP_S = 1.0
@@ -67,8 +67,8 @@ CLOSE_S = 20.0
 
 
 @dataclass(frozen=True)
-class Answer:
-    """What a host answered to a request.  `began_ns` and `done_ns` are on the controller's monotonic clock."""
+class InjectorAnswer:
+    """A host's answer to a request. `began_ns` and `done_ns` are on the controller's monotonic clock."""
 
     ok: bool
     verified: dict[str, Any] = field(default_factory=dict)
@@ -81,8 +81,10 @@ class Answer:
     host: str = ""
 
     def expect(self) -> dict[str, Any]:
-        """Return what was verified.  Raises HostError if the request failed, DeadlinePassed if its outcome is
-        unknown."""
+        """Returns the state that the host verified, if the request succeeded.
+
+        Raises HostError if the request failed, and DeadlinePassed if its outcome is unknown.
+        """
         if self.unknown:
             raise DeadlinePassed(self.host, self.error)
         if not self.ok:
@@ -91,25 +93,26 @@ class Answer:
 
 
 class _Pending:
-    """A request that is under way."""
+    """A request that is waiting to be sent or answered."""
 
     def __init__(self, number: int, do: str, line: bytes) -> None:
         self.number = number
         self.do = do
         self.line = line
         self.sent_ns = 0
-        """When it was sent first."""
+        """When the request was first sent, by `time.monotonic_ns`; 0 before that."""
         self.attempts = 0
-        self.answer: Answer | None = None
+        self.answer: InjectorAnswer | None = None
         self.answered = threading.Event()
         self.any_answered: threading.Event | None = None
-        """Set with `answered`, for a caller that waits for one of several."""
+        """An optional event that is set along with `answered`, for a caller that waits for any of several requests."""
         self.deliveries_before = 0
         """How many deliveries had been queued when the answer came."""
         self.answered_at = 0.0
         """When the answer came, by `time.monotonic`."""
 
-    def settle(self, answer: Answer) -> None:
+    def settle(self, answer: InjectorAnswer) -> None:
+        """Stores the answer, and wakes the threads that wait for it."""
         self.answer = answer
         self.answered.set()
         if self.any_answered is not None:
@@ -117,7 +120,7 @@ class _Pending:
 
 
 class Injector:
-    """One host's injector.  Threads may share it."""
+    """The client for the fault injector on one host. Thread-safe."""
 
     def __init__(
         self,
@@ -129,41 +132,42 @@ class Injector:
         on_lines: OnLines | None = None,
         on_event: OnEvent | None = None,
     ) -> None:
-        """`privilege` is what a command begins with to run as root: "" or "sudo -n ".
+        """Creates the client without contacting the host; call `start` next.
 
-        `on_lines(host, stream, lines)` and `on_event(host, event)` are called in order, by one background thread.  If
-        one raises, the host is lost.
+        `privilege` is the prefix that runs a command as root: "" or "sudo -n ". One background thread calls
+        `on_lines(host, stream, lines)` and `on_event(host, event)` in order. If a callback raises, the host counts as
+        lost.
         """
         self.host = remote.name
         self.slowness, self._deadlines = remote.slowness, DeadlineScale(remote.slowness, heal_after_s)
         self.clock = HostClock()
-        self.wall_clock = WallClock()
+        self.wall_clock = HostWallClock()
         self.lines_offset = 0
-        """The byte of their file at which the lines that are being delivered begin."""
+        """The byte offset in the log file of the lines that are being delivered."""
         self.lines_window_ns = (0, 0)
-        """When the lines that are being delivered had not appeared in their file yet, and when they had; by the host's
-        monotonic clock, in nanoseconds."""
+        """The interval in which the lines being delivered were written, on the host's monotonic clock."""
         self.lost = ""
         """Why the host was given up; empty if it was not."""
         self.received: dict[str, int] = {}
-        """By stream: how many lines came and were used."""
+        """The number of lines delivered so far, by stream."""
         self.offline = False
-        """A fault has frozen its host, or cut its power.  However long that lasts, no message is
-        expected and no channel to it is made: the connection belongs to whoever brings the host back."""
+        """Whether a fault has frozen the host or cut its power. While it is set, we expect no messages and open no
+        channel: the code that brings the host back owns the connection.
+        """
         self.boot_clock = BootClock()
         self._lost_lines: dict[str, int] = {}
-        """By stream: how many lines came that are no longer in the file."""
+        """The number of delivered lines that a reboot removed from the file, by stream."""
         self._remote = remote
         self._heal_after_s = heal_after_s
         self._directory = directory
         self._archive = f"{directory}/{ARCHIVE}"
-        # sudo keeps nothing of the environment, and the injector has to know what never to cut.
+        # sudo clears the environment, but the injector needs SSH_CONNECTION so that it never blocks our connection.
         keep_env = 'env SSH_CONNECTION="$SSH_CONNECTION" ' if privilege else ""
         self._command = f"{privilege}{keep_env}python3 {shlex.quote(self._archive)}"
         self._on_lines = on_lines
         self._on_event = on_event
         self._lock = threading.Lock()
-        # Ids rise over controllers too, so that a daemon never takes a request for one of the last controller's.
+        # Ids start at the current time, so that a daemon never confuses them with those of an earlier controller.
         self._ids = itertools.count(time.time_ns() // 1000)
         self._pending: dict[int, _Pending] = {}
         self._pings: deque[int] = deque()
@@ -177,13 +181,13 @@ class Injector:
         self._reader: threading.Thread | None = None
         self._last_message_ns = 0
         self._attach_s = min(15.0, max(2.0, heal_after_s / 2))
-        """Maximum seconds for a new channel.  It grows with the time that the first one took."""
+        """Maximum seconds for a new channel. It grows with the time that the first one took."""
         self._closing = threading.Event()
 
     # ---- lifecycle --------------------------------------------------------------------------------------------------
 
     def start(self, archive: bytes, deadline_s: float = 30.0) -> None:
-        """Put the program on the host, start its daemon, and attach to it.  Raises HostError."""
+        """Uploads the injector, starts its daemon, connects to it, and measures the host's clock. Raises HostError."""
         self._serve(archive, deadline_s)
         began = time.monotonic()
         self._attach(deadline_s * self.slowness)
@@ -194,6 +198,7 @@ class Injector:
             self.request("ping", deadline_s).expect()
 
     def _serve(self, archive: bytes, deadline_s: float) -> None:
+        """Uploads the injector's program to the host, and starts it as a daemon. Raises HostError."""
         self._remote.put(archive, self._archive, 0o644, deadline_s=deadline_s)
         serve = f"{self._command} serve --dir {shlex.quote(self._directory)} --heal-after {self._heal_after_s:g}"
         try:
@@ -206,15 +211,15 @@ class Injector:
             ) from None
 
     def restart(self, archive: bytes, streams: Mapping[str, tuple[int, int]], deadline_s: float = 60.0) -> None:
-        """The host rebooted while it was `offline`: start a new daemon there, and attach to it.
+        """Starts a new daemon on a host that rebooted while `offline`, and waits until it answers. Raises HostError.
 
-        `streams`: how many whole lines each file still has, and their bytes.  Raises HostError.
+        `streams` gives, for each stream, the number of whole lines that its file still has, and their size in bytes.
         """
         self.catch_up(deadline_s)  # what is still queued has the times of the previous boot
         with self._lock:
             process, self._next_event = self._process, 0
-            self.boot_clock.booted()
-            self.clock, self.wall_clock = HostClock(), WallClock()
+            self.boot_clock.note_reboot()
+            self.clock, self.wall_clock = HostClock(), HostWallClock()
             for stream, (lines, size) in streams.items():
                 self._streams[stream] = (self._streams[stream][0], size)
                 self._processed[stream] = size
@@ -222,7 +227,7 @@ class Injector:
         if process is not None:
             process.close()
         self._serve(archive, deadline_s)
-        self.offline = False  # so the thread that reads makes the channel
+        self.offline = False  # this lets the reader thread open a new channel
         deadline_s *= self.slowness
         until = time.monotonic() + deadline_s
         while not self.request("ping", 2.0).ok:
@@ -232,7 +237,7 @@ class Injector:
                 )
 
     def close(self) -> None:
-        """Close the channel.  The daemon heals the host after `heal_after_s`."""
+        """Disconnects, and delivers queued lines and events. The daemon undoes its faults after `heal_after_s`."""
         self._closing.set()
         process = self._process
         if process is not None:
@@ -242,22 +247,24 @@ class Injector:
         self._deliveries.wait_for(self._deliveries.added, CLOSE_S)
         self.give_up("the controller has disconnected")
 
-    def shutdown(self, deadline_s: float = 30.0) -> Answer:
-        """Undo every fault, stop the servers, and end the daemon."""
+    def shutdown(self, deadline_s: float = 30.0) -> InjectorAnswer:
+        """Asks the daemon to undo every fault, stop the servers and exit. Then disconnects, and returns its answer."""
         answer = self.request("shutdown", deadline_s)
         self.close()
         return answer
 
     # ---- requests --------------------------------------------------------------------------------------------------
 
-    def request(self, do: str, deadline_s: float = 10.0, **fields: Any) -> Answer:
-        """Send a request, and wait for the answer at most `deadline_s` times the host's slowness."""
+    def request(self, do: str, deadline_s: float = 10.0, **fields: Any) -> InjectorAnswer:
+        """Sends the action `do` with `fields`, and returns the answer. Waits at most `deadline_s` times the host's
+        slowness.
+        """
         pending = self.prepare({"do": do, **fields})
         self.send(pending)
         return self.wait(pending, time.monotonic() + deadline_s * self.slowness)
 
     def prepare(self, request: Mapping[str, Any], at_ns: int | None = None) -> _Pending:
-        """Build a request without sending it.  `at_ns`: the host waits until this instant of our clock."""
+        """Builds a request for `send`. With `at_ns`, the host delays the action until that time on our clock."""
         number = next(self._ids)
         record: dict[str, Any] = {"id": number, **request}
         if at_ns is not None and self.clock.known:
@@ -265,26 +272,35 @@ class Injector:
         return _Pending(number, request["do"], json.dumps(record).encode())
 
     def send(self, pending: _Pending) -> None:
-        """Never raises: what cannot be sent now is sent again when there is a channel again."""
+        """Sends a prepared request without waiting. If the channel is down, the request is sent after reconnecting.
+
+        This never raises. On a lost host, the request gets a failed answer at once.
+        """
         with self._lock:
             if self.lost:
-                pending.settle(Answer(False, error=self.lost, host=self.host))
+                pending.settle(InjectorAnswer(False, error=self.lost, host=self.host))
                 return
             self._pending[pending.number] = pending
             process = self._process
         self._transmit(process, pending)
 
-    def wait(self, pending: _Pending, until: float) -> Answer:
-        """Wait for the answer until `until` (time.monotonic(), s).  After that, return one with an unknown outcome."""
-        any(pending.answered.wait(slice_s) for slice_s in signals.slices(until - time.monotonic()))
+    def wait(self, pending: _Pending, until: float) -> InjectorAnswer:
+        """Returns the answer to a sent request, or an answer with an unknown outcome if none has come by `until`.
+
+        `until` is a `time.monotonic` value. This also waits up to `CATCH_UP_S` for earlier lines and events to be
+        delivered.
+        """
+        for slice_s in signals.slices(until - time.monotonic()):
+            if pending.answered.wait(slice_s):
+                break
         with self._lock:
             self._pending.pop(pending.number, None)
         self._deliveries.wait_for(pending.deliveries_before, pending.answered_at + CATCH_UP_S - time.monotonic())
         reason = f'the request "{pending.do}" timed out'
-        return pending.answer or Answer(False, error=reason, unknown=True, host=self.host)
+        return pending.answer or InjectorAnswer(False, error=reason, unknown=True, host=self.host)
 
     def ping(self) -> None:
-        """Send a heartbeat; its answer is read whenever it comes, or never."""
+        """Sends a heartbeat, which also reports how far each stream was processed. Does not wait for the answer."""
         with self._lock:
             process = self._process
             if process is None:
@@ -292,14 +308,16 @@ class Injector:
             pending = self.prepare({"do": "ping", "processed": self._processed})
             self._pings.append(pending.number)
             self._pending[pending.number] = pending
-            if len(self._pings) > 4:
+            if len(self._pings) > 4:  # nobody waits for a heartbeat, so unanswered ones would pile up
                 self._pending.pop(self._pings.popleft(), None)
         self._transmit(process, pending)
 
     # ---- streams -----------------------------------------------------------------------------------------------------
 
     def tail(self, stream: str, path: str, offset: int = 0, deadline_s: float = 10.0) -> None:
-        """Pass to `on_lines` every line of the host's file from `offset` on, as it grows."""
+        """Follows the host's file at `path` from byte `offset`, and passes its lines to `on_lines` under the name
+        `stream`.
+        """
         with self._lock:
             self._streams[stream] = (path, offset)
             self._processed[stream] = offset
@@ -307,7 +325,7 @@ class Injector:
         self.request("tail", deadline_s, stream=stream, path=path, offset=offset).expect()
 
     def catch_up(self, deadline_s: float) -> None:
-        """Wait until the lines and events that were received so far have been delivered.  Raises HostError."""
+        """Wait until the lines and events that were received so far have been delivered. Raises HostError."""
         count = self._deliveries.added
         slices_s = signals.slices(deadline_s * self.slowness)
         if not any(self._deliveries.wait_for(count, slice_s) for slice_s in slices_s):
@@ -315,10 +333,10 @@ class Injector:
             raise DeadlinePassed(self.host, problem)
 
     def drain(self, deadline_s: float = 30.0, shutdown_ns: int | None = None) -> dict[str, dict[str, int]]:
-        """By stream: how many lines the file holds ("sent") and how many came ("received"), after all that were there.
+        """Delivers all remaining log lines, and returns for each stream how many were "sent" and "received".
 
-        A last line without an end is one, too, unless it began after `shutdown_ns`, by our `time.monotonic_ns`:
-        a signal of ours has torn that one.  Raises HostError.
+        An unterminated last line is delivered too, unless it began after `shutdown_ns` (by our `time.monotonic_ns`),
+        because then our own signal truncated it. Raises HostError.
         """
         counts, began = {}, time.monotonic()
         summaries = self.request("drain", deadline_s).expect()["streams"]
@@ -326,16 +344,16 @@ class Injector:
         if self.lost:
             raise HostError(self.host, self.lost)
         for stream, summary in summaries.items():
-            is_lost = summary["rest"] and not self._is_after(summary["whole_at"], shutdown_ns)
-            rest = [summary["rest"]] if is_lost else []
-            if rest:
-                self._deliver(stream, rest)
-            sent = summary["lines"] + len(rest) + self._lost_lines.get(stream, 0)
+            sent = summary["lines"]
+            if summary["rest"] and not self._is_after(summary["whole_at"], shutdown_ns):
+                self._deliver(stream, [summary["rest"]])
+                sent += 1
+            sent += self._lost_lines.get(stream, 0)
             counts[stream] = {"sent": sent, "received": self.received.get(stream, 0)}
         return counts
 
     def _is_after(self, host_ns: int, controller_ns: int | None) -> bool:
-        """Whether a time of the host's is surely after one of ours."""
+        """Returns True only if `controller_ns` is given, and the host's time `host_ns` is certainly later."""
         with suppress(TimeUnknown):
             at_ns, error_ns = self.clock.to_controller_time(host_ns)
             return controller_ns is not None and at_ns - error_ns > controller_ns
@@ -344,6 +362,9 @@ class Injector:
     # ---- the channel -------------------------------------------------------------------------------------------------
 
     def _transmit(self, process: RemoteProcess | None, pending: _Pending) -> None:
+        """Writes a request to the channel `process`, if there is one. On failure, closes the channel to force a
+        reconnect.
+        """
         if process is None:
             return
         pending.attempts += 1
@@ -355,7 +376,10 @@ class Injector:
             process.close()
 
     def _attach(self, deadline_s: float) -> None:
-        """A new channel, streams and events resumed, unanswered requests sent again.  Raises HostError."""
+        """Opens a new channel to the daemon, resumes streams and events, and resends unanswered requests.
+
+        Raises HostError.
+        """
         until = time.monotonic() + deadline_s
         process = self._remote.spawn(
             f"exec {self._command} attach --dir {shlex.quote(self._directory)}", deadline_s=deadline_s
@@ -388,23 +412,27 @@ class Injector:
                 with suppress(HostError):
                     error.status = process.wait(HEARTBEAT_S)
             process.close()
-            with self._lock:  # they are of this channel alone
+            with self._lock:  # these two must not be resent on the next channel
                 self._pending.pop(ping.number, None)
                 self._pending.pop(hello.number, None)
             raise
 
     def _read(self) -> None:
-        """The reader thread.  If it fails, the host is lost."""
+        """Runs the reader thread. Any exception marks the host as lost."""
         try:
             self._read_loop()
         except Exception as error:  # noqa: BLE001 - it is logged, and reported as the loss of the host
             self._on_failure(error)
 
     def _on_failure(self, error: Exception) -> None:
+        """Logs an unexpected error of the reader or delivery thread, and marks the host as lost."""
         LOG.error("%s: cannot read the injector's messages", self.host, exc_info=error)
         self.give_up(f"the controller can no longer read the injector's messages: {describe_unexpected(error)}")
 
     def _read_loop(self) -> None:
+        """Handles the daemon's messages until we close or the host is lost. Reconnects if the channel breaks or is
+        silent.
+        """
         silent_ns = int(self._deadlines.blocking(max(4 * HEARTBEAT_S, min(10.0, self._heal_after_s / 3))) * 1e9)
         while not self._closing.is_set() and not self.lost:
             process = self._process
@@ -428,7 +456,11 @@ class Injector:
                 return
 
     def _reconnect(self, process: RemoteProcess | None) -> bool:
-        """Open a new channel.  Returns False if we are closing, or the host is lost."""
+        """Retries until there is a working channel, and returns True. Returns False if we are closing or the host is
+        lost.
+
+        A channel that was only silent is kept if it resumes. No attempts are made while the host is `offline`.
+        """
         until = time.monotonic() + 2 * self._heal_after_s
         pause_s, login_s = 0.05, self._deadlines.blocking(self._remote.connect_deadline_s)
         silent = process is not None and time.monotonic_ns() - self._last_message_ns > 1e9
@@ -439,7 +471,9 @@ class Injector:
                 self._closing.wait(pause_s)
                 continue
             try:
-                if silent and self._remote.revives(self._process, login_s):  # heartbeats keep the faults meanwhile
+                if silent and self._remote.reconnect_unless_responsive(
+                    self._process, login_s
+                ):  # heartbeats keep the faults meanwhile
                     return True
                 self._drop_channel()
                 self._attach(self._attach_s)
@@ -457,20 +491,24 @@ class Injector:
         return False
 
     def _drop_channel(self) -> None:
+        """Closes and forgets the current channel, if there is one."""
         with self._lock:
             process, self._process = self._process, None
         if process is not None:
             process.close()
 
     def give_up(self, reason: str) -> None:
-        """The host is lost from now on; the first reason counts, and is reported.  Any thread may call this."""
+        """Marks the host as lost, closes the channel, and gives all pending requests an unknown outcome. Thread-safe.
+
+        The first reason is kept, and is reported as a "lost" event unless we are closing.
+        """
         with self._lock:
             reported = self._closing.is_set() or bool(self.lost)
             self.lost = self.lost or reason
             pending, self._pending = list(self._pending.values()), {}
         self._drop_channel()
         for waiter in pending:
-            waiter.settle(Answer(False, error=reason, unknown=True, host=self.host))
+            waiter.settle(InjectorAnswer(False, error=reason, unknown=True, host=self.host))
         if not reported and self._on_event is not None:
             self._on_event(self.host, {"event": "lost", "reason": reason})
         self._deliveries.close()
@@ -478,18 +516,19 @@ class Injector:
     # ---- messages ----------------------------------------------------------------------------------------------------
 
     def _on_message(self, line: bytes) -> None:
+        """Parses a daemon's message, updates the clocks, and dispatches it as an event, log lines or an answer."""
         received = self._last_message_ns = time.monotonic_ns()
         try:
             message = json.loads(line)
         except (ValueError, RecursionError):
             message = None
-        if not isinstance(message, dict):  # python3's own start may print; a message that is lost leaves a gap
+        if not isinstance(message, dict):  # Python may print at startup; a lost message shows up later as a gap
             LOG.error("%s: the injector sent a line that is not a message: %r", self.host, line[:200])
             return
         self.boot_clock.shift_times(message)
         self.clock.add_message(message["sent"], received)
         self.wall_clock.add_reading(message["sent"], *message["wall"])
-        if "event" in message:  # which may be about a stream
+        if "event" in message:  # checked first, because an event may also have the key "stream"
             self._on_event_message(message)
         elif "stream" in message:
             self._on_stream(message)
@@ -499,7 +538,10 @@ class Injector:
             self._on_answer(message, received)
 
     def _on_stream(self, push: dict[str, Any]) -> None:
-        """Raises HostError where lines are missing before these: on a new channel they come again."""
+        """Queues a batch of log lines for delivery, unless it is a duplicate.
+
+        Raises HostError if earlier lines are missing. That forces a new channel, on which they are sent again.
+        """
         stream = push["stream"]
         with self._lock:
             path, expected = self._streams.get(stream, ("", 0))
@@ -512,7 +554,8 @@ class Injector:
         self._deliveries.add(partial(self._deliver_push, push))
 
     def _deliver_push(self, push: dict[str, Any]) -> None:
-        # On a new channel the host does not know it; but these lines come after those before them.
+        """Delivers a queued batch of log lines, after setting its offset and time window, and marks it as processed."""
+        # After a reconnect the host does not know "since", but these lines cannot be older than the previous ones.
         self.lines_window_ns = (max(push.get("since", 0), self.lines_window_ns[0]), push["sent"])
         self.lines_offset = push["offset"]
         self._deliver(push["stream"], push["lines"])
@@ -520,12 +563,14 @@ class Injector:
             self._processed[push["stream"]] = push["next"]
 
     def _deliver(self, stream: str, lines: list[Line]) -> None:
+        """Passes log lines to `on_lines`, and then counts them as received."""
         if self._on_lines is not None:
             self._on_lines(self.host, stream, lines)
         with self._lock:
             self.received[stream] = self.received.get(stream, 0) + len(lines)
 
     def _on_event_message(self, event: dict[str, Any]) -> None:
+        """Queues an event unless it is a duplicate. If sequence numbers were skipped, queues a "missed" event first."""
         missed = event["seq"] - self._next_event
         if missed < 0:
             return
@@ -535,15 +580,20 @@ class Injector:
         self._queue_event(event)
 
     def _queue_event(self, event: dict[str, Any]) -> None:
+        """Queues a call of `on_event` with this event, if there is such a callback."""
         if self._on_event is not None:
             self._deliveries.add(partial(self._on_event, self.host, event))
 
     def _on_answer(self, message: dict[str, Any], received: int) -> None:
+        """Completes the pending request that `message` answers, and uses the round trip to measure the host's clock.
+
+        `received` is our monotonic time of arrival, in nanoseconds. Answers that nobody waits for are ignored.
+        """
         with self._lock:
             pending = self._pending.pop(message["id"], None)
         if pending is None:
             return
-        if pending.attempts == 1:  # of a request sent twice nobody knows which sending was answered
+        if pending.attempts == 1:  # a resent request has no known round trip: either copy may have been answered
             stall = self.clock.exchange(pending.sent_ns, message["received"], message["sent"], received)
             if stall is not None:
                 self._queue_event({"event": STALLED, **stall._asdict()})
@@ -551,7 +601,7 @@ class Injector:
         began, error = self._to_controller_time(pending.sent_ns, message.get("began") or message["received"], received)
         done, _ = self._to_controller_time(pending.sent_ns, message.get("done") or message["sent"], received)
         pending.settle(
-            Answer(
+            InjectorAnswer(
                 ok=message["ok"],
                 verified=message.get("verified") or {},
                 error=message.get("error", ""),
@@ -564,7 +614,10 @@ class Injector:
         )
 
     def _to_controller_time(self, sent: int, host_ns: int, received: int) -> tuple[int, int]:
-        """Map the time at which the host handled a request to our clock, with its error bound."""
+        """Converts the host's time of handling a request to our clock, and returns the time and its maximum error.
+
+        If the clock cannot convert it, the result is the middle of the interval from `sent` to `received`.
+        """
         try:
             return self.clock.to_controller_time(host_ns)
         except TimeUnknown:

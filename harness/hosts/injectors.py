@@ -1,12 +1,12 @@
-"""The injectors of all hosts: started and ended together, kept alive, and given requests that begin at one instant.
+"""Starts and stops the fault injectors of all hosts together, keeps them alive, and sends them synchronized requests.
 
     with Injectors(remotes, directory, heal_after_s=30, on_lines=..., on_event=...) as injectors:
         injectors["n1"].request("start", server={...}).expect()
         injectors.send_all(requests(resolved, addresses), deadline_s=20)      # on all hosts at one instant
 
-One thread, for all hosts, sends the heartbeats that keep faults on and measure the hosts' clocks.  Nothing is added
-per fault.  `send_all` writes every request before the first is sent, and gives all hosts one instant, a few
-milliseconds ahead, at which to begin.
+A single thread sends the heartbeats to all hosts. They keep the faults active, and measure the hosts' clocks.
+`send_all` serializes every request before it sends the first, and gives all hosts the same start time, a few
+milliseconds in the future.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from onethrone.harness import describe_unexpected
-from onethrone.harness.common import signals
-from onethrone.harness.common.pyz import build
-from onethrone.harness.hosts.injector_client import HEARTBEAT_S, Answer, Injector, OnEvent, OnLines
+from onethrone.harness.formats.pyz import build
+from onethrone.harness.hosts.injector_client import HEARTBEAT_S, Injector, InjectorAnswer, OnEvent, OnLines
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.process import signals
 
 LOG = logging.getLogger(__name__)
 
 POLL_S = 0.5
 """Seconds between two checks for cancellation, while hosts wait for an event."""
 DISARM_S = 5.0
-"""Maximum seconds for a host to stop waiting."""
+"""Maximum seconds for a host to cancel a request that is waiting for an event."""
 STEP_DEADLINE_S = 20.0
-"""For a step of a fault on all of its hosts; a graceful stop that takes longer becomes a kill before that."""
+"""Maximum seconds for one step of a fault on all its hosts. A slow graceful stop becomes a kill before then."""
 AHEAD_MAX_NS = 20_000_000
 """Maximum time between sending a request to several hosts and the instant at which they begin."""
 
@@ -84,24 +84,25 @@ class Injectors(Mapping[str, Injector]):
         self.shutdown()
 
     def start(self, deadline_s: float = 60.0) -> None:
-        """Start the injectors on all hosts.  Raises the first HostError."""
+        """Start the injectors on all hosts. Raises the first HostError."""
         archive = build("onethrone.nemesis.injector", compiled=True)
         self._heartbeat.start()  # now: the first host that is ready may be far ahead of the last one
         signals.thread_map(lambda injector: injector.start(archive, deadline_s), self._injectors.values())
 
     def restart(self, host: str, streams: Mapping[str, tuple[int, int]]) -> None:
-        """Start the injector of a host that has rebooted; see `Injector.restart`.  Raises HostError."""
+        """Start the injector of a host that has rebooted; see `Injector.restart`. Raises HostError."""
         self._injectors[host].restart(build("onethrone.nemesis.injector", compiled=True), streams)
 
-    def shutdown(self, deadline_s: float = 30.0) -> dict[str, Answer]:
-        """Undo everything on all hosts, stop the servers and the residents.  Never raises: the answers have the errors.
+    def shutdown(self, deadline_s: float = 30.0) -> dict[str, InjectorAnswer]:
+        """Undoes all faults, stops the servers and daemons on all hosts, and returns each host's answer.
 
-        An injector that never answered is not waited for: there is none, or none that could be asked to end.
+        This never raises: errors are in the answers. An injector that has never answered is not asked, and gets a
+        failed answer.
         """
         self._stopping.set()
         started = {host: injector for host, injector in self.items() if injector.clock.known}
         answers = {
-            host: Answer(False, error="the fault injector did not start", host=host)
+            host: InjectorAnswer(False, error="the fault injector did not start", host=host)
             for host in self
             if host not in started
         }
@@ -111,13 +112,17 @@ class Injectors(Mapping[str, Injector]):
             self._heartbeat.join(timeout=10)
         return answers
 
-    def send_all(self, requests: Mapping[str, Mapping[str, Any]], deadline_s: float) -> dict[str, Answer]:
-        """Send requests that all begin at one instant.  By host the answer, within `deadline_s` times its slowness."""
+    def send_all(self, requests: Mapping[str, Mapping[str, Any]], deadline_s: float) -> dict[str, InjectorAnswer]:
+        """Sends each host its request, timed to start at the same instant, and returns the answers by host.
+
+        Waits for each host at most `deadline_s` times its slowness.
+        """
         began = time.monotonic()
         injectors = [self._injectors[host] for host in requests]
         at_ns = None
         if len(injectors) > 1:
             way_ns = max(injector.clock.one_way_ns() for injector in injectors)
+            # Leave time for every request to be sent and to arrive: 2 ms, 0.5 ms per host, and twice the delay.
             at_ns = time.monotonic_ns() + min(AHEAD_MAX_NS, 2_000_000 + 500_000 * len(injectors) + 2 * way_ns)
         sent = [(injector, injector.prepare(requests[injector.host], at_ns)) for injector in injectors]
         for injector, pending in sent:
@@ -128,11 +133,11 @@ class Injectors(Mapping[str, Injector]):
 
     def send_armed(
         self, requests: Mapping[str, Mapping[str, Any]], deadline_s: float, cancelled: threading.Event
-    ) -> dict[str, Answer]:
-        """Send each host its request, which waits for an event (`when`).  By host the answer.
+    ) -> dict[str, InjectorAnswer]:
+        """Sends each host a request that waits for a trigger event (`when`), and returns the answers by host.
 
-        When one of them has done it, or `cancelled` is set, the others are disarmed.  One that has begun by then
-        has as long as any other step.
+        The remaining requests are disarmed as soon as one succeeds, `cancelled` is set, or `deadline_s` has passed. A
+        request that has already started by then gets the usual `STEP_DEADLINE_S` to finish.
         """
         until, any_answered = time.monotonic() + deadline_s, threading.Event()
         sent = {host: self._injectors[host].prepare(request) for host, request in requests.items()}
@@ -151,15 +156,16 @@ class Injectors(Mapping[str, Injector]):
         return {host: self._injectors[host].wait(pending, until) for host, pending in sent.items()}
 
     def expect_all(self, requests: Mapping[str, Mapping[str, Any]], deadline_s: float) -> None:
-        """Like `send_all`, for requests that must succeed.  Raises HostError."""
+        """Like `send_all`, for requests that must succeed. Raises HostError."""
         for answer in self.send_all(requests, deadline_s).values():
             answer.expect()
 
-    def request_all(self, do: str, deadline_s: float = 10.0, **fields: Any) -> dict[str, Answer]:
-        """The same request to all hosts."""
+    def request_all(self, do: str, deadline_s: float = 10.0, **fields: Any) -> dict[str, InjectorAnswer]:
+        """Sends the action `do` with `fields` to all hosts at once, and returns the answers by host."""
         return self.send_all({host: {"do": do, **fields} for host in self}, deadline_s)
 
     def _send_heartbeats(self) -> None:
+        """Pings every injector periodically until shutdown. A host whose ping raises is marked as lost."""
         while not self._stopping.wait(self._heartbeat_s):
             for injector in self._injectors.values():
                 try:

@@ -1,4 +1,4 @@
-"""Removes from hosts what runs left there that were killed; `nemesis.injector.leftovers` says what that is."""
+"""Removes what killed runs left behind on a host. See `nemesis.injector.leftovers` for what that includes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import secrets
 from collections.abc import Mapping
 
 from onethrone.harness import HostError
-from onethrone.harness.common import pyz
+from onethrone.harness.formats import pyz
 from onethrone.harness.hosts.injector_client import ARCHIVE
 from onethrone.harness.hosts.privileges import SharedFolder, privilege_of
 from onethrone.harness.hosts.program_store import ProgramStore
@@ -17,11 +17,10 @@ DEADLINE_S = 120.0
 
 
 def clean(remote: Remote, directory: str, *, force: bool = False) -> Mapping[str, Mapping[str, str]]:
-    """Remove the folders of killed runs below `directory`, and by `force` those of all runs.
+    """Removes the folders of killed runs under `directory`, and the programs that no remaining run uses.
 
-    The programs that no remaining run uses go, too.
-
-    Returns, by name, those that are `gone`, `live`, perhaps `needed`, or `stuck`, and why.  Raises HostError.
+    With `force`, removes the folders of all runs. Returns the groups `gone`, `live`, `needed` (possibly still in use)
+    and `stuck`, each of which maps folder names to reasons. Raises HostError.
     """
     remote.measure()
     name = f"clean-{secrets.token_hex(4)}"
@@ -30,7 +29,7 @@ def clean(remote: Remote, directory: str, *, force: bool = False) -> Mapping[str
     try:
         folder.make()
         remote.put(pyz.build("onethrone.nemesis.injector", compiled=True), f"{folder.path}/{ARCHIVE}")
-        # Not in a folder like those of runs, or it would remove itself.
+        # Without this subfolder, ours does not look like a run's folder, so the cleanup does not remove it.
         folder.run('rmdir "$1/injector"')
         options = f"--slowness {remote.slowness:g}{' --force' if force else ''}"
         output = folder.run(f'python3 "$1/{ARCHIVE}" clean --dir "$(dirname -- "$1")" {options}')

@@ -1,18 +1,17 @@
-"""How a login becomes root on a host, and the folder there that a run shares between root and the login.
+"""Gets root access on a host, and manages the run's folder there, which root and the login user share.
 
-The model.  A login is root, or becomes root by `sudo -n`.  What it takes is a *privilege*: the prefix of a command, ""
-or SUDO.  The injector and the servers run as root.  Files go to the host and back as the login user.
+The login user either is root or uses `sudo -n`. A *privilege* is the command prefix for that: "" or SUDO. The injector
+and the servers run as root. Files are uploaded and downloaded as the login user.
 
 The rules:
 
-1.  A run's folder belongs to the login user, for files are put there by that user.  Folders above it that were missing
-    belong to root, and everybody may enter them.
-2.  Root's files in it are closed to everybody else (the injector has umask 077).  Before files are fetched, the login
-    user gets them (`chown_to_login`).  They are never opened to others.
-3.  Whoever may act as the login user may therefore choose what root runs on this host.  With sudo without a password
-    that is so anyway.
-4.  A command as root has its deadline inside sudo: nobody else may end a process of root's.
-5.  When sudo refuses, its own message is in the error.
+1.  A run's folder belongs to the login user, who uploads files there. Parent folders that we create belong to root, and
+    everybody may enter them.
+2.  Only root can read root's files in it (the injector has umask 077). Before a download, `chown_to_login` gives them
+    to the login user. They never become readable to others.
+3.  So whoever controls the login user can choose what root runs on the host. Passwordless sudo allows that anyway.
+4.  The timeout of a root command goes inside sudo, because only root can kill root's processes.
+5.  If sudo refuses, the error quotes its message.
 
 Example:
 
@@ -35,14 +34,17 @@ from onethrone.harness.hosts.ssh.remote import Completed, Remote
 SUDO = "sudo -n "
 DEADLINE_S = 20.0
 
-# A password that sudo remembers (-k: do not use it) may be forgotten in the middle of a run.  Standard error comes with
-# the output, or a login shell's own errors would pass for sudo's.
+# -k ignores a cached password, which could expire in the middle of a run. Standard error is redirected so that errors
+# of the login shell are not mistaken for sudo's.
 _SUDO_ID = "LC_ALL=C sudo -n -k id -u 2>&1"
 _QUOTED_CHARS_MAX = 500
 
 
 def privilege_of(remote: Remote) -> str:
-    """The prefix that makes a command run as root: "" or SUDO. Raises HostError, quoting sudo, if there is none."""
+    """Returns the prefix that runs a command as root on the host: "" or SUDO.
+
+    Raises HostError, quoting sudo's message, if the login user cannot become root.
+    """
     if remote.run("id -u", idempotent=True).text == "0":
         return ""
     result = remote.run(_SUDO_ID, check=False, idempotent=True)
@@ -65,10 +67,10 @@ _NOPASSWD = 'Log in as root, or allow sudo without a password ("USER ALL=(ALL) N
 
 
 class SharedFolder:
-    """The folder of a run on one host."""
+    """A run's folder on one host, which both root and the login user can use."""
 
     def __init__(self, remote: Remote, privilege: str, path: str, *, deadline_s: float = DEADLINE_S) -> None:
-        """`deadline_s`: the maximum seconds of each of its commands on the host."""
+        """Describes the folder without creating it. `deadline_s` is the timeout for each command on the host."""
         self.path = path
         self._deadline_s = deadline_s
         self._remote = remote
@@ -77,11 +79,12 @@ class SharedFolder:
         """Its deepest parent that existed before `make`."""
 
     def make(self) -> None:
-        """Create it, with `injector` in it, for the login user.  Raises HostError if that user cannot use it."""
+        """Creates the folder and its subfolder `injector` for the login user. Raises HostError if that user has no
+        access.
+        """
         parent = self._as_root(_MAKE, self.path, self._uid()).text
-        self._existing_parent = min(
-            self._existing_parent, parent, key=len
-        )  # a second time, the folders of the first are there
+        # Keep the higher parent: a second call finds the folders that the first call created.
+        self._existing_parent = min(self._existing_parent, parent, key=len)
         quoted = shlex.quote(self.path)
         if self._remote.run(f"test -x {quoted} && test -w {quoted}", check=False, idempotent=True).status != 0:
             raise HostError(
@@ -91,24 +94,25 @@ class SharedFolder:
             )
 
     def chown_to_login(self) -> None:
-        """Give all that is in it to the login user, who is about to fetch it.  Raises HostError."""
+        """Makes the login user the owner of the folder's contents, so that they can be downloaded. Raises HostError."""
         if self._privilege:
             self._as_root('chown -R -- "$2" "$1"', self.path, self._uid())
 
     def remove(self) -> None:
-        """Remove it with all its contents, and the parents that `make` created.  Raises HostError."""
+        """Removes the folder with its contents, and the empty parents that `make` created. Raises HostError."""
         self._as_root(_REMOVE, self.path, self._existing_parent)
 
     def run(self, script: str, stdin: bytes | None = None) -> str:
-        """Run a shell script as root, with the folder as $1, and return its output.  Raises HostError."""
+        """Run a shell script as root, with the folder as $1, and return its output. Raises HostError."""
         return self._as_root(script, self.path, stdin=stdin).text
 
     def _as_root(self, script: str, *arguments: str, stdin: bytes | None = None) -> Completed:
-        """Run a shell script as root.  It has to be idempotent: it is retried if the connection is lost."""
+        """Run a shell script as root. It has to be idempotent: it is retried if the connection is lost."""
         command = self._privilege + self._remote.limited(self._deadline_s, "sh", "-c", script, "sh", *arguments)
         return self._remote.run(command, deadline_s=self._deadline_s + 3, input=stdin, idempotent=True)
 
     def _uid(self) -> str:
+        """Asks the host for the numeric ID of the login user."""
         return self._remote.run("id -u", idempotent=True).text
 
 
@@ -117,7 +121,7 @@ at=$(dirname -- "$1")
 while ! test -d "$at"; do at=$(dirname -- "$at"); done
 umask 022 && mkdir -p -- "$1/injector" && chown -R -- "$2" "$1" && printf %s "$at"
 """
-# Others may have put something into a folder above it by now: then that stays, and all above.
+# rmdir stops at the first parent in which somebody else has put files.
 _REMOVE = """
 rm -rf -- "$1" || exit
 at=$(dirname -- "$1")
@@ -125,11 +129,11 @@ while test "$at" != "$2" && rmdir -- "$at" 2>/dev/null; do at=$(dirname -- "$at"
 """
 
 
-def rehearse(remote: Remote, privilege: str, directory: str) -> None:
-    """Take the steps by which a run starts, in a folder of their own below `directory`, and undo them.
+def check_run_folder_access(remote: Remote, privilege: str, directory: str) -> None:
+    """Checks that the host allows the file operations of a run, in a temporary folder under `directory`.
 
-    Root makes a folder, the login user puts a file into it, root runs it, and the login user fetches what root wrote.
-    HostError says which of these steps the host does not allow.
+    Root creates the folder, the login user uploads a script, root runs it, and the login user downloads its output.
+    Raises HostError for the first step that fails.
     """
     folder = SharedFolder(remote, privilege, f"{directory}/check-{secrets.token_hex(4)}")
     try:

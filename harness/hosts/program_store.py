@@ -1,4 +1,4 @@
-"""The programs on one host, from the controller's side.  `programs_on_host` has the model and the rules."""
+"""Installs programs on a host, from the controller's side. `programs_on_host` explains the store and its *trees*."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from onethrone.harness import HostError
-from onethrone.harness.common.user_dirs import PROGRAM_LINKS
+from onethrone.harness.filesystem.user_dirs import PROGRAM_LINKS
 from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.provision.linux import SHARED_PROGRAMS
@@ -37,15 +37,19 @@ rm -rf "$at"
 Answer = TypeVar("Answer")
 
 
-class Checked(msgspec.Struct):
-    """The variables that make programs available, and by name the code and the detail of each problem."""
+class ProgramCheck(msgspec.Struct):
+    """The result of checking that programs can run on a host.
+
+    `environment` has the variables that make the programs available. `problems` maps each unusable program to a problem
+    code and a detail.
+    """
 
     environment: dict[str, str]
     problems: dict[str, tuple[str, str]]
 
 
 class ProgramStore:
-    """The folder `programs` beside the folders of runs.  Every method raises HostError."""
+    """A host's `programs` folder, next to the folders of runs. Every method can raise HostError."""
 
     def __init__(self, remote: Remote, privilege: str, directory: str) -> None:
         self._host = remote.name
@@ -53,14 +57,17 @@ class ProgramStore:
         self.path = self._folder.path
 
     def platform(self) -> Platform:
+        """Returns the host's architecture, Python version and glibc version."""
         return self._request("probe", Platform)
 
     def missing(self, trees: Sequence[str]) -> list[str]:
-        """Those of the trees that the host neither has nor sees."""
+        """Returns the trees that must be uploaded, because they are neither in the store nor in the shared cache."""
         return self._request("missing", list[str], shared=SHARED_PROGRAMS, trees=trees)
 
     def upload(self, tree: str, archive: Path) -> Generator[int, None, None]:
-        """Send a tree's archive in parts, and unpack it.  Yields the size of each part; close it to give up."""
+        """Uploads a tree's archive in parts and unpacks it. Yields the size of each part; close the generator to
+        cancel.
+        """
         name = f"{tree}.{secrets.token_hex(4)}{programs_on_host.PART}"
         try:
             with archive.open("rb") as file:
@@ -75,22 +82,23 @@ class ProgramStore:
             raise
 
     def link(self, trees: Sequence[str], names: Mapping[str, str]) -> None:
-        """Make the trees appear in PROGRAM_LINKS, and create a link at each path of `names`."""
+        """Links the trees into PROGRAM_LINKS, and creates the symlinks in `names`, which maps paths to targets."""
         self._request("link", type(None), shared=SHARED_PROGRAMS, links=PROGRAM_LINKS, trees=trees, names=names)
 
-    def check(self, user: str, prefixes: Mapping[str, Sequence[str]], names: Mapping[str, bool]) -> Checked:
-        """See `programs_on_host.check`."""
-        return self._request("check", Checked, user=user, prefixes=prefixes, names=names)
+    def check(self, user: str, prefixes: Mapping[str, Sequence[str]], names: Mapping[str, bool]) -> ProgramCheck:
+        """Checks that `user` can run each program in `names`. See `programs_on_host.check` for the arguments."""
+        return self._request("check", ProgramCheck, user=user, prefixes=prefixes, names=names)
 
-    def why_no_containers(self) -> str:
-        """Empty if root can make the namespaces and mounts of a container beside this folder."""
-        return self._folder.run(_TRY_CONTAINER)[:300]
+    def why_no_containers(self) -> str | None:
+        """Tries to create a container's namespaces and overlay mount. Returns the error, or None if that works."""
+        return self._folder.run(_TRY_CONTAINER)[:300] or None
 
     def clean(self) -> list[str]:
         """Remove the trees that no run uses, and return their names."""
         return self._request("clean", list[str], links=PROGRAM_LINKS)
 
     def _request(self, action: str, answer_type: type[Answer], **arguments: Any) -> Answer:
+        """Runs an action of `programs_on_host` on the host as root, and returns its reply decoded as `answer_type`."""
         request = shlex.quote(json.dumps({"do": action, **arguments}))
         try:
             output = self._folder.run(f'python3 -I - "$1" {request}', Path(programs_on_host.__file__).read_bytes())

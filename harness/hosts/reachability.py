@@ -1,16 +1,15 @@
-"""How hosts reach each other: the address of each that its peers use, and whether they can use it, found by trying.
+"""Finds the address at which each host's peers can reach it, by trying real connections.
 
-The model.  Every host listens at its *candidates*, on the very ports that its server will use.  Then every host
-connects to every other.  Whoever answers sends a token, so a caller knows which host it was: on a virtual machine of
-Vagrant's, 10.0.2.15 answers, and is the machine itself.  A host's address is its first candidate that every peer
-reached.
+Every host listens at its *candidate* addresses, on the ports that its server will use. Then every host connects to
+every other host. The listener replies with a token that identifies it, because the wrong host may answer: on Vagrant,
+every virtual machine reaches itself at 10.0.2.15. A host's address is its first candidate that all peers reached.
 
 The first of these rules that applies gives a host's candidates:
 
 1.  the address that the plan gives it (`[hosts] addresses = { n1 = "10.99.0.1" }`);
 2.  its addresses in the plan's network (`[hosts] network = "10.99.0.0/24"`);
 3.  the address that its provisioner gives it;
-4.  its own addresses, first the one that OpenSSH connects to (`HostName`).  An address that two hosts have is nobody's.
+4.  its own addresses, first the one that OpenSSH connects to (`HostName`). Duplicate addresses are skipped.
 
     result = probe(remotes, hosts, ports, network="10.99.0.0/24")
     result.addresses["n1"]        # ("10.99.0.1", "192.168.7.31")
@@ -25,6 +24,7 @@ import contextlib
 import errno
 import ipaddress
 import json
+import math
 import os
 import secrets
 import shlex
@@ -35,12 +35,12 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.harness import HostError, UnusableHosts, UsageError
-from onethrone.harness.common import signals
 from onethrone.harness.hosts import reachability_on_host
 from onethrone.harness.hosts.provision.interface import Hosts
 from onethrone.harness.hosts.ssh.config import read_settings
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
+from onethrone.harness.process import signals
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.nemesis.formatting import join_names
 
@@ -74,7 +74,7 @@ INSTALL_IP = "Install iproute2 on the host (Debian: apt-get install iproute2)."
 
 @dataclass(frozen=True, order=True)
 class ReachabilityProblem:
-    """Why a host cannot take part: one sentence, which names it and whoever cannot reach it."""
+    """A reason why `host` cannot take part in a run. `what` is a sentence that names the hosts involved."""
 
     what: str
     host: str
@@ -83,23 +83,24 @@ class ReachabilityProblem:
 
 @dataclass(frozen=True)
 class Reachability:
-    """The result of a probe.  Without `problems`, all hosts reach each other and every port is free."""
+    """The result of a probe. Without `problems`, all hosts reach each other and every port is free."""
 
     addresses: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    """By host: the address that its peers use, then those that no other host has."""
+    """For each host, the address that its peers use, followed by its other unique addresses."""
     problems: tuple[ReachabilityProblem, ...] = ()
 
     def refuse(self) -> None:
-        """Raises UsageError with every problem, one a line, if there is one."""
+        """Raises UnusableHosts, a UsageError, with the problems and their remedies, if there are any problems."""
         if self.problems:
             raise UnusableHosts(self.shown(), remedy="\n  ".join(self.remedies))
 
     @property
     def remedies(self) -> list[str]:
+        """The advice for all problems, without duplicates."""
         return list(dict.fromkeys(problem.remedy for problem in self.problems if problem.remedy))
 
     def render(self) -> str:
-        """The result as text."""
+        """Formats the result for the terminal: the chosen addresses, or the problems and their remedies."""
         if not self.problems:
             where = ", ".join(f"{name} at {addresses[0]}" for name, addresses in self.addresses.items())
             if len(self.addresses) < 2:
@@ -112,9 +113,12 @@ class Reachability:
         )
 
     def shown(self) -> list[str]:
-        """One sentence for each problem, up to `SHOWN_MAX`."""
-        sentences, more = [problem.what for problem in self.problems], len(self.problems) - SHOWN_MAX
-        return sentences if more <= 1 else [*sentences[:SHOWN_MAX], f"and {more} more similar problems"]
+        """Returns one sentence for each problem. Problems beyond `SHOWN_MAX` are summarized in a last line."""
+        sentences = [problem.what for problem in self.problems]
+        more = len(self.problems) - SHOWN_MAX
+        if more <= 1:  # a summary of a single problem would save no line
+            return sentences
+        return [*sentences[:SHOWN_MAX], f"and {more} more similar problems"]
 
 
 def probe(
@@ -126,9 +130,9 @@ def probe(
     network: str = "",
     addresses: Mapping[str, str] | None = None,
 ) -> Reachability:
-    """Find the hosts' addresses, and try them.  `network` and `addresses` are the plan's.
+    """Chooses an address for each host, and tests that the other hosts can reach it and that the ports are free.
 
-    `privilege`: what a command on the host begins with to run as root.
+    `network` and `addresses` come from the plan. `privilege` maps each host to the prefix that runs a command as root.
     """
     own: dict[str, tuple[str, ...]] = {}
     problems: list[ReachabilityProblem] = []
@@ -142,12 +146,13 @@ def probe(
     _on_all(collect_addresses, remotes)
     if problems:
         return Reachability({}, tuple(sorted(problems)))
-    own = {name: own[name] for name in remotes}  # which answered in any order
+    own = {name: own[name] for name in remotes}  # restore the order of the hosts
     options: dict[str, tuple[str, ...]] = {}
     addresses = {name: str(ipaddress.ip_address(address)) for name, address in (addresses or {}).items()}
     for name in remotes:
         options[name], why = _candidates(name, own, hosts, network, addresses)
-        problems += [ReachabilityProblem(why, name, NAME_ADDRESSES)] if why else []
+        if why:
+            problems.append(ReachabilityProblem(why, name, NAME_ADDRESSES))
     if problems:
         return Reachability({}, tuple(problems))
     return _choose_addresses(own, _ConnectivityTest(remotes, options, ports, privilege))
@@ -159,10 +164,10 @@ def recheck(
     ports: Sequence[ServerPort],
     privilege: Mapping[str, str],
 ) -> Reachability:
-    """Test the chosen addresses again.  The servers have to be stopped, so that their ports are free.
+    """Tests the chosen addresses again. The servers must be stopped, so that their ports are free.
 
-    A port that their own closed connections still block is skipped.  That is no problem of the host, and reporting it
-    would excuse the servers' failures.
+    A port that is still blocked by the servers' own closed connections is skipped. That is not a problem of the host,
+    and reporting it would wrongly explain away the servers' failures.
     """
     options = {name: addresses[name][:1] for name in remotes}
     return _choose_addresses(addresses, _ConnectivityTest(remotes, options, ports, privilege, after_servers=True))
@@ -172,7 +177,7 @@ def recheck(
 
 
 def own_addresses(remote: Remote) -> tuple[str, ...]:
-    """The addresses of the host that another one might reach; those that soon change come last.  Raises HostError."""
+    """Returns the host's global IP addresses, with temporary and deprecated ones last. Raises HostError."""
     result = remote.run("PATH=$PATH:/usr/sbin:/sbin ip -json address show up", check=False, idempotent=True)
     try:
         entries = [entry for device in json.loads(result.stdout) for entry in device.get("addr_info", ())]
@@ -190,8 +195,11 @@ def own_addresses(remote: Remote) -> tuple[str, ...]:
 
 def _candidates(
     name: str, own: Mapping[str, Sequence[str]], hosts: Hosts, network: str, planned: Mapping[str, str]
-) -> tuple[tuple[str, ...], str]:
-    """The host's candidates, or none and the reason."""
+) -> tuple[tuple[str, ...], str | None]:
+    """Returns the addresses to try for host `name`, best first, and None; or no addresses and the reason why.
+
+    `own` has the addresses of every host. `network` and `planned` come from the plan.
+    """
     addresses = list(own[name])
     summary = f"it has {join_names(addresses)}" if addresses else "it has no address that another host could reach"
     if name in planned:
@@ -207,25 +215,28 @@ def _candidates(
         if not within:
             return (), f"{name} has no address in the network {network}; {summary}"
     elif name in hosts.addresses:
-        return (hosts.addresses[name],), ""
+        return (hosts.addresses[name],), None
     else:
         within = addresses
-    unique = [candidate for candidate in within if not _owners(candidate, own, name)]
+    unique = [candidate for candidate in within if not _other_owners(candidate, own, name)]
     if not unique:
-        why = [f"{candidate} is also used by {join_names(_owners(candidate, own, name))}" for candidate in within]
+        why = [f"{candidate} is also used by {join_names(_other_owners(candidate, own, name))}" for candidate in within]
         return (), f"{name} has no unique address: {'; '.join(why) or summary}"
-    ssh_addresses = _resolved(read_settings(name, hosts.ssh_config)["hostname"][0])
+    ssh_addresses = _resolve(read_settings(name, hosts.ssh_config)["hostname"][0])
+    # Prefer the address that SSH uses, and then IPv4 to IPv6.
     ordered = sorted(
         unique, key=lambda candidate: (candidate not in ssh_addresses, ":" in candidate, unique.index(candidate))
     )
-    return tuple(ordered[:CANDIDATES_MAX]), ""
+    return tuple(ordered[:CANDIDATES_MAX]), None
 
 
-def _owners(address: str, own: Mapping[str, Sequence[str]], besides: str) -> list[str]:
+def _other_owners(address: str, own: Mapping[str, Sequence[str]], besides: str) -> list[str]:
+    """Returns the hosts, other than `besides`, that have `address` according to `own`."""
     return [name for name, addresses in own.items() if name != besides and address in addresses]
 
 
-def _resolved(hostname: str) -> set[str]:
+def _resolve(hostname: str) -> set[str]:
+    """Returns the IP addresses of a host name, or an empty set if it does not resolve on this machine."""
     try:
         return {str(info[4][0]) for info in socket.getaddrinfo(hostname, None)}
     except OSError:
@@ -236,9 +247,10 @@ def _resolved(hostname: str) -> set[str]:
 
 
 class _ConnectivityTest:
-    """Listens at every candidate of every host, and connects from every other; keeps the problems of each.
+    """Tests connections between all hosts at their candidate addresses (`options`). The constructor runs the test.
 
-    `problems_by_address`: by host and candidate.  `host_problems`: those that a host has at any address.
+    `problems_by_address` has the results by host and address. `host_problems` has the problems that no other address
+    would solve. With `after_servers`, ports that are blocked only by closed connections are not reported.
     """
 
     def __init__(
@@ -256,20 +268,20 @@ class _ConnectivityTest:
         self.host_problems: list[ReachabilityProblem] = []
         self._tokens = {name: secrets.token_hex(8) for name in remotes}
         self._free = {
-            name: [_Listener(name, _any_of(options[name]), port) for port in ports if not port.peers]
+            name: [_Listener(name, _local_listen_address(options[name]), port) for port in ports if not port.peers]
             for name in remotes
         }
         self._listeners = {
             name: [_Listener(name, address, port) for address in options[name] for port in ports if port.peers]
             for name in remotes
         }
-        rounds = -(-len(remotes) * len(ports) // reachability_on_host.AT_ONCE)
+        rounds = math.ceil(len(remotes) * len(ports) / reachability_on_host.AT_ONCE)
         self._reach_s = (
             rounds * reachability_on_host.TRIES * (2 * reachability_on_host.TRY_S + reachability_on_host.PAUSE_S)
             + SPARE_S
         )
         self._slowness = max((remote.slowness for remote in remotes.values()), default=1.0)
-        """That of the slowest host, for which all others wait."""
+        """The slowness of the slowest host, because all other hosts wait for it."""
         ranks = max(map(len, options.values()), default=0)
         with contextlib.ExitStack() as stack:
             lifetime_s = LISTEN_S + ranks * self._reach_s + SPARE_S
@@ -288,17 +300,18 @@ class _ConnectivityTest:
             _on_all(lambda name: self._probes[name].release_ports(), listening)
 
     def _next(self, listeners: Sequence[_Listener], addresses: Sequence[str], rank: int) -> list[_Listener]:
-        """Of these, the listeners at the address of this rank, if all addresses before it have problems."""
-        if not all(
-            self.problems_by_address[listener.host][address]
-            for listener in listeners[:1]
-            for address in addresses[:rank]
-        ):
+        """Returns one host's listeners at `addresses[rank]`, or an empty list if an earlier address already works."""
+        if not listeners:
+            return []
+        problems = self.problems_by_address[listeners[0].host]
+        if not all(problems[address] for address in addresses[:rank]):
             return []
         return [listener for listener in listeners if listener.address in addresses[rank : rank + 1]]
 
     def _listen(self) -> dict[str, list[_Listener]]:
-        """Make all hosts listen.  Returns the listeners of each host that answered."""
+        """Makes all hosts listen, and records the ports that fail. Returns the working listeners of each host that
+        replied.
+        """
         requests = {
             name: {
                 "token": self._tokens[name],
@@ -320,7 +333,7 @@ class _ConnectivityTest:
         return listening
 
     def _connect(self, listening: Mapping[str, Sequence[_Listener]]) -> None:
-        """Connect from each host that answered to the listeners of all others."""
+        """Connects from each host in `listening` to the listeners of all other hosts, and records the failures."""
         targets = {
             name: [listener for other in listening if other != name for listener in listening[other]]
             for name in listening
@@ -339,8 +352,10 @@ class _ConnectivityTest:
                     continue
                 if token:
                     taken.add((listener.host, listener.address))
-                responder = host_by_token.get(token, "something else")
-                why = f"{responder}{' itself' if responder == name else ''} answered" if token else error
+                    responder = host_by_token.get(token, "something else")
+                    why = f"{responder} itself answered" if responder == name else f"{responder} answered"
+                else:
+                    why = error
                 failed.setdefault((listener.host, listener.address), {}).setdefault(why, []).append(listener.port)
             for (host, address), reasons in failed.items():
                 details = ", ".join(f"{_describe_ports(ports)}: {why}" for why, ports in reasons.items())
@@ -349,7 +364,7 @@ class _ConnectivityTest:
                 self.problems_by_address[host][address].append(ReachabilityProblem(sentence, host, remedy))
 
     def _request_all(self, deadline_s: float, requests: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
-        """Send each host its request, and return the answers.  A host without an answer gets a problem instead."""
+        """Send each host its request, and return the answers. A host without an answer gets a problem instead."""
         answers: dict[str, dict[str, Any]] = {}
 
         def send(name: str) -> None:
@@ -371,11 +386,15 @@ class _Listener:
     port: ServerPort
 
     def to_json(self) -> list[Any]:
+        """Returns the protocol, address and port number, as `reachability_on_host` expects them."""
         return [self.port.protocol, self.address, self.port.number]
 
 
 def _choose_addresses(own: Mapping[str, Sequence[str]], test: _ConnectivityTest) -> Reachability:
-    """For each host the first address without problems; if there is none, the problems of the first."""
+    """Builds the result of a test, choosing each host's first address that has no problems.
+
+    If all addresses of a host have problems, the first address is chosen and its problems are reported.
+    """
     problems = list(test.host_problems)
     addresses = {}
     for name, options in test.problems_by_address.items():
@@ -383,17 +402,23 @@ def _choose_addresses(own: Mapping[str, Sequence[str]], test: _ConnectivityTest)
         if first is None:
             first = next(iter(options))
             problems += options[first]
-        others = [candidate for candidate in own[name] if candidate != first and not _owners(candidate, own, name)]
+        others = [
+            candidate for candidate in own[name] if candidate != first and not _other_owners(candidate, own, name)
+        ]
         addresses[name] = (first, *others)
     return Reachability(addresses, tuple(sorted(problems)))
 
 
-def _any_of(addresses: Sequence[str]) -> str:
-    """Where a server listens on a port that only its own host uses: at any address, unless it shares a loopback."""
+def _local_listen_address(addresses: Sequence[str]) -> str:
+    """Returns the address at which to test a port that peers do not use.
+
+    That is 0.0.0.0, unless the host's first address is a loopback address, which means that it shares a machine.
+    """
     return addresses[0] if ipaddress.ip_address(addresses[0]).is_loopback else ANY
 
 
 def _not_tried(name: str, error: HostError | UsageError) -> ReachabilityProblem:
+    """Returns the problem for a host whose network could not be tested because of `error`."""
     if isinstance(error, UsageError):
         why = error.problem
     else:
@@ -402,6 +427,7 @@ def _not_tried(name: str, error: HostError | UsageError) -> ReachabilityProblem:
 
 
 def _cannot_listen(listener: _Listener, code: int) -> ReachabilityProblem:
+    """Returns the problem for a port that a host could not listen on. `code` is an errno, LINGERING or -1."""
     where = "" if listener.address == ANY else f" at {listener.address}"
     if code == reachability_on_host.LINGERING:
         problem = (
@@ -421,6 +447,7 @@ def _cannot_listen(listener: _Listener, code: int) -> ReachabilityProblem:
 
 
 def _describe_ports(ports: Sequence[ServerPort]) -> str:
+    """Formats ports for a message, such as "ports 2888 and 53/udp"."""
     numbers = [f"{port.number}{'' if port.protocol == 'tcp' else f'/{port.protocol}'}" for port in ports]
     return f"{'port' if len(numbers) == 1 else 'ports'} {join_names(numbers)}"
 
@@ -429,7 +456,7 @@ def _describe_ports(ports: Sequence[ServerPort]) -> str:
 
 
 class _Probe:
-    """`reachability_on_host` on one host."""
+    """The client for the program `reachability_on_host` on one host. The first request starts the program."""
 
     def __init__(self, remote: Remote, privilege: str, lifetime_s: float, slowness: float) -> None:
         self._remote = remote
@@ -447,7 +474,7 @@ class _Probe:
         self._process: RemoteProcess | None = None
 
     def request(self, request: dict[str, Any], deadline_s: float) -> dict[str, Any]:
-        """Send a request, and return the answer.  Raises HostError."""
+        """Send a request, and return the answer. Raises HostError."""
         if self._process is None:
             self._process = self._remote.spawn(self._command, deadline_s=deadline_s / 2)
         self._process.send_line(json.dumps(request).encode())
@@ -462,13 +489,14 @@ class _Probe:
         return reply
 
     def release_ports(self) -> None:
-        """End the program, and wait until it has exited.  Otherwise a server could start while it still listens."""
+        """End the program, and wait until it has exited. Otherwise a server could start while it still listens."""
         if self._process is not None:
             with contextlib.suppress(HostError):  # the next command on an unreachable host reports that
                 self._process.send_line(b'{"exit": true}')
                 self._process.wait(EXIT_S * self._remote.slowness)
 
     def close(self) -> None:
+        """Closes the channel to the program, without waiting for it to exit."""
         if self._process is not None:
             self._process.close()
 

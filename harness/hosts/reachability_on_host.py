@@ -1,5 +1,4 @@
-"""What `harness.hosts.reachability` runs on each host: it listens where the server will, and connects to where others
-listen.
+"""The network probe that `harness.hosts.reachability` runs on each host, to listen and to connect to the other hosts.
 
     python3 -c SOURCE LIFE_S
 
@@ -11,11 +10,11 @@ It talks in lines, each a JSON object:
     -> {"reach": [["77e0", ""]]}                                 the token that came back, or why none did
     <- {"exit": true}                                            no answer; the ports are free once it has exited
 
-Whoever connects is sent the token, so that a caller knows which host answered.  The program writes no file, and ends
-with its input, or after LIFE_S seconds.  It uses the standard library alone, and runs on Python 3.9.
+Whoever connects is sent the token, so that a caller knows which host answered. The program writes no file, and ends
+with its input, or after LIFE_S seconds. It uses the standard library alone, and runs on Python 3.9.
 
-Every TCP connection ends with a reset.  After an ordinary close, the kernel keeps the connection in the state TIME_WAIT
-for a minute.  That would block the port for a server that binds without SO_REUSEADDR, and it would look like a
+Every TCP connection ends with a reset. After an ordinary close, the kernel keeps the connection in the state TIME_WAIT
+for a minute. That would block the port for a server that binds without SO_REUSEADDR, and it would look like a
 connection that the server had made.
 """
 
@@ -50,7 +49,7 @@ LINGERING = -2
 
 
 def listener(protocol: str, address: str, port: int) -> socket.socket:
-    """A socket that listens there.  Raises OSError."""
+    """Returns a non-blocking TCP or UDP socket that listens at the address and port. Raises OSError."""
     sock = new_socket(protocol, address)
     try:
         if sock.type == socket.SOCK_STREAM:
@@ -68,17 +67,18 @@ def listener(protocol: str, address: str, port: int) -> socket.socket:
 
 
 def new_socket(protocol: str, address: str) -> socket.socket:
+    """Returns a TCP or UDP socket for the address's IP version. A TCP socket resets its connection when closed."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     if protocol != "tcp":
         return socket.socket(family, socket.SOCK_DGRAM)
     sock = socket.socket(family, socket.SOCK_STREAM)
-    # A linger time of zero turns a close into a reset.  The connections that a listener accepts inherit the option.
+    # A linger time of zero turns a close into a reset. The connections that a listener accepts inherit the option.
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     return sock
 
 
 def answer(listeners: list[socket.socket], token: bytes) -> None:
-    """Sends the token to everybody who connects, for ever."""
+    """Sends the token to every client that connects to one of the listeners. Never returns."""
     with selectors.DefaultSelector() as selector:
         for listening in listeners:
             selector.register(listening, selectors.EVENT_READ, listening)
@@ -99,7 +99,10 @@ def answer(listeners: list[socket.socket], token: bytes) -> None:
 
 
 def reach(target: tuple[str, str, int, str]) -> tuple[str, str]:
-    """The token that was sent back from there, or "" and the reason why none was."""
+    """Connects to a (protocol, address, port, expected token) target, with retries until the expected token comes back.
+
+    Returns the last token received and "", or "" and the reason why no token came.
+    """
     protocol, address, port, expected = target
     reason = ""
     for number in range(TRIES):
@@ -113,6 +116,7 @@ def reach(target: tuple[str, str, int, str]) -> tuple[str, str]:
 
 
 def reach_once(protocol: str, address: str, port: int) -> tuple[str, str]:
+    """Connects once, and returns the token received and "", or "" and the reason why no token came."""
     connected = False
     try:
         with new_socket(protocol, address) as connection:
@@ -130,7 +134,10 @@ def reach_once(protocol: str, address: str, port: int) -> tuple[str, str]:
 
 
 def errno_of(endpoint: list[Any], sockets: list[socket.socket]) -> int:
-    """0 if it can listen there: the socket is then appended to `sockets`."""
+    """Tries to listen at a [protocol, address, port] endpoint, and on success appends the socket to `sockets`.
+
+    Returns 0 on success, and otherwise the errno, LINGERING, or -1 for an error without an errno.
+    """
     try:
         sockets.append(listener(*endpoint))
     except OSError as error:
@@ -151,6 +158,7 @@ def only_closed_connections_use(port: int) -> bool:
 
 
 def main() -> None:
+    """Answers requests from standard input until it ends, "exit" is requested, or the lifetime has passed."""
     signal.alarm(int(sys.argv[1]))
 
     def reply(**fields: Any) -> None:

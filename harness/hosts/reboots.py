@@ -15,12 +15,12 @@ from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 
 DEADLINE_S = 600.0
-"""Maximum seconds for a host to boot.  Without KVM a virtual machine takes minutes on a busy machine."""
+"""Maximum seconds for a host to boot. Without KVM a virtual machine takes minutes on a busy machine."""
 BOOT_GAP_NS = 1_000_000_000
 """The time that is assumed between a host's last message before a boot and its first one after it."""
 
 TAIL_BYTES = 4 << 20
-"""Maximum number of bytes of each log that are saved from a power cut.  The kernel writes what is older than 30 s."""
+"""Maximum bytes of each log to save before a power cut. The kernel has already written data older than 30 s."""
 
 _TIME_FIELDS = ("sent", "received", "began", "done", "since", "host_time")
 """The fields of an injector's message that are times of its host's monotonic clock."""
@@ -31,16 +31,16 @@ class BootClock:
 
     def __init__(self) -> None:
         self.shift_ns = 0
-        """What is added to the times of the present boot."""
+        """The offset that is added to the timestamps of the current boot."""
         self._last = 0
         self._rebooted = False
 
-    def booted(self) -> None:
-        """The next message is the first one of another boot."""
+    def note_reboot(self) -> None:
+        """Records that the host has rebooted, so that the next message determines a new offset."""
         self._rebooted = True
 
     def shift_times(self, message: dict[str, Any]) -> None:
-        """Shift the times in an injector's message, in place."""
+        """Adds the current boot's offset to the timestamps in an injector's message, in place."""
         if self._rebooted:
             self._rebooted = False
             self.shift_ns = max(0, self._last + BOOT_GAP_NS - message["sent"])
@@ -51,22 +51,22 @@ class BootClock:
 
 
 def boot_id(remote: Remote) -> str:
-    """The id of the host's current boot.  Raises HostError."""
+    """Returns the kernel's ID of the host's current boot. Raises HostError."""
     return remote.run("cat /proc/sys/kernel/random/boot_id", idempotent=True).text
 
 
 def save_log_tails(folder: SharedFolder, logs: Sequence[str]) -> str:
-    """The tails of these files in the folder, which `await_boot` puts back.  Raises HostError.
+    """Returns the encoded ends of the log files in `folder`, for `await_boot` to restore after a power cut.
 
-    To sync them instead would save some of what the server has failed to sync, too, and hide its bug.
+    Syncing the logs instead would also flush data that the server failed to sync, and hide its bug. Raises HostError.
     """
     return folder.run(f'cd "$1" && {shlex.join(["python3", "-c", _SAVE_TAILS, str(TAIL_BYTES), *logs])}')
 
 
 def await_boot(remote: Remote, folder: SharedFolder, path: str, tails: str = "") -> tuple[int, int]:
-    """Wait until the host can be used again, put `tails` back, and cut the file at `path` after its last whole line.
+    """Waits until a rebooted host is usable, restores `tails`, and truncates the file `path` after its last whole line.
 
-    Returns how many lines the file still has, and their bytes.  Raises HostError.
+    Returns the number of lines left in that file, and its size in bytes. Raises HostError.
     """
     until = time.monotonic() + DEADLINE_S
     while True:
@@ -83,7 +83,7 @@ def await_boot(remote: Remote, folder: SharedFolder, path: str, tails: str = "")
             time.sleep(1.0)
 
 
-# A link may lead to a file of somebody else's.
+# Symlinks are skipped, because they may point to somebody else's files.
 _SAVE_TAILS = """
 import binascii, os, sys, zlib
 for path in map(os.path.abspath, sys.argv[2:]):
@@ -92,7 +92,8 @@ for path in map(os.path.abspath, sys.argv[2:]):
             at = file.seek(max(0, os.path.getsize(path) - int(sys.argv[1])))
             print(at, binascii.b2a_base64(zlib.compress(file.read(), 1), newline=False).decode(), path)
 """
-# A journal that is older than the boot tells its server that the disk may have changed (`node.agent.journal`).
+# Restored files get the modification time 0: a journal that is older than the boot tells its server that the disk may
+# have changed (`node.agent.journal`).
 _RESTORE_TAILS = """
 import binascii, os, sys, zlib
 for line in sys.stdin.read().splitlines():

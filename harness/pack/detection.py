@@ -99,11 +99,11 @@ _FORMS = (
     ),
     ("token", re.compile(r"\b(?P<value>eyJ[\w-]{8,999}+\.[\w-]{8,}+\.[\w-]{8,})")),
 )
-"""Secrets that their form gives away, each with the name that it gets."""
+"""Patterns for secrets that are recognizable by their form alone, each with the name that the secret gets."""
 
 
 class Found(NamedTuple):
-    """A secret in a text.  `start` is its offset there."""
+    """A secret that was found in a text, at the offset `start`."""
 
     name: str
     value: str
@@ -111,7 +111,7 @@ class Found(NamedTuple):
 
 
 def is_secret(name: str, value: str) -> bool:
-    """Whether all of a value with this name is a secret (rules 1 and 2).
+    """Returns True if the name implies a secret, or hints at one and the value looks random or like a login.
 
     >>> [is_secret(*pair) for pair in [("db_pass", "x"), ("key", "leader"), ("key", "Xk29fLq0aZ"), ("token_ttl", "5s")]]
     [True, False, True, False]
@@ -126,19 +126,20 @@ def is_secret(name: str, value: str) -> bool:
 
 
 def is_secret_number(name: str, value: int) -> bool:
-    """Whether a numeric setting is a secret.  Most are counts, even if they are called `token`."""
+    """Returns True if a numeric setting is a secret, such as a PIN. Most are counts, even if called `token`."""
     return value > 1 and bool(re.search(r"(^|_)(pass(word|code)?|pin|secret)$", name))
 
 
 def _is_never_secret(value: str) -> bool:
+    """Returns True if the value is a switch such as "on", a placeholder or variable, a file name or a path."""
     value = value.strip()
     return any(pattern.fullmatch(value) for pattern in (_SWITCH, _REFERENCE, _FILE_NAME)) or secrets.is_path(value)
 
 
 def find(text: str, *, is_code: bool = False) -> list[Found]:
-    """The secrets in a command or a file, in order and without overlaps.
+    """Returns the secrets in a command or a file's text, in order and without overlaps.
 
-    In source code, only a quoted value can be one: `password = read()` has none.
+    In source code (`is_code`), an assignment counts only if its value is quoted: `password = read()` has no secret.
     """
     found = [
         Found(name, match["value"], match.start("value"))
@@ -146,23 +147,25 @@ def find(text: str, *, is_code: bool = False) -> list[Found]:
         for match in pattern.finditer(text)
         if not (_is_never_secret(match["value"]) or _has_reference(match["value"]) or match["value"].isspace())
     ]
-    for pattern in [_QUOTED_PAIR] if is_code else _PAIRS:
+    pair_patterns = [_QUOTED_PAIR] if is_code else list(_PAIRS)
+    for pattern in pair_patterns:
         literals = (match for match in pattern.finditer(text) if _is_literal(match, is_code))
         pairs = (Found(match["name"], match["value"], match.start("value")) for match in literals)
         found += [pair for pair in pairs if is_secret(pair.name, pair.value)]
     result: list[Found] = []
-    for one in sorted(found, key=lambda one: (one.start, -len(one.value))):
-        if not result or one.start >= result[-1].start + len(result[-1].value):
-            result.append(one)
+    for secret in sorted(found, key=lambda secret: (secret.start, -len(secret.value))):
+        if not result or secret.start >= result[-1].start + len(result[-1].value):
+            result.append(secret)
     return result
 
 
 def _has_reference(value: str) -> bool:
+    """Returns True if the value contains a placeholder, a shell expansion or a left-out marker, or is a variable."""
     return bool(re.search(r"\{[\w.]*\}|\$[{(]|^\$\w+$|^%\w$|<left-out\b", value))
 
 
 def _is_literal(match: re.Match[str], is_code: bool) -> bool:
-    """Whether the value of a pair is written out, and not computed or part of a message."""
+    """Returns True if a matched name-value pair has a literal value, and not an expression or part of a message."""
     value, is_quoted = match["value"], "quote" in match.re.groupindex
     if _has_reference(value) or (is_code and re.search(r"\s|^\W*$", value)):
         return False
@@ -173,7 +176,7 @@ def _is_literal(match: re.Match[str], is_code: bool) -> bool:
 
 
 def in_secret_file(path: Path) -> Iterator[tuple[str, str]]:
-    """The names and values of the secrets in a file that looks like one, since a server may have logged them."""
+    """Yields the name and value of each secret in a key or credentials file, so that they can be masked in logs."""
     text = sources.PUBLIC_KEY.sub("", sources.text_of(path))
     own_name = Path(unquote(path.name)).name  # that of a run's copy is a percent-encoded path
     yield from ((own_name, line) for line in key_lines(text))
@@ -193,6 +196,6 @@ def in_secret_file(path: Path) -> Iterator[tuple[str, str]]:
 
 
 def key_lines(text: str) -> Iterator[str]:
-    """The lines of Base64 of each private key in a text, which may be a log with a prefix on each line."""
+    """Yields the Base64 lines of each private key in a text, even if a log has put a prefix on each line."""
     for block in re.findall(sources.KEY_BLOCK, text):
         yield from re.findall(r"(?m)([A-Za-z0-9+/=]{16,})[\"' \r]*$", block.replace("\\n", "\n"))

@@ -2,9 +2,9 @@
 
 The rules:
 
-1.  A *distinctive* secret becomes asterisks wherever it stands, in every encoding that `harness.masking` knows.
+1.  A *distinctive* secret becomes asterisks wherever it appears, in every encoding that `harness.masking` knows.
 2.  A *common* one is very short, or a word that the run itself uses, such as `n1`, `leader` or `postgres`.  Masking it
-    everywhere would damage the history, and the gaps would give it away.  So it is masked only after its name.
+    everywhere would corrupt the history, and the gaps would give it away.  So it is masked only after its name.
 3.  In JSON, only strings change.  In any other file the text keeps its length, so offsets into a log stay right.
 
 >>> EvidenceMask({"tiger-42": "token", "n1": "password"}, {"n1"}).text("n1 got tiger-42 and --password=n1")
@@ -25,7 +25,7 @@ from urllib.parse import unquote
 
 from onethrone.checker.history import JSON_ERRORS, HistoryError, read
 from onethrone.harness import masking
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.pack import detection
 from onethrone.harness.plan.left_out import DEPTH_MAX
 from onethrone.harness.systems import registry
@@ -35,16 +35,18 @@ from onethrone.harness.systems.toml_system import sources
 MASKED_SETTING = "********"
 _MAY_BE_COMMON = re.compile(r"[A-Za-z][a-z_-]{,23}|[\w.:-]{,6}|[\d.]{,15}")
 _FREE_TEXT = ("settings", "line", "text", "last_lines", "evidence", "error", "argv", "command")
-"""The keys of a history under which a secret may be all of a value.  It is no word of the run for that."""
+"""History keys with arbitrary text. A secret that appears there does not count as a word that the run uses."""
 _COMPRESSED = (b"\x1f\x8b", b"\xfd7zXZ", b"BZh9", b"\x28\xb5\x2f\xfd", b"PK\x03\x04")
 
 
-def common_among(values: Collection[str], run: Path, names: Iterable[str], code: str) -> set[str]:
-    """Those of these secrets that are common (rule 2).
+def common_secrets(values: Collection[str], run: Path, names: Iterable[str], code: str) -> set[str]:
+    """Returns the secrets that are too common to mask everywhere: very short ones, and words that the run itself uses.
 
     Args:
+        values: The secrets.
+        run: The run's folder.
         names: The names of the run's files.
-        code: The text of its inputs, after their secrets were replaced.  A short word in it, such as `data`, is common.
+        code: The text of its inputs, after their secrets were replaced. A short word in it, such as `data`, is common.
     """
     common = {value for value in values if len(value.strip()) < masking.CHARS_MIN}
     if maybe_common := {value for value in values if _MAY_BE_COMMON.fullmatch(value)} - common:
@@ -57,6 +59,7 @@ def common_among(values: Collection[str], run: Path, names: Iterable[str], code:
 
 
 def _words_of_history(run: Path, wanted: set[str]) -> set[str]:
+    """Returns the `wanted` strings that the history uses as a process, type, function, key or structured value."""
     found: set[str] = set()
     with contextlib.suppress(HistoryError):
         for op in read(run):
@@ -65,7 +68,7 @@ def _words_of_history(run: Path, wanted: set[str]) -> set[str]:
 
 
 def _structure(value: Any, depth: int = 0) -> Iterator[str]:
-    """The keys of a value, and those of its strings that checkers may compare."""
+    """Yields the keys in an op's value, and the strings that checkers may compare. Skips free text and secrets."""
     if isinstance(value, str):
         yield value
     elif isinstance(value, dict) and depth < DEPTH_MAX:
@@ -79,7 +82,7 @@ def _structure(value: Any, depth: int = 0) -> Iterator[str]:
 
 
 def logged_keys(path: Path) -> Iterator[str]:
-    """The lines of each private key that a server has printed into this log.  Raises OSError."""
+    """Yields the Base64 lines of each private key that a server printed into this log. Raises OSError."""
     if path.stat().st_size:
         with files.open_file(path) as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
             blocks = [match[0] for match in re.finditer(sources.KEY_BLOCK.encode(), content)]
@@ -88,17 +91,17 @@ def logged_keys(path: Path) -> Iterator[str]:
 
 
 def is_opaque(path: Path) -> bool:
-    """Whether a file is compressed, or a page with compressed data, so that a search would miss a secret in it."""
+    """Returns True if a search could miss a secret in the file, because it is compressed or is an HTML report."""
     with files.open_file(path) as file:
         return path.suffix == ".html" or file.read(8).startswith(_COMPRESSED)
 
 
 class EvidenceMask:
-    """Masks a fixed set of secrets.
+    """Masks a fixed set of secrets in a run's history, verdict and logs.
 
     Args:
-        names: The name of each secret, by its value.
-        common: Those of the values that are common.
+        names: Maps each secret value to its name.
+        common: The values that are masked only after their name or as a password, because they are ordinary words.
     """
 
     def __init__(self, names: Mapping[str, str], common: Collection[str]) -> None:
@@ -111,13 +114,14 @@ class EvidenceMask:
         self._named = re.compile(rf"{after_name}({values})(?![A-Za-z0-9])".encode()) if common else None
 
     def text(self, text: str) -> str:
+        """Returns the text with the secrets replaced by asterisks."""
         data = self._anywhere.text(text).encode(errors="surrogatepass")
         if self._named:
             data = self._named.sub(lambda match: match[1] + b"*" * len(match[2]), data)
         return data.decode(errors="surrogatepass")
 
     def copy_log(self, source: Path, target: Path) -> None:
-        """Raises OSError."""
+        """Copies a log file, and overwrites the secrets in the copy with asterisks. Raises OSError."""
         with files.open_file(source) as original, target.open("wb") as copy:
             shutil.copyfileobj(original, copy)
         self._anywhere.file(target)
@@ -127,7 +131,10 @@ class EvidenceMask:
                     content[start:end] = b"*" * (end - start)
 
     def copy_json(self, documents: Iterable[bytes], target: IO[bytes]) -> None:
-        """Copy the lines of a JSON Lines file, or all of a JSON file as one document.  Raises OSError."""
+        """Writes JSON documents to `target` with the secrets masked. Raises OSError.
+
+        `documents` are the lines of a JSON Lines file, or the whole content of a JSON file as one item.
+        """
         for document in documents:
             may_have_secret = b'"settings"' in document or self._anywhere.is_in(document)
             if may_have_secret or (self._named and self._named.search(document)):
@@ -136,16 +143,18 @@ class EvidenceMask:
                 target.write(document)
 
     def _json(self, document: bytes) -> bytes:
+        """Returns a JSON document with the secrets in its strings masked. Invalid JSON is masked as plain text."""
         try:
             value = json.loads(document)
             masked = self._value(value)
-        except (*JSON_ERRORS, ValueError):  # a crash may have cut off the last line
+        except (*JSON_ERRORS, ValueError):  # a crash may have truncated the last line
             return self.text(document.decode(errors="replace")).encode()
         if masked == value:
             return document
         return f"{json.dumps(masked, separators=(',', ':'))}\n".encode()
 
     def _value(self, value: Any, name: str = "") -> Any:
+        """Returns a decoded JSON value with its secrets masked, at any depth. `name` is the value's key."""
         if isinstance(value, dict):
             settings = name == "settings"
             return {
@@ -157,6 +166,7 @@ class EvidenceMask:
         return self.text(value) if isinstance(value, str) else value
 
     def _is_secret_setting(self, name: str, value: Any) -> bool:
+        """Returns True if a setting's whole value is a secret, so that it must be replaced by `MASKED_SETTING`."""
         if type(value) is int:
             return detection.is_secret_number(name, value)
         return isinstance(value, str) and value in self._values and detection.is_secret(name, value)

@@ -1,6 +1,6 @@
 """Puts markers (`harness.plan.left_out`) into a run's inputs, in place of its secrets and of the files that stay here.
 
-It takes three steps, because a secret that is found in one file may also stand in another one:
+It takes three steps, because a secret that is found in one file may also appear in another:
 
 1.  `mark_files`: each upload, custom check, and file that looks like a secret becomes a marker.
 2.  `mark_named_secrets`: so does each value that `detection` finds, however short it is.
@@ -26,9 +26,10 @@ from urllib.parse import unquote
 import tomli_w
 
 from onethrone.harness import UsageError, masking
-from onethrone.harness.common import files, toml
+from onethrone.harness.filesystem import files
+from onethrone.harness.formats import toml
 from onethrone.harness.pack import detection
-from onethrone.harness.plan import left_out, originals, supplies
+from onethrone.harness.plan import left_out, original_system, supplies
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, SECRET, Item
 from onethrone.harness.results import shrink_file
 from onethrone.harness.systems import notation
@@ -42,14 +43,18 @@ _PATTERN_TABLES = ("patterns", "imports", "events", "guarantees", "refusals")
 _SECRETS_PER_ITEM_MAX = 1000
 """Each one slows down the search through the logs.  A private key has up to 50 lines."""
 _TEST_OPTION = re.compile(r"^(SETTINGS = |    guarantees=|    promises=|    workload=)(.*?)(,?)$", re.MULTILINE)
-"""The lines of a generated test (`experiments.pytest_file`) that may have a secret or a path.
+"""The lines of a generated test (`harness.series.shrink_on_hosts.pytest_file`) that may have a secret or a path.
 
 Release 0.5 wrote `promises` for `guarantees`."""
 
 
 @dataclass
 class _Input:
-    """One file.  `data` is its document if it is a plan, a system file or a Compose file, and otherwise its text."""
+    """One of the files that are needed to repeat a run.
+
+    `kind` is "plan", "system", "compose", "test", or "file" for any other file. `data` is the parsed document for the
+    first three kinds, and the text for the others.
+    """
 
     path: Path
     kind: str
@@ -59,6 +64,7 @@ class _Input:
         self.original = json.dumps(self.data, default=str)
 
     def content(self, must_rewrite: bool) -> bytes:
+        """Returns the bytes to pack: the original file, unless `data` has changed or `must_rewrite` is set."""
         if not must_rewrite and json.dumps(self.data, default=str) == self.original:
             return files.read(self.path)
         if self.kind == "compose":
@@ -67,16 +73,16 @@ class _Input:
 
 
 class Inputs:
-    """The inputs among the files of a pack.
+    """The files of a pack that are needed to repeat the run. Its methods replace secrets and paths in memory.
 
     Args:
         paths: The files to pack, by their names in the archive.
-        uploaded: The paths from which the run's history says that programs came.
+        uploaded: The local paths of uploaded programs, according to the run's history.
 
     Attributes:
-        secrets: Each secret value, with the item that stands for it.
-        in_files: The name of each secret in the files that are left out, by its value.
-        origins: Where the sender has each file that is left out.
+        secrets: Maps each secret value to the item whose marker replaces it.
+        in_files: Maps each secret value in a left-out file to its name.
+        origins: Maps each left-out file to its path on the sender's machine.
         dropped: The names of files that must not be packed.
     """
 
@@ -95,15 +101,15 @@ class Inputs:
         self._systems: list[Path] = []
         self._settings: dict[str, Any] = {}
         if PLAN in paths:
-            with contextlib.suppress(
-                UsageError, RecursionError
-            ):  # a damaged plan cannot be run, so it is masked like a log
+            # A corrupt plan cannot be run, so it is masked like a log.
+            with contextlib.suppress(UsageError, RecursionError):
                 self._read(paths)
 
     def __contains__(self, name: str) -> bool:
         return name in self._inputs
 
     def _read(self, paths: Mapping[str, Path]) -> None:
+        """Loads the plan, the system files with their copied files, and the generated tests from among `paths`."""
         plan = toml.read(paths[PLAN])
         self._inputs[PLAN] = _Input(paths[PLAN], "plan", plan)
         self._settings = placeholders.defaults(_settings_of(plan), [])
@@ -111,7 +117,7 @@ class Inputs:
             names = (str(system), f"{shrink_file.TEST}/{system.name}")
             self._systems += [paths[name] for name in names if name in paths]
         for system in self._systems:
-            self._projects += filter(None, [originals.noted_folder(system), sources.origin(system)])
+            self._projects += filter(None, [original_system.noted_folder(system), sources.origin(system)])
             for path in filter(self._names.__contains__, left_out.files_of(system)):
                 self._read_copy(path, system)
         for name, path in paths.items():
@@ -121,6 +127,7 @@ class Inputs:
                 self._inputs[name] = _Input(path, "test", sources.text_of(path))
 
     def _read_copy(self, path: Path, system: Path) -> None:
+        """Loads a file that the run copied for `system` as an input, or drops it if it is a note about the original."""
         name = self._names[path]
         if path.name in (sources.ORIGIN, sources.ORIGINAL):
             self.dropped.add(name)  # these notes point at the sender's disk, and have the digests of secret files
@@ -133,12 +140,17 @@ class Inputs:
             self._inputs[name] = _Input(path, "file", sources.text_of(path))
 
     def _of_kind(self, *kinds: str) -> list[_Input]:
-        return [one for name, one in self._inputs.items() if one.kind in kinds and name not in self.dropped]
+        """Returns the inputs of these kinds, except for dropped ones."""
+        return [
+            input_file
+            for name, input_file in self._inputs.items()
+            if input_file.kind in kinds and name not in self.dropped
+        ]
 
     # ---- step 1 ------------------------------------------------------------------------------------------------------
 
     def mark_files(self) -> None:
-        """Replace each path of a file that the pack will not have."""
+        """Replaces the path of each file that the pack will not contain with a marker."""
         for system in self._of_kind("system"):
             settings = self._settings_for(system.path)
             _choose_tables(system.data, settings)
@@ -150,22 +162,26 @@ class Inputs:
                     self._local_paths[path] = self._file_item(Path(path.replace("$$", "$")))
         named = self._texts_that_may_be_paths()
         self._local_paths |= {path: self._file_item(Path(path)) for path in self._uploaded if path in named}
-        for one in self._of_kind("compose"):
-            self._mark_compose_paths(one.data)
-        for one in self._of_kind("plan", "system", "test"):
-            _change_settings(one, lambda settings: left_out.map_texts(settings, self._marked_path))
-            _change_references(one, self._marked_reference)
-        for one in self._of_kind("file"):
-            if sources.has_private_key(one.path):
-                self._mark_whole_file(one)
+        for input_file in self._of_kind("compose"):
+            self._mark_compose_paths(input_file.data)
+        for input_file in self._of_kind("plan", "system", "test"):
+            _change_settings(input_file, lambda settings: left_out.map_texts(settings, self._marked_path))
+            _change_references(input_file, self._marked_reference)
+        for input_file in self._of_kind("file"):
+            if sources.has_private_key(input_file.path):
+                self._mark_whole_file(input_file)
 
     def _texts_that_may_be_paths(self) -> list[str]:
+        """Returns every string value in the plans and the Compose files."""
         texts: list[str] = []
-        left_out.map_texts([one.data for one in self._of_kind("plan", "compose")], texts.append)
+        left_out.map_texts([input_file.data for input_file in self._of_kind("plan", "compose")], texts.append)
         return texts
 
     def _mark_compose_paths(self, document: dict[str, Any]) -> None:
-        """Only where a path is one on this machine: the target of a mount is often the same text as its source."""
+        """Replaces left-out paths in a Compose document's images, volume sources, secrets and configs, in place.
+
+        Other keys are left alone, because the target of a mount is often the same text as its source.
+        """
         services = list(document.get("services", {}).values())
         volumes = [volume for service in services for volume in service.get("volumes", ())]
         contents = [*document.get("secrets", {}).values(), *document.get("configs", {}).values()]
@@ -175,13 +191,16 @@ class Inputs:
                     table[key] = self._marked_path(table[key])
 
     def _marked_path(self, text: str) -> str:
+        """Returns the marker for `text` if it is the path of a left-out file, and otherwise `text`."""
         return self._local_paths[text].marker if text in self._local_paths else text
 
     def _marked_reference(self, reference: str) -> str:
+        """Leaves out the file of a `FILE.py:NAME` reference, and returns `MARKER:NAME`. Others are unchanged."""
         file, _, name = reference.rpartition(":")
         return f"{self._file_item(Path(file)).marker}:{name}" if file.endswith(".py") else reference
 
     def _mark_secret_files(self, system: _Input, settings: dict[str, Any]) -> None:
+        """Puts a marker into each `[files]` entry whose copy is missing or secret, and drops the secret copies."""
         document, path = system.data, system.path
         for name, source in _entries(placeholders.with_settings(document, settings), "files", "from"):
             copy, item = sources.copy_path(path, source), None
@@ -194,6 +213,11 @@ class Inputs:
                 document["files"][name] = {"from": item.marker}
 
     def _mark_uploads(self, system: _Input, settings: dict[str, Any]) -> None:
+        """Leaves out the uploads and image archives in a system file's `[programs]`.
+
+        The path is replaced by a marker. If it comes from a setting, it is recorded so that the setting is marked
+        later.
+        """
         document, path = system.data, system.path
         filled = placeholders.with_settings(document, settings)
         # With `{version}` still in its path, `bisect` finds the other releases on the receiver's machine.
@@ -212,16 +236,24 @@ class Inputs:
                     document["programs"][name] = unversioned["programs"].get(name, {}) | {key: item.marker}
 
     def _original_folder(self, system: Path) -> Path:
-        """The folder from which a system file names its files.  The copy for the test has the same one as the run's."""
+        """Returns the folder to which a system file's paths were relative before the run copied the file.
+
+        The generated test's copy of the system file has the same original folder as the run's copy.
+        """
         if system.is_relative_to(self._systems[-1].parent) and len(self._systems) > 1:
             system = self._systems[0].parent / system.relative_to(self._systems[-1].parent)
         folder = sources.origin(system)
         is_noted = folder != system.parent
-        return folder if is_noted else originals.noted_folder(system) or folder
+        return folder if is_noted else original_system.noted_folder(system) or folder
 
     def _settings_for(self, path: Path) -> dict[str, Any]:
-        """The plan's settings, or for a store those with which the system file names it."""
-        for system in self._of_kind("system") if path not in self._systems else ():
+        """Returns the settings for the system file `path`.
+
+        These are the plan's, except for a lock service, which gets its settings from the system file that names it.
+        """
+        if path in self._systems:
+            return self._settings
+        for system in self._of_kind("system"):
             with contextlib.suppress(UsageError):
                 store = store_file(system.data, system.path, self._settings)
                 if store and Path(store.name) == path:
@@ -229,14 +261,21 @@ class Inputs:
                     return notation.settings_table(store.settings) | version
         return self._settings
 
-    def _mark_whole_file(self, one: _Input) -> None:
-        source = unquote(one.path.name)
+    def _mark_whole_file(self, input_file: _Input) -> None:
+        """Leaves out a copied file, by replacing its whole content with a file marker."""
+        source = unquote(input_file.path.name)
         source = source.partition("-")[2] if source.startswith(copies.MOUNT_PREFIX) else source
         project = self._projects[0] if self._projects else Path("/")
-        one.data = self._file_item(project / source, source, one.path).marker
+        input_file.data = self._file_item(project / source, source, input_file.path).marker
 
     def _file_item(self, path: Path, written: str = "", copy: Path | None = None) -> Item:
-        """The item for a file of the sender's, with a name that no other file has."""
+        """Registers a file as left out, and returns its item, which has a unique name. Also learns the file's secrets.
+
+        Args:
+            path: The file on the sender's machine.
+            written: The path as the user wrote it, which is the preferred name.
+            copy: The run's copy of the file, which is searched for secrets instead of `path`.
+        """
         path = Path(os.path.normpath(path))
         for item, origin in self.origins.items():
             if origin == path:
@@ -250,32 +289,40 @@ class Inputs:
         self.origins[item] = path
         if copy:
             self._learn_secrets([copy])
-        elif not mounts.refusal(str(path)):  # somebody else's run may name /proc, or your whole home folder
+        elif not mounts.why_forbidden(str(path)):  # somebody else's run may name /proc, or your whole home folder
             self._learn_secrets(sources.secret_files(path))
         return item
 
     def _learn_secrets(self, paths: Iterable[Path]) -> None:
+        """Adds the secrets in these files to `in_files`, so that they are masked wherever else they appear."""
         found = (pair for path in paths for pair in detection.in_secret_file(path))
         self.in_files |= {value: name for name, value in itertools.islice(found, _SECRETS_PER_ITEM_MAX)}
 
     # ---- step 2 ------------------------------------------------------------------------------------------------------
 
     def mark_named_secrets(self) -> None:
-        """Replace each value that is a secret by its name or its form."""
-        for one in self._of_kind("plan", "test", "system"):
-            if one.kind != "system" or one.path in self._systems:
-                _change_settings(one, self._marked_settings)
-        for one in self._of_kind("plan", "system"):
-            one.data = {key: own if key in _PATTERN_TABLES else self._marked(key, own) for key, own in one.data.items()}
-        for one in self._of_kind("compose"):
-            for table in one.data.keys() & {"services", "configs"}:
-                one.data[table] = self._marked(table, one.data[table], is_compose=True)
-        for one in self._of_kind("file"):
-            is_code = Path(unquote(one.path.name)).suffix in sources.SOURCE_CODE and not one.path.name.endswith(".sh")
-            one.data = self._marked_text(one.data, detection.WELL_KNOWN, is_code=is_code)
+        """Replaces each value that looks like a secret, by its name or its form, with a marker."""
+        for input_file in self._of_kind("plan", "test", "system"):
+            if input_file.kind != "system" or input_file.path in self._systems:
+                _change_settings(input_file, self._marked_settings)
+        for input_file in self._of_kind("plan", "system"):
+            input_file.data = {
+                key: nested if key in _PATTERN_TABLES else self._marked(key, nested)
+                for key, nested in input_file.data.items()
+            }
+        for input_file in self._of_kind("compose"):
+            for table in input_file.data.keys() & {"services", "configs"}:
+                input_file.data[table] = self._marked(table, input_file.data[table], is_compose=True)
+        for input_file in self._of_kind("file"):
+            file_name = input_file.path.name
+            is_code = Path(unquote(file_name)).suffix in sources.SOURCE_CODE and not file_name.endswith(".sh")
+            input_file.data = self._marked_text(input_file.data, detection.WELL_KNOWN, is_code=is_code)
 
     def _marked_settings(self, settings: dict[str, Any]) -> dict[str, Any]:
-        """A setting's secret has the setting's own name, so that `--set` works as it did for the sender."""
+        """Returns the settings with markers in place of their secrets.
+
+        A secret setting's item is named after the setting, so that `--set` works as it did for the sender.
+        """
         marked = {}
         for name, value in settings.items():
             is_number = type(value) is int and detection.is_secret_number(name, value)
@@ -286,17 +333,20 @@ class Inputs:
         return {name: marked.get(name) or self._marked(name, value) for name, value in settings.items()}
 
     def _marked(self, name: str, value: Any, *, is_compose: bool = False, depth: int = 0) -> Any:
+        """Returns a TOML or JSON value with markers in place of its secrets, at any depth. `name` is its key."""
         if isinstance(value, dict) and depth < left_out.DEPTH_MAX:
             return {
-                key: own if key in ("from", "when") else self._marked(key, own, is_compose=is_compose, depth=depth + 1)
-                for key, own in value.items()
+                key: nested
+                if key in ("from", "when")
+                else self._marked(key, nested, is_compose=is_compose, depth=depth + 1)
+                for key, nested in value.items()
             }
         if isinstance(value, list) and depth < left_out.DEPTH_MAX:
             # In a command such as ["--password", "tiger"], a word is named by the flag before it.
             flags = [word if re.fullmatch(r"--?[\w.-]+", str(word)) else "" for word in ["", *value]]
             return [
-                self._marked(str(flag).lstrip("-"), own, is_compose=is_compose, depth=depth + 1)
-                for flag, own in zip(flags, value, strict=False)
+                self._marked(str(flag).lstrip("-"), nested, is_compose=is_compose, depth=depth + 1)
+                for flag, nested in zip(flags, value, strict=False)
             ]
         if not isinstance(value, str):
             return value
@@ -309,6 +359,7 @@ class Inputs:
     def _marked_text(
         self, text: str, harmless: Collection[str], *, is_code: bool = False, is_compose: bool = False
     ) -> str:
+        """Returns the text with a marker in place of each detected secret, except for the values in `harmless`."""
         parts, end = [], 0
         for found in detection.find(text, is_code=is_code):
             if found.value not in harmless:
@@ -318,11 +369,13 @@ class Inputs:
         return "".join([*parts, text[end:]])
 
     def _secret_item(self, name: str, value: str) -> Item:
+        """Returns the item for a secret value. A new value is registered under a unique name based on `name`."""
         if value not in self.secrets:
             self.secrets[value] = self._free_item(_identifier(name))
         return self.secrets[value]
 
     def _free_item(self, name: str) -> Item:
+        """Returns a secret item called `name`, with a number added if a setting or another secret has that name."""
         taken = {*self._settings, *(item.name for item in self.secrets.values())}
         names = [name, *(f"{name}_{number}" for number in range(2, len(taken) + 3))]
         return Item(SECRET, next(name for name in names if name not in taken))
@@ -330,9 +383,9 @@ class Inputs:
     # ---- step 3 ------------------------------------------------------------------------------------------------------
 
     def mark_repeated_secrets(self, distinctive: Mapping[str, str]) -> None:
-        """Replace these secrets, whose names are given by value, wherever else they stand.
+        """Replaces all remaining occurrences of secrets with markers. `distinctive` maps each value to its name.
 
-        A string or a file that has one in another encoding is left out as a whole.
+        A string or a file that contains a secret in another encoding is left out as a whole.
         """
         mask = masking.Mask(distinctive)
         exact = sorted(distinctive, key=len, reverse=True)
@@ -351,20 +404,24 @@ class Inputs:
         def marked_value(text: str) -> str:
             return self._secret_item("value", text).marker if still_has_secret(marked(text)) else marked(text)
 
-        for one in self._of_kind("plan", "system", "compose"):
-            one.data = left_out.map_texts(one.data, marked_value)
-        for one in self._of_kind("file"):
-            if sources.is_public_key(one.path):  # it may share a line with its private key
+        for input_file in self._of_kind("plan", "system", "compose"):
+            input_file.data = left_out.map_texts(input_file.data, marked_value)
+        for input_file in self._of_kind("file"):
+            if sources.is_public_key(input_file.path):  # it may share a line with its private key
                 continue
-            is_binary, one.data = not one.data, marked(one.data)
-            if still_has_secret(one.data) or (is_binary and mask.is_in(files.read(one.path))):
-                self._mark_whole_file(one)
-        for one in self._of_kind("test"):
-            _change_settings(one, lambda settings: left_out.map_texts(settings, marked_value))
-            self._mask_test(one, mask)
+            is_binary = not input_file.data  # a binary file is read as empty text
+            input_file.data = marked(input_file.data)
+            if still_has_secret(input_file.data) or (is_binary and mask.is_in(files.read(input_file.path))):
+                self._mark_whole_file(input_file)
+        for input_file in self._of_kind("test"):
+            _change_settings(input_file, lambda settings: left_out.map_texts(settings, marked_value))
+            self._mask_test(input_file, mask)
 
     def _mask_test(self, test: _Input, mask: masking.Mask) -> None:
-        """Its docstring and its comments tell what happened, and may quote a log."""
+        """Masks secrets in a generated test, whose docstring and comments may quote a log.
+
+        If there are secrets and the test's options cannot be parsed, the test is dropped from the pack.
+        """
         options = [match[2] for match in _TEST_OPTION.finditer(test.data)]
         if (self.secrets or mask.secrets) and any(_literal(option) is None for option in options):
             self.dropped.add(self._names[test.path])  # an older version wrote it, in a form that we cannot change
@@ -373,33 +430,40 @@ class Inputs:
     # ---- the result --------------------------------------------------------------------------------------------------
 
     def contents(self) -> Iterator[tuple[str, bytes]]:
-        """Each input as it is packed, by its name.  A TOML file that has a secret in a comment loses its comments."""
+        """Yields the name and the content to pack of each input. A TOML file with a secret in a comment loses all
+        comments.
+        """
         mask = masking.Mask([*self.secrets, *self.in_files])
-        for name, one in self._inputs.items():
+        for name, input_file in self._inputs.items():
             if name not in self.dropped:
-                comments = re.findall(r"(?m)(?:^|\s)# *(.*)", sources.text_of(one.path))
+                comments = re.findall(r"(?m)(?:^|\s)# *(.*)", sources.text_of(input_file.path))
                 has_secret = any(detection.find(text) or mask.is_in(text.encode()) for text in comments)
-                yield name, one.content(must_rewrite=one.kind in ("plan", "system") and has_secret)
+                yield name, input_file.content(must_rewrite=input_file.kind in ("plan", "system") and has_secret)
 
     def text(self) -> str:
-        """All strings of the inputs, without the markers."""
+        """Returns all strings of the inputs, except for generated Python tests, as one text without the markers."""
         texts: list[str] = []
-        left_out.map_texts([one.data for one in self._of_kind("plan", "system", "compose", "file")], texts.append)
+        left_out.map_texts(
+            [input_file.data for input_file in self._of_kind("plan", "system", "compose", "file")], texts.append
+        )
         return MARKER.sub(" ", "\n".join(texts))
 
     def items(self) -> list[Item]:
-        """What the receiver has to supply."""
-        return left_out.items_in([one.data for one in self._of_kind("plan", "system", "compose", "file", "test")])
+        """Returns the left-out files and secrets that the receiver has to supply."""
+        return left_out.items_in(
+            [input_file.data for input_file in self._of_kind("plan", "system", "compose", "file", "test")]
+        )
 
 
 def _settings_of(plan: dict[str, Any]) -> dict[str, Any]:
+    """Returns the `[system.NAME]` table of a plan's document (not a copy), or an empty dict if there is none."""
     system = plan.get("system")
     tables = system.values() if isinstance(system, dict) else ()
     return next((table for table in tables if isinstance(table, dict)), {})
 
 
 def _choose_tables(document: dict[str, Any], settings: dict[str, Any]) -> None:
-    """If all of `[files]` or `[programs]` is conditional, keep the branch that the run used."""
+    """Replaces a conditional `[files]` or `[programs]` table with the branch that the run used, in place."""
     filled = placeholders.with_settings(document, settings)
     for table in ("files", "programs"):
         if isinstance(filled.get(table), dict) and "when" in document[table]:
@@ -407,16 +471,18 @@ def _choose_tables(document: dict[str, Any], settings: dict[str, Any]) -> None:
 
 
 def _entries(document: dict[str, Any], table: str, key: str) -> Iterator[tuple[str, str]]:
-    """The paths that the entries of `[files]` or `[programs]` have under this key, unless they are markers already."""
+    """Yields the name of each entry in `[files]` or `[programs]` with its path under `key`, unless that is a marker."""
     entries = document.get(table)
-    for name, entry in entries.items() if isinstance(entries, dict) else ():
+    if not isinstance(entries, dict):
+        return
+    for name, entry in entries.items():
         path = entry.get(key) if isinstance(entry, dict) else None
         if isinstance(path, str) and "\0" not in path and not MARKER.search(path):
             yield name, path
 
 
 def _is_secret_copy(copy: Path, source: str, target: str) -> bool:
-    """Judges the copy of a file by its content, by its name on this machine, and by its name on the hosts."""
+    """Returns True if a copied file looks secret by its content, its local path (`source`) or its name on the hosts."""
     path = PurePosixPath(source)
     is_in_secret_folder = path.parent.name in sources.SECRET_FOLDERS and path.suffix not in sources.SOURCE_CODE
     if not copy.stat().st_size or sources.is_public_key(copy):
@@ -426,36 +492,42 @@ def _is_secret_copy(copy: Path, source: str, target: str) -> bool:
 
 
 def _identifier(name: str) -> str:
+    """Converts a name to lowercase letters, digits and underscores, so that it can name a secret in a marker."""
     return re.sub(r"[^a-z0-9]+", "_", name.lower()).strip("_")[:60] or "secret"
 
 
 def _as_pattern(secret: str) -> str:
-    """A short secret counts only as a whole word, as in `harness.masking`."""
+    """Returns a regex that matches the secret. A short secret matches only as a whole word, as in `harness.masking`."""
     if len(secret) > masking.WORD_CHARS_MAX:
         return re.escape(secret)
     return rf"(?<![A-Za-z0-9]){re.escape(secret)}(?![A-Za-z0-9])"
 
 
-def _change_settings(one: _Input, change: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
-    if one.kind == "test":
-        _change_test(one, ("SETTINGS",), lambda value: change(value) if isinstance(value, dict) else value)
+def _change_settings(input_file: _Input, change: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
+    """Applies `change` to the system's settings in a plan, a system file or a generated test, in place."""
+    if input_file.kind == "test":
+        _change_test(input_file, ("SETTINGS",), lambda value: change(value) if isinstance(value, dict) else value)
         return
-    settings = _settings_of(one.data) if one.kind == "plan" else one.data.get("settings")
+    settings = _settings_of(input_file.data) if input_file.kind == "plan" else input_file.data.get("settings")
     if isinstance(settings, dict):
         settings.update(change(settings))
 
 
-def _change_references(one: _Input, change: Callable[[str], str]) -> None:
-    """Change the references to custom promises and to a custom workload."""
-    if one.kind == "test":
-        _change_test(one, ("guarantees", "promises", "workload"), lambda value: left_out.map_texts(value, change))
-    elif one.kind == "plan":
-        for table, key in ((one.data, "guarantees"), (one.data.get("workload"), "client")):
+def _change_references(input_file: _Input, change: Callable[[str], str]) -> None:
+    """Applies `change` to the references to custom guarantees and the custom workload in a plan or a test, in place."""
+    if input_file.kind == "test":
+        _change_test(
+            input_file, ("guarantees", "promises", "workload"), lambda value: left_out.map_texts(value, change)
+        )
+    elif input_file.kind == "plan":
+        for table, key in ((input_file.data, "guarantees"), (input_file.data.get("workload"), "client")):
             if isinstance(table, dict) and key in table:
                 table[key] = left_out.map_texts(table[key], change)
 
 
 def _change_test(test: _Input, names: tuple[str, ...], change: Callable[[Any], Any]) -> None:
+    """Applies `change` to the literal values of the options `names` in a generated test's source code, in place."""
+
     def changed_line(match: re.Match[str]) -> str:
         value = _literal(match[2])
         if value is None or match[1].strip(" =") not in names or (changed := change(value)) == value:
@@ -466,7 +538,7 @@ def _change_test(test: _Input, names: tuple[str, ...], change: Callable[[Any], A
 
 
 def _literal(text: str) -> Any:
-    """The value of a Python literal; None for any other expression.  Nothing is executed."""
+    """Returns the value of a Python literal, or None for any other expression. Nothing is executed."""
     try:
         return ast.literal_eval(text)
     except (ValueError, TypeError, SyntaxError, MemoryError, RecursionError):

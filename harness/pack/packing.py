@@ -17,8 +17,8 @@ from onethrone.checker.history import FILE_NAMES, HistoryError
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
-from onethrone.harness.common.progress import working
+from onethrone.harness.filesystem import files
+from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.pack import detection, evidence
 from onethrone.harness.pack.evidence import EvidenceMask
 from onethrone.harness.pack.inputs import Inputs
@@ -30,20 +30,21 @@ from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.compose import secrets as compose_secrets
 from onethrone.harness.systems.toml_system import sources
+from onethrone.harness.terminal.progress import working
 
 HISTORY, REPORT = "history.jsonl", "report.html"
 
 
 @dataclass
 class Pack:
-    """An archive, and what its sender needs to know about it.
+    """A written archive, with what its sender needs to know about it.
 
     Attributes:
-        needed: What the receiver has to supply.
-        origins: Where the sender has each of those that is a file.
-        omitted: The names of other files of the run that may hold secrets.  No rerun needs them.
+        needed: The files and secrets that the receiver has to supply.
+        origins: Maps each needed file to its path on the sender's machine.
+        omitted: The names of other files that were left out because they may contain secrets. No rerun needs them.
         masked: The names of all secrets that were found.
-        common: Those of them whose values are too common to be masked everywhere.
+        common: The names of the secrets whose values are too common to be masked everywhere.
     """
 
     path: Path = Path()
@@ -55,7 +56,7 @@ class Pack:
 
 
 def pack(run: Path, out: Path | None = None) -> Pack:
-    """Pack a run's folder into `out`, or else under `packed_run.name_of` it.  Raises UsageError."""
+    """Writes a run as a zip file without its secrets, to `out` or under a default name. Raises UsageError."""
     folder, result = packed_run.run_folder(run), Pack()
     with files.temporary_folder() as scratch:
         # The commands in a new report name this folder, so it is called what the receiver's will be.
@@ -69,7 +70,10 @@ def pack(run: Path, out: Path | None = None) -> Pack:
 
 
 def _without_secrets(folder: Path, copy: Path, result: Pack) -> dict[str, Path]:
-    """The files to pack, by their names.  Those that differ from the run's are written below `copy`."""
+    """Removes the secrets from the run in `folder`, and returns the files to pack by their names in the archive.
+
+    Changed files are written below `copy`. What was masked or left out is recorded in `result`.
+    """
     paths = {name: path for name, path in packed_run.files_of(folder).items() if supplies.FOLDER_PREFIX not in name}
     inputs = Inputs(paths, _uploaded(folder))
     inputs.mark_files()
@@ -78,9 +82,10 @@ def _without_secrets(folder: Path, copy: Path, result: Pack) -> dict[str, Path]:
     result.omitted = [name for name, path in recorded.items() if _is_stray_secret(path)]
     recorded = {name: path for name, path in recorded.items() if name not in result.omitted}
 
-    whole = _secrets_in(folder, recorded) | inputs.in_files | {value: one.name for value, one in inputs.secrets.items()}
+    in_inputs = {value: item.name for value, item in inputs.secrets.items()}
+    whole = _secrets_in(folder, recorded) | inputs.in_files | in_inputs
     names = {part: name for value, name in whole.items() for part in _parts_of(value)} | whole
-    common = evidence.common_among(names, folder, [*paths, *map(str, inputs.origins.values())], inputs.text())
+    common = evidence.common_secrets(names, folder, [*paths, *map(str, inputs.origins.values())], inputs.text())
     inputs.mark_repeated_secrets({value: name for value, name in names.items() if value not in common})
     result.needed, result.origins = inputs.items(), inputs.origins
     result.masked = sorted(set(names.values()))
@@ -96,24 +101,30 @@ def _without_secrets(folder: Path, copy: Path, result: Pack) -> dict[str, Path]:
 
 
 def _uploaded(folder: Path) -> list[str]:
-    """The paths on this machine from which the history says that programs came."""
+    """Returns the local paths of the programs that the run uploaded, according to its history."""
     programs = run_op.fields_of(folder).get("programs")
-    origins = [one.get("origin") for one in programs if isinstance(one, dict)] if isinstance(programs, list) else []
+    if not isinstance(programs, list):
+        return []
+    origins = [program.get("origin") for program in programs if isinstance(program, dict)]
     return [origin for origin in origins if isinstance(origin, str) and os.path.isabs(origin)]
 
 
 def _is_log(path: Path) -> bool:
+    """Returns True if the file's suffix is that of a log, a JSON Lines file or an HTML report."""
     return ".log" in path.suffixes or path.suffix in (".out", ".err", ".jsonl", ".html")
 
 
 def _is_stray_secret(path: Path) -> bool:
-    """Whether a file that is neither an input nor a log looks like a secret, as one from a data directory may."""
+    """Returns True if a file that is not a log or a result looks like a secret, such as a key from a data directory."""
     is_ours = _is_log(path) or path.name in ("results.json", "schedule.json")
     return not is_ours and path.stat().st_size > 0 and sources.may_be_secret(path)
 
 
 def _secrets_in(folder: Path, recorded: Mapping[str, Path]) -> dict[str, str]:
-    """The names of secrets that no input has, by value: keys in logs, and the settings of attached servers."""
+    """Finds private keys in the logs and secrets in the recorded settings, and maps each value to its name.
+
+    The inputs may not contain these secrets. For example, attached servers report their own settings.
+    """
     names = {
         line: "private_key"
         for path in recorded.values()
@@ -121,7 +132,9 @@ def _secrets_in(folder: Path, recorded: Mapping[str, Path]) -> dict[str, str]:
         for line in evidence.logged_keys(path)
     }
     settings = run_op.fields_of(folder).get("settings")
-    for name, value in settings.items() if isinstance(settings, dict) else ():
+    if not isinstance(settings, dict):
+        return names
+    for name, value in settings.items():
         if isinstance(value, str) and value not in registry.names():  # our own stores use such a word as their token
             whole = {value: name} if detection.is_secret(name, value) else {}
             names |= whole or {found.value: found.name for found in detection.find(value)}
@@ -129,19 +142,24 @@ def _secrets_in(folder: Path, recorded: Mapping[str, Path]) -> dict[str, str]:
 
 
 def _parts_of(value: str) -> list[str]:
-    """What a server may log of a secret after it has parsed it, such as the password of a login."""
+    """Returns the parts of a secret that a server may log separately, such as the password in a login."""
     if "PRIVATE KEY" in value:
         return list(detection.key_lines(value))
     return list(compose_secrets.to_mask({"secret": value}, {}).get("secret", ()))
 
 
 def _new_file(copy: Path, name: str) -> Path:
+    """Returns the path `copy / name`, after creating its parent folders."""
     (copy / name).parent.mkdir(parents=True, exist_ok=True)
     return copy / name
 
 
 def _copy_masked(folder: Path, recorded: Mapping[str, Path], copy: Path, mask: EvidenceMask) -> list[str]:
-    """Copy what the run recorded, without the secrets.  Returns the names of the files that cannot be searched."""
+    """Copies the `recorded` files into `copy` with their secrets masked, and rebuilds the report there.
+
+    Returns the names of the files that were skipped because they cannot be searched. Raises UsageError if masking would
+    change the verdict.
+    """
     verdict, omitted = _verdict(folder), []
     for name, path in recorded.items():
         if name == REPORT:
@@ -166,12 +184,12 @@ def _copy_masked(folder: Path, recorded: Mapping[str, Path], copy: Path, mask: E
         )
     if masked_verdict and REPORT in recorded:
         with contextlib.chdir(copy.parent):
-            report_run(Path(copy.name), masked_verdict)
+            report_run(Path(copy.name), masked_verdict, INCIDENTS)
     return omitted
 
 
 def _verdict(folder: Path) -> Verdict | None:
-    """None for a damaged history, which can still be packed."""
+    """Checks a run again, and returns its verdict. Returns None for a corrupt history, which can still be packed."""
     try:
         return recheck(folder)
     except (HistoryError, InvalidValue):
@@ -179,4 +197,5 @@ def _verdict(folder: Path) -> Verdict | None:
 
 
 def _outcome(verdict: Verdict | None) -> object:
+    """Returns the parts of a verdict that masking must not change: the overall result and that of each guarantee."""
     return verdict and (verdict.valid, [(result.name, result.valid) for result in verdict.results])

@@ -1,1 +1,1 @@
-"""A run's plan: its schema, its file format, its checks."""
+"""Defines the plan of a run, reads and saves its file, and validates it."""

@@ -1,4 +1,4 @@
-"""The table `[attach]` of a plan: servers that run already, started and configured by somebody else.
+"""The table `[attach]` of a plan: servers that are already running, and that somebody else has configured.
 
 [attach]
 unit = "zookeeper.service"                         # or container = "zk-{host}", or pid_file = "/run/zookeeper.pid"
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats.toml import Problem
 
 
 class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -28,12 +28,12 @@ class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def enabled(self) -> bool:
-        """Whether the plan has such servers."""
+        """True if the run attaches to running servers, which is the case if any key is set."""
         return self != AttachPlan()
 
 
 def attach_problems(attach: AttachPlan) -> list[Problem]:
-    """What is wrong with the table."""
+    """Returns the missing, conflicting and invalid keys in an `[attach]` table."""
     ways = [key for key in ("unit", "container", "pid_file") if getattr(attach, key)]
     if not attach.enabled:
         return []

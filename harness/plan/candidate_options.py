@@ -1,4 +1,4 @@
-"""The system that --store, --candidate and their companions stand for: a temporary system file."""
+"""Turns --store, --candidate and the related options into a temporary system file."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from onethrone.harness import Message, Option, Text, UsageError
-from onethrone.harness.common import files, toml
-from onethrone.harness.plan import originals
+from onethrone.harness.filesystem import files
+from onethrone.harness.formats import toml
+from onethrone.harness.plan import original_system
 from onethrone.harness.plan.options import Options
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble
@@ -21,7 +22,7 @@ KEYWORDS = ("store", "candidate", "lease_time_s", "stores", "pypi", "upload", "p
 
 
 def candidates_of(options: Options) -> CandidateOptions:
-    """Those of the options that describe an election through a lease."""
+    """Extracts the options that describe a lock test, such as --store and --candidate."""
     return CandidateOptions(
         os.fspath(options.get("store") or ""),
         options.get("candidate") or "",
@@ -34,14 +35,14 @@ def candidates_of(options: Options) -> CandidateOptions:
 
 
 def supplies_a_pack(options: Options) -> bool:
-    """Whether `upload` names what a pack left out (`harness.plan.supplies`), and not the files of a candidate."""
+    """Returns True if --upload supplies files that a pack left out, and not the files of a candidate."""
     return bool(options.get("schedule") or options.get("plan")) and not options.get("candidate")
 
 
 def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
-    """The system as `--system` takes it, or "" if none is given; and notices.  Raises UsageError.
+    """Returns the system to test, in the notation of --system ("" if none is given), and notices for the user.
 
-    The file of a candidate exists until `resources` is closed.
+    For --candidate, this writes a temporary system file, which exists until `resources` is closed. Raises UsageError.
     """
     options, named = candidates_of(given), os.fspath(given.get("system") or "")
     if supplies_a_pack(given):
@@ -54,10 +55,10 @@ def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
     document = from_options.document(options, Path.cwd())
     path = resources.enter_context(files.temporary_folder()) / f"{document['name']}.toml"
     path.write_bytes(from_options.to_toml(document))
-    originals.note(_original(options, document, path), path)
+    original_system.write_note(_original(options, document, path), path)
     notices: list[Text] = []
     sent = [*document.get("files", ()), *(entry.get("upload") for entry in document.get("programs", {}).values())]
-    if names := [_shown(Path(name)) for name in sent if name]:
+    if names := [_path_on_hosts(Path(name)) for name in sent if name]:
         notices.append(Message(f"copying {', '.join(names)} to the candidates; add more files with ", Option("upload")))
     if options.lease_s is None:
         lease_s = stores.create(document["store"], Ensemble({})).default_lease_s
@@ -69,24 +70,27 @@ def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
     return str(path), notices
 
 
-def _original(options: CandidateOptions, document: toml.Document, path: Path) -> originals.Original:
-    """It needs only the files that the options name: a fix may well remove a module that those import."""
+def _original(options: CandidateOptions, document: toml.Document, path: Path) -> original_system.Original:
+    """Returns the record of the options and files from which the temporary system file `path` was generated.
+
+    Only the files that the options name count as needed, because a fix may well remove a module that they import.
+    """
     keywords = {key: value for key, value in zip(KEYWORDS, dataclasses.astuple(options), strict=True) if value}
     entries = [*document.get("files", {}).values(), *document.get("programs", {}).values()]
     sent = [*(text for entry in entries for text in entry.values()), notation.file_in(document["store"])]
     names = [os.path.relpath(text) for text in sent if os.path.isabs(text)]
     named = [name for name in names if os.path.basename(name) in str(list(keywords.values()))]
-    return originals.described(path, Path.cwd(), keywords, named or names[:1])
+    return original_system.build_original(path, Path.cwd(), keywords, named or names[:1])
 
 
-def _shown(path: Path) -> str:
-    """Its path on the hosts: relative to this directory, or else only its name."""
+def _path_on_hosts(path: Path) -> str:
+    """Returns the path that an uploaded file has on the hosts: relative to the working directory, or else its name."""
     path = path.absolute()
     return str(path.relative_to(Path.cwd())) if path.is_relative_to(Path.cwd()) else path.name
 
 
 def require_both(options: CandidateOptions) -> None:
-    """Raise UsageError unless there is a store and a candidate."""
+    """Raises UsageError unless both --store and --candidate are given."""
     if not options.store and not options.candidate:
         remedy = Message(
             "Pass both, as in ",
@@ -113,13 +117,13 @@ def require_both(options: CandidateOptions) -> None:
         raise UsageError(Message(Option("candidate"), " needs ", Option("store")), remedy=remedy)
 
 
-def words(options: CandidateOptions) -> list[str]:
-    """The options as they are written on the command line."""
+def command_line_words(options: CandidateOptions) -> list[str]:
+    """Returns the options as command-line arguments, such as `["--store", "etcd"]`."""
     return [word for option in _given(options) for word in (str(Option(option.keyword)), str(option.value))]
 
 
 def _given(options: CandidateOptions) -> list[Option]:
-    """The options that have a value.  Those that a file cannot override come first."""
+    """Returns the options that have a value. Those that cannot be combined with a system file come first."""
     values = [
         ("candidate", options.candidate),
         *(("pypi", package) for package in options.pypi),
@@ -133,7 +137,10 @@ def _given(options: CandidateOptions) -> list[Option]:
 
 
 def _with_overrides(system: str, options: CandidateOptions) -> str:
-    """A file with the settings that --store, --stores and --lease-time stand for.  Raises UsageError."""
+    """Returns `system` with --store, --stores and --lease-time appended as `/SETTING=VALUE`.
+
+    Raises UsageError unless `system` is the system file of a lock test that reads those values from settings.
+    """
     path, first = notation.file_in(system), _given(options)[0].keyword
     if first in ("candidate", "pypi", "upload", "probe") or not (path and registry.is_lease(path)):
         remedy: Text = Message("Pass either a system, or options such as ", EXAMPLE, ".")

@@ -1,7 +1,7 @@
 """Finds everything that would keep a plan from running, before anything is created.
 
-A range of a single number stands in its type (`msgspec.Meta`), and `out_of_range` checks all of them.  What follows
-from several keys, or from the system under test, has a function here.
+The range of a single number is declared in its type (`msgspec.Meta`), and `out_of_range` checks all of them. This
+module has the checks that involve several keys or the system under test.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import msgspec
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import LIMITS
 from onethrone.harness import Message, Option, Text, UsageError, joined
-from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
+from onethrone.harness.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan import attach, custom, latency, left_out, speedup, thresholds
@@ -34,25 +34,30 @@ from onethrone.nemesis.scenarios import SCENARIOS
 Server = TypeVar("Server", str, int)
 
 MIN_PARTICIPANTS = 3
+"""The minimum number of voting servers. Two servers cannot tolerate any failure."""
 MIN_REPLICATED = 2
-"""A primary and one replica are enough, since others decide the failover."""
-"""Two participants tolerate no failure, so there is nothing that a nemesis could leave running."""
+"""A primary and one replica are enough, since a coordinator decides the failover."""
 
 MAX_PATH = 60
-"""Maximum length of the directory and the run's name together on a host, where a longer name is cut.  The injector has
-its Unix socket below them, and the path of a socket may have 107 characters."""
+"""Maximum combined length of the directory and the run's name on a host. A longer name is truncated.
+
+The injector's Unix socket is below that path, and a socket's path is limited to 107 characters.
+"""
 
 _DIRECTORY = re.compile(r"(/[A-Za-z0-9._-]+)+")
 
 
 def check(plan: Plan, where: Path | str) -> Plan:
-    """Refuse a plan that cannot be run, with every reason, one a line; returns the plan.  Raises UsageError."""
-    refuse(where, problems(plan))
+    """Returns the plan if it can be run. Otherwise raises UsageError with all problems, located in the file `where`."""
+    raise_problems(where, problems(plan))
     return plan
 
 
 def _left_out_problems(plan: Plan) -> list[Problem]:
-    """A marker must never be used as a value, as it would be if a pack's system file were named directly."""
+    """Returns a problem if the plan still has markers for the files or secrets that a pack left out.
+
+    That happens if the user names a pack's system file directly.
+    """
     settings = msgspec.structs.astuple(plan.system_settings) if plan.system_settings else ()
     values = [settings, plan.attach.start, plan.hosts.power_command]
     items = left_out.items_in(values, [Path(plan.system)] if notation.is_file(plan.system) else [])
@@ -63,7 +68,7 @@ def _left_out_problems(plan: Plan) -> list[Problem]:
 
 
 def problems(plan: Plan) -> list[Problem]:
-    """Everything that is wrong with a plan."""
+    """Returns everything that is wrong with a plan. This loads the system under test."""
     if incomplete := _left_out_problems(plan):
         return incomplete
     ensemble = plan.ensemble
@@ -112,10 +117,11 @@ def problems(plan: Plan) -> list[Problem]:
 
 
 def _limit_problems(plan: Plan) -> Iterator[Problem]:
-    """A limit that nothing judges must not look as if it had held."""
+    """Yields a problem for each `[limits]` key that is not checked for this system, so it cannot appear to pass."""
     for name in (name for name in LIMITS if getattr(plan.limits, name) is not None):
         with contextlib.suppress(UsageError):  # reported as a problem of the system
-            if not ((profile := system_of(plan).profile()).replication or profile.provisional):
+            profile = system_of(plan).profile()
+            if not (profile.replication or profile.provisional):
                 yield Problem(
                     "limits",
                     name,
@@ -124,7 +130,7 @@ def _limit_problems(plan: Plan) -> Iterator[Problem]:
 
 
 def fewest_members(plan: Plan) -> int:
-    """How many servers with a vote the plan's system needs."""
+    """Returns the minimum number of voting servers for the plan's system: 2 with a primary and replicas, else 3."""
     with contextlib.suppress(UsageError):  # reported as a problem of the system
         if system_of(plan).profile().replication:
             return MIN_REPLICATED
@@ -132,7 +138,7 @@ def fewest_members(plan: Plan) -> int:
 
 
 def _encoding_problems(plan: Plan) -> Iterator[Problem]:
-    """An option may hold bytes that the plan's file cannot."""
+    """Yields a problem if the plan has text that is not valid UTF-8, which an option can contain but TOML cannot."""
     try:
         msgspec.json.encode(plan, enc_hook=str)
     except UnicodeEncodeError as error:
@@ -140,9 +146,9 @@ def _encoding_problems(plan: Plan) -> Iterator[Problem]:
 
 
 def _incompatible_fault_types(plan: Plan) -> Iterator[Text]:
-    """Kinds that cannot be drawn from on hosts.
+    """Yields a message for fault types that conflict with each other, or that lack permission to set host clocks.
 
-    A given schedule may have none of them.  A simulated run can do them all.
+    This applies only to random faults on hosts. A given schedule may not use these types, and the simulator allows all.
     """
     if not plan.nemesis.schedule and not plan.hosts.simulated:
         yield from conflicts(plan.nemesis.faults)
@@ -156,7 +162,10 @@ def _incompatible_fault_types(plan: Plan) -> Iterator[Text]:
 
 
 def _compose_problems(plan: Plan) -> Iterator[Problem]:
-    """The services of a Compose file look each other up by name, and only a lab has a resolver for that."""
+    """Yields a problem if a Compose file is used in a mixed cluster or outside a lab.
+
+    Compose services look each other up by name, and only a lab has a resolver for that.
+    """
     if any(registry.is_compose(notation.name_in(name)) for name in plan.hosts.systems.values()) or (
         plan.hosts.systems and registry.is_compose(plan.system)
     ):
@@ -168,7 +177,7 @@ def _compose_problems(plan: Plan) -> Iterator[Problem]:
 
 
 def _attach_problems(plan: Plan) -> list[Problem]:
-    """What is wrong with servers that run already, and what cannot be asked of them."""
+    """Returns the mistakes in `[attach]`, and the other keys of the plan that cannot be used with running servers."""
     result = attach.attach_problems(plan.attach)
     if plan.attach.enabled:
         if plan.hosts.make or plan.hosts.simulated:
@@ -209,6 +218,7 @@ def _attach_problems(plan: Plan) -> list[Problem]:
 
 
 def _directory_problems(plan: Plan) -> list[Problem]:
+    """Returns problems if `[hosts] directory` is not a simple absolute path, or is too long."""
     result, directory = [], plan.hosts.directory
     if not _DIRECTORY.fullmatch(directory) or ".." in directory:
         result.append(
@@ -230,7 +240,10 @@ def voter_problems(
     weights: Mapping[Server, int],
     fewest: int = MIN_PARTICIPANTS,
 ) -> Iterator[tuple[str, str]]:
-    """What is wrong with who votes: the key that it is about ("" for none), and why.  Servers are hosts, or sids."""
+    """Validates observers, groups, weights and the number of voters, and yields (key, message) for each problem.
+
+    The key is "" if there are fewer than `fewest` voters. Servers may be given as host names or as server IDs.
+    """
     voters = [server for server in servers if server not in observers]
     grouped = [server for group in groups for server in group]
     for key, listed in (("observers", observers), ("groups", grouped), ("weights", weights)):
@@ -257,6 +270,7 @@ def voter_problems(
 
 
 def _server_name(server: str | int) -> str:
+    """Returns a host name unchanged, and "server N" for a server ID."""
     return server if isinstance(server, str) else f"server {server}"
 
 
@@ -264,6 +278,7 @@ def _server_name(server: str | int) -> str:
 
 
 def _settings_problems(plan: Plan) -> list[Problem]:
+    """Returns the problems with the system's own settings: numbers out of range, and whatever the system rejects."""
     settings, at = plan.system_settings, f"system.{plan.system}"
     if settings is None:
         return []
@@ -271,10 +286,12 @@ def _settings_problems(plan: Plan) -> list[Problem]:
     return result + [Problem(at, "", message) for message in settings.problems()]
 
 
-def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    """From the kinds of fault that each host cannot have, those that the run cannot.
+def unsupported_in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    """Returns the fault types that the run cannot inject, each with the reason.
 
-    With a lease, it is enough that the store can have a fault, or the candidates.
+    `impossible` maps each host to its unsupported fault types and their reasons. A type is unsupported for a role if
+    any host in that role lacks it. In a lock test, it is enough that either the lock service or the candidates support
+    it.
     """
     candidates = system.profile().candidates
     by_role: dict[bool, dict[str, str]] = {}
@@ -290,10 +307,15 @@ def in_every_role(system: System, impossible: Mapping[str, Mapping[str, str]]) -
 
 
 def _server_problems(system: System, plan: Plan) -> list[Problem]:
-    """The plan's kinds of fault that the servers cannot have.  Raises UsageError for a broken plug-in."""
+    """Returns a problem for each requested fault type that the servers do not support.
+
+    Also validates the system's description of its servers, and raises UsageError for a broken plug-in.
+    """
     conformance.check_servers(system, all_hosts(plan))
     services.check({host: system.server(host) for host in host_names(plan)}, system.profile().services)
-    refused = in_every_role(system, {host: system.server(host).unsupported_faults for host in host_names(plan)})
+    refused = unsupported_in_every_role(
+        system, {host: system.server(host).unsupported_faults for host in host_names(plan)}
+    )
     return [
         Problem("nemesis", "faults", f"{fault_type}: {refused[fault_type]}")
         for fault_type in plan.nemesis.faults
@@ -302,21 +324,24 @@ def _server_problems(system: System, plan: Plan) -> list[Problem]:
 
 
 def has_changing_members(plan: Plan, system: System) -> bool:
-    """Whether servers can join and leave in a run of this plan."""
+    """Returns True if servers can join and leave the cluster in a run of this plan."""
     return not why_fixed_members(plan, system)
 
 
-def why_fixed_members(plan: Plan, system: System) -> str:
-    """Why no server can join or leave in a run of this plan; empty if they can."""
+def why_fixed_members(plan: Plan, system: System) -> str | None:
+    """Returns the reason why a run of this plan cannot have membership changes, or None if it can."""
     if plan.attach.enabled:
         return MembershipFaultType.not_attached
     if plan.hosts.simulated:
         return "simulated runs do not support membership changes"
-    return next(filter(None, (why_no_membership(system, host) for host in host_names(plan))), "")
+    for host in host_names(plan):
+        if reason := why_no_membership(system, host):
+            return reason
+    return None
 
 
-def why_no_membership(system: System, host: str) -> str:
-    """Why the members cannot be changed through this host's server; empty if they can."""
+def why_no_membership(system: System, host: str) -> str | None:
+    """Returns the reason why this host's server does not support membership changes, or None if it does."""
     profile = system.profile()
     if profile.candidates:
         return "lock tests do not support membership changes"
@@ -325,12 +350,12 @@ def why_no_membership(system: System, host: str) -> str:
             f"{profile.name} elects a leader per group, and membership changes are supported only with a single group"
         )
     if system.server(host).membership:
-        return ""
+        return None
     return f"no membership commands are defined for {profile.name} (see docs/membership.md)"
 
 
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
-    """What this system cannot be or do."""
+    """Returns a problem for each feature that the plan asks for but the system lacks, such as observers."""
     profile, bug = system.profile(), plan.ensemble.bug
     result = [*latency.problems(plan.nemesis, profile), *speedup.problems(plan), *thresholds.problems(plan)]
     if plan.hosts.spares and (why := why_fixed_members(plan, system)):

@@ -1,4 +1,4 @@
-"""Finds custom promises and workloads (docs/custom-checks.md).  A plan names each by a *reference*:
+"""Loads custom guarantees and workloads (docs/custom-checks.md). A plan names each by a *reference*:
 
     no-lost-puts                       an entry point in the group `onethrone.guarantees` or `onethrone.workloads`
     mypackage.checks:no_lost_puts      in a module that is installed, or in the working directory
@@ -6,10 +6,11 @@
 
 The rules:
 
-1.  An object gets a reference too.  While it lives, this process loads that very object.
-2.  Another process can load it only if it has a name in its module.  A lambda or a closure has none, and its reference
-    ends in `#` and a number.
-3.  Loading runs code, so a reference from a run's folder needs trust (`harness.plan.trust`).  An entry point does not.
+1.  A function or class that is passed to the Python API also gets a reference. As long as the object exists, loading
+    that reference in this process returns the same object.
+2.  Another process can load the object only if it has a name in its module. A lambda or a closure has none, and its
+    reference ends in `#` and a number.
+3.  Loading runs code, so a reference from a run's folder needs trust (`harness.plan.trust`). An entry point does not.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from onethrone.checker import catalog, custom
 from onethrone.checker.results import Result
 from onethrone.checker.schema import CLIENT_TIMEOUT_S
 from onethrone.harness import UsageError
-from onethrone.harness.common.toml import did_you_mean
+from onethrone.harness.formats.toml import did_you_mean
 from onethrone.harness.plan import toml_document, trust
 from onethrone.harness.plan.options import DEFAULT_WORKLOAD, NO_WORKLOAD
 from onethrone.harness.plan.schema import Plan
@@ -53,7 +54,7 @@ _import_lock = threading.RLock()
 
 
 def installed(kind: Kind) -> dict[str, str]:
-    """`MODULE:NAME` of each entry point, by its name."""
+    """Maps the name of each installed guarantee or workload (an entry point) to its `MODULE:NAME`."""
     group = f"onethrone.{kind}s"
     old_group = _old_files.old_name(group, _old_names.ENTRY_POINT_GROUPS)
     targets = {entry.name: entry.value for entry in importlib.metadata.entry_points(group=group)}
@@ -66,7 +67,7 @@ def installed(kind: Kind) -> dict[str, str]:
 
 
 def name_of(reference: str) -> str:
-    """The name of a promise in verdicts and reports.
+    """Returns the name under which a custom guarantee appears in verdicts and reports.
 
     >>> name_of("checks.py:no_lost_puts"), name_of("test_a.py:test_b.<locals>.<lambda>#2")
     ('no-lost-puts', 'lambda')
@@ -76,7 +77,10 @@ def name_of(reference: str) -> str:
 
 
 def guarantee_references(guarantees: Iterable[custom.GuaranteeFunction | str]) -> tuple[str, ...]:
-    """The references of promises that you gave as objects or as text.  Raises UsageError if one cannot be loaded."""
+    """Returns the references of guarantees that are given as functions or as text, without duplicates or "none".
+
+    Raises UsageError if a guarantee cannot be loaded, or if its name is already taken.
+    """
     if isinstance(guarantees, str) or not isinstance(guarantees, Iterable):
         guarantees = [guarantees]
     references = tuple(_reference(guarantee, "guarantee") for guarantee in guarantees if guarantee != "none")
@@ -87,7 +91,10 @@ def guarantee_references(guarantees: Iterable[custom.GuaranteeFunction | str]) -
 
 
 def workload_reference(workload: Callable[[], Client] | str | None) -> str | None:
-    """`[workload] client` for a class, a reference, "default", or None (no workload).  Raises UsageError."""
+    """Returns the plan's `[workload] client` for a class or a reference. Raises UsageError.
+
+    None and "none" (no clients) give "none". "default" (the built-in clients) gives None.
+    """
     if workload in (None, NO_WORKLOAD):
         return NO_WORKLOAD
     return None if workload == DEFAULT_WORKLOAD else _reference(workload, "workload")
@@ -99,7 +106,7 @@ def workload_of(
     operations: CustomOperations,
     is_member: Callable[[str], bool] = lambda _: True,
 ) -> CustomWorkload:
-    """The plan's custom workload, not yet started.  Raises UsageError."""
+    """Creates the plan's custom workload without starting it. Raises UsageError."""
     table = plan.workload
     options = WorkloadOptions(
         table.workers, table.rate_per_s, table.deadline_s or CLIENT_TIMEOUT_S, plan.seed, is_member
@@ -108,13 +115,13 @@ def workload_of(
 
 
 def files_of(plan: Plan) -> list[Path]:
-    """The files in which the plan's promises and its workload are defined, unless they are installed."""
+    """Returns the Python files of the plan's custom guarantees and workload, for those that are referenced by path."""
     modules = (reference.rpartition(":")[0] for reference in (*(plan.guarantees or ()), plan.workload.custom_client))
     return [Path(module) for module in modules if module.endswith(".py")]
 
 
 def name_problems(references: Iterable[str]) -> list[str]:
-    """Why these promises cannot be told apart, from each other or from ours."""
+    """Returns a message for each name that two of these guarantees share, or that a built-in guarantee has."""
     names = [name_of(reference) for reference in references]
     problems = []
     for name in dict.fromkeys(names):
@@ -126,10 +133,10 @@ def name_problems(references: Iterable[str]) -> list[str]:
 
 
 def for_search(plan: Plan, guarantee: str) -> Plan:
-    """The plan for many runs that ask whether one promise breaks.  It lacks the other promises that cannot be loaded.
+    """Returns the plan without the custom guarantees that cannot be loaded, for a search that targets `guarantee`.
 
     Raises:
-        UsageError: That promise is one of yours, or the workload is, and it cannot be loaded.
+        UsageError: `guarantee` itself, or the custom workload, cannot be loaded.
     """
     if plan.workload.custom_client:
         load(plan.workload.custom_client, "workload")
@@ -145,7 +152,10 @@ def for_search(plan: Plan, guarantee: str) -> Plan:
 
 
 def load_guarantees(references: Iterable[str]) -> dict[str, custom.GuaranteeFunction | Result]:
-    """The promises by name, for `checker.verdict.check`.  One that cannot be loaded is unknown."""
+    """Loads guarantees, and returns them by name for `checker.verdict.check`.
+
+    A guarantee that cannot be loaded is replaced by an inconclusive result.
+    """
     guarantees: dict[str, custom.GuaranteeFunction | Result] = {}
     for reference in references:
         name = name_of(reference)
@@ -159,9 +169,10 @@ def load_guarantees(references: Iterable[str]) -> dict[str, custom.GuaranteeFunc
 def guarantees_of_run(
     path: Path, given: Iterable[custom.GuaranteeFunction | str] = (), *, trusted: bool = False
 ) -> dict[str, custom.GuaranteeFunction | Result]:
-    """The promises for checking a history again: those that it names, and the given ones.  Raises UsageError.
+    """Loads the custom guarantees for checking a saved run again: those in its history, and the `given` ones.
 
-    A given promise replaces the history's of the same name.  Without trust, a foreign run's are not loaded.
+    A given guarantee replaces the run's guarantee of the same name. Unless `trusted` is set, code that an untrusted run
+    refers to is not loaded, and gets an inconclusive result. Raises UsageError.
     """
     guarantees = load_guarantees(guarantee_references(given))
     for name, reference in run_op.custom_guarantees(path).items():
@@ -176,6 +187,7 @@ def guarantees_of_run(
 
 
 def _sealed_guarantees(folder: Path) -> list[Any]:
+    """Returns the guarantee references in a run's plan.toml, or [] if that is unreadable or needs --trust."""
     file = folder / "plan.toml"
     try:
         document = trust.admit(file, toml_document.read(file, Plan), of_run=True, quiet=True)
@@ -185,7 +197,7 @@ def _sealed_guarantees(folder: Path) -> list[Any]:
 
 
 def load(reference: str, kind: Kind) -> Any:
-    """The function of a promise, or the class of a workload.  Raises UsageError."""
+    """Imports and returns the guarantee function or the workload class that a reference names. Raises UsageError."""
     if (code := _objects.get(reference)) is not None:
         return _checked(code, kind)
     target = reference if ":" in reference else installed(kind).get(reference)
@@ -212,6 +224,7 @@ def load(reference: str, kind: Kind) -> Any:
 
 
 def _checked(code: Any, kind: Kind) -> Any:
+    """Returns `code` if it is a usable guarantee function or workload class, and raises UsageError otherwise."""
     name = getattr(code, "__name__", None) or repr(code)
     if kind == "guarantee" and (inspect.isclass(code) or not callable(code)):
         raise UsageError(f"{name} is not a guarantee; expected a function that takes the ops and yields violations")
@@ -225,10 +238,15 @@ def _checked(code: Any, kind: Kind) -> Any:
 
 
 def _attribute(module: ModuleType | None, name: str) -> Any:
+    """Looks up a dotted name such as `Class.method` in a module. Returns None if it does not exist."""
     return functools.reduce(lambda owner, part: getattr(owner, part, None), name.split("."), module)
 
 
 def _import(name: str, *, may_be_local: bool) -> ModuleType:
+    """Imports a module by its name, or by its path if that ends in `.py`.
+
+    With `may_be_local`, a named module may also come from the working directory.
+    """
     if name.endswith(".py"):
         return _import_file(Path(name).resolve())
     if not all(part.isidentifier() for part in name.split(".")):
@@ -239,7 +257,7 @@ def _import(name: str, *, may_be_local: bool) -> ModuleType:
 
 
 def _import_file(file: Path) -> ModuleType:
-    """Imports a file as pytest would: inside its package, and with the modules beside that."""
+    """Imports a file as pytest would: as part of its package, and with access to the modules next to that package."""
     if not file.is_file():
         raise UsageError("there is no such file")
     for module in list(sys.modules.values()):
@@ -266,6 +284,11 @@ def _import_file(file: Path) -> ModuleType:
 
 
 def _reference(code: Any, kind: Kind) -> str:
+    """Returns the reference to save in a plan for a guarantee or workload, given as an object or as text.
+
+    Text is loaded to validate it, and paths become absolute. An object is remembered, so that `load` returns it in this
+    process. Raises UsageError.
+    """
     if isinstance(code, str):
         reference = toml_document.absolute_reference(code, Path.cwd())
         loaded = load(reference, kind)
@@ -287,19 +310,23 @@ def _reference(code: Any, kind: Kind) -> str:
 
 
 def _file_of(module: ModuleType | None) -> Path | None:
+    """Returns the resolved path of a module's `.py` file, or None if it has none."""
     file = getattr(module, "__file__", None)
     return Path(file).resolve() if file and file.endswith(".py") else None
 
 
 def _location(module: ModuleType | None) -> str:
-    """The name of an installed module, and the path of any other."""
+    """Returns the module part of a reference: the name of an installed module, or the file path of any other."""
     file = _file_of(module)
     is_installed = file is None or file.is_relative_to(Path(sysconfig.get_path("purelib")).resolve())
     return getattr(module, "__name__", "__main__") if is_installed else str(file)
 
 
 def _is_importable(module: ModuleType | None) -> bool:
-    """A script is importable only if it has a guard.  Without one, importing it would start its run again."""
+    """Returns True if another process can safely import the module.
+
+    The main script needs a `__main__` guard, because importing it would otherwise start its run again.
+    """
     if module is None or module.__name__ != "__main__":
         return module is not None
     file = _file_of(module)

@@ -1,4 +1,4 @@
-"""Reads and saves the file of a run's plan.  A bad file is refused with all of its problems at once."""
+"""Reads and saves a run's plan file. All problems in an invalid file are reported at once."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Any
 
 import msgspec
 
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import KeyPath, Problem
-from onethrone.harness.plan import checks, originals, supplies, toml_document, trust
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import KeyPath, Problem
+from onethrone.harness.plan import checks, original_system, supplies, toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
@@ -24,13 +24,13 @@ _VOTERS = ("observers", "groups", "weights")
 
 
 def read(path: Path) -> Plan:
-    """Read a plan as data, whoever wrote it: nothing is imported or executed.  Raises UsageError.
+    """Reads a plan as plain data, so it is safe for untrusted runs: nothing is imported or executed. Raises UsageError.
 
     The result is only for display.  To run a plan, use `load`.
     """
     problems: list[Problem] = []
     plan = toml_document.decode(toml_document.read(path, Plan), Plan, problems, as_data=True)
-    toml.refuse(path, problems)
+    toml.raise_problems(path, problems)
     return _with_paths(plan, path)
 
 
@@ -43,10 +43,10 @@ def load(
     resumed: Path | None = None,
     supplied: Supplies = NO_SUPPLIES,
 ) -> Plan:
-    """Read a plan to run it, and import its plug-in.  Raises UsageError; see `trust.admit` for the arguments.
+    """Reads a plan in order to run it, and imports its plug-in. Raises UsageError. See `trust.admit` for the arguments.
 
-    A plan of which every key could be read is not checked yet (`harness.plan.checks`): options of the command line may
-    still change it.  The plan of a pack is completed with what is `supplied`.
+    If every key can be decoded, the plan is returned without validation (`harness.plan.checks`), because command-line
+    options may still change it. The files and secrets that a pack left out are taken from `supplied`.
     """
     problems: list[Problem] = []
     parsed = toml_document.read(path, Plan)
@@ -54,30 +54,30 @@ def load(
     admitted = supplies.completed_plan(admitted, path.parent, supplied)
     plan = toml_document.decode(admitted, Plan, problems)
     if problems:
-        others = independent(problems, checks.problems(plan))
-        toml.refuse(
+        others = independent_problems(problems, checks.problems(plan))
+        toml.raise_problems(
             path, [*problems, *(problem for problem in others if "hosts" in admitted or problem.key_path != ("hosts",))]
         )
     return _with_paths(plan, path)
 
 
 def _with_paths(plan: Plan, path: Path) -> Plan:
-    """A relative schedule or SSH config is relative to the plan's own folder."""
+    """Returns the plan with absolute paths for its schedule and SSH config, resolved from the plan file's folder."""
     here = path.resolve().parent
 
-    def beside(value: str) -> str:
+    def absolute(value: str) -> str:
         return str(here / value) if value else ""
 
     return plan.replace(
-        hosts=msgspec.structs.replace(plan.hosts, ssh_config=beside(plan.hosts.ssh_config)),
-        nemesis=msgspec.structs.replace(plan.nemesis, schedule=beside(plan.nemesis.schedule)),
+        hosts=msgspec.structs.replace(plan.hosts, ssh_config=absolute(plan.hosts.ssh_config)),
+        nemesis=msgspec.structs.replace(plan.nemesis, schedule=absolute(plan.nemesis.schedule)),
     )
 
 
 def save(plan: Plan, path: Path) -> None:
-    """Write a plan.  A file that describes its system is copied beside it, so that their folder is all that it needs.
+    """Writes a plan, and copies its system file next to it, so that the folder is self-contained.
 
-    The plan counts as this user's own from now on (`trust.write`).  Raises OSError.
+    The plan is sealed, so it is trusted for this user from now on (`trust.write`). Raises OSError.
     """
     if plan.system.endswith(notation.FILES):
         copy = path.parent / Path(plan.system).name
@@ -94,11 +94,11 @@ def save(plan: Plan, path: Path) -> None:
     trust.write(path, plan.to_toml())
 
 
-def own_copy(system: str, settings: SystemSettings | None, folder: Path) -> str:
-    """Copy a lease's file or a Compose system into a folder, and return the copy.  Any other system stays.
+def copy_system(system: str, settings: SystemSettings | None, folder: Path) -> str:
+    """Copies a lock test's or a Compose system's files into `folder`, and returns the path of the new system file.
 
-    The file of `--candidate` is gone when the command ends, and you may edit a candidate while it is being tested.
-    Raises OSError.
+    Any other system is returned unchanged. The copy is needed because the system file for `--candidate` is temporary,
+    and because the user may edit a candidate while it is being tested. Raises OSError.
     """
     if not (registry.is_lease(system) or registry.is_compose(system)):
         return system
@@ -107,19 +107,20 @@ def own_copy(system: str, settings: SystemSettings | None, folder: Path) -> str:
     values = msgspec.structs.asdict(settings or registry.load(system).Settings())
     _copy(Path(system), copy, values)
     if compose := schema.compose_file_of(Path(system), values):
-        compose_file.hand_down(compose_file.read(compose))
+        compose_file.export_secrets(compose_file.read(compose))
     return str(copy)
 
 
 def _copy(system: Path, target: Path, settings: dict[str, Any]) -> None:
+    """Copies a system file and the files that it names to `target`, and records where the original is."""
     system_file.copy(system, target, settings)
-    originals.note(originals.of(system, settings), target)
+    original_system.write_note(original_system.find_original(system, settings), target)
 
 
-def independent(unreadable: Iterable[Problem], others: Iterable[Problem]) -> Iterator[Problem]:
-    """Those of the `others` that do not merely follow from keys that could not be read.
+def independent_problems(unreadable: Iterable[Problem], others: Iterable[Problem]) -> Iterator[Problem]:
+    """Yields the problems in `others` that are not just a consequence of the `unreadable` keys.
 
-    Such a key counts as not given, so a check may miss it: without a readable `[hosts] names` there are no hosts.
+    A key that cannot be decoded keeps its default. For example, an invalid `[hosts] names` would also cause "no hosts".
     """
     bad_keys = [problem.key_path for problem in unreadable]
     for problem in others:
@@ -128,15 +129,15 @@ def independent(unreadable: Iterable[Problem], others: Iterable[Problem]) -> Ite
 
 
 def _may_follow_from(key_path: KeyPath, key: KeyPath) -> bool:
-    """Whether a problem at this key path may come from this key alone."""
+    """Returns True if a problem at `key_path` may be caused only by the failure to decode `key`."""
     if key_path and key_path[0].startswith(f"{toml_document.TARGETS} ") and key_path[:1] == key[:1]:
         key_path, key = key_path[1:], key[1:]
     if key_path == key:
         return True
-    of_hosts = key[:1] == ("hosts",)
-    of_voters = key[:1] == ("ensemble",) and key[-1] in ("ensemble", *_VOTERS)
+    is_hosts_key = key[:1] == ("hosts",)
+    is_voters_key = key[:1] == ("ensemble",) and key[-1] in ("ensemble", *_VOTERS)
     if key_path == ("hosts",):
-        return of_hosts
+        return is_hosts_key
     if not key_path or (key_path[:1] == ("ensemble",) and key_path[-1] in _VOTERS):
-        return of_hosts or of_voters
+        return is_hosts_key or is_voters_key
     return key_path == ("ensemble", "bug") and key == ("system",)

@@ -1,4 +1,4 @@
-"""The schedule of a run, drawn from its seed: on hosts and in the simulator it is drawn in the same way."""
+"""Generates a run's fault schedule from its seed, in the same way for hosts and for the simulator."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from onethrone.nemesis.fault_types.backends import POWER
 from onethrone.nemesis.fault_types.dns import ANSWERS
 from onethrone.nemesis.faults import DefaultUse, default_fault_types
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.schedule_cursor import timed
 from onethrone.nemesis.script import SETTLE_S, Context, Primary
-from onethrone.nemesis.timeline import timed
 
 
 def context(run: Mapping[str, Any], timing: Timing, fault_types: Collection[str]) -> Context:
-    """What a storm of these kinds knows of a run whose op `run` has this value."""
+    """Returns the facts about the cluster that the schedule generator needs. `run` is the value of the `run` op."""
     run_op = msgspec.convert(run, schema.RunOp)
     coordinators, replication = run_op.coordinators, run_op.replication
     are_members = not run_op.ensemble.keys().isdisjoint(coordinators)
@@ -46,7 +46,10 @@ def generate(
     chosen_fault_types: Collection[str] = (),
     isolate_leader: bool | None = None,
 ) -> Schedule:
-    """The schedule for a run whose op `run` has this value. See `nemesis.generator.generate`. Raises ScheduleError."""
+    """Generates a random schedule of `duration_s` seconds. `run` is the value of the history's `run` op.
+
+    See `nemesis.generator.generate` for the other arguments. Raises ScheduleError.
+    """
     run_op = msgspec.convert(run, schema.RunOp)
     tolerated = run_op.quorums().tolerated_failures()
     if run_op.groups is not None:
@@ -65,16 +68,17 @@ def generate(
 
 
 def allowances_s(run: schema.RunOp) -> dict[str, float]:
-    """By answer, how long a wrong name may outlast its fault in this run."""
+    """Maps each kind of faulty DNS answer to the seconds for which its effect may outlast the fault in this run."""
     lookups = [msgspec.convert({"answer": answer}, schema.Lookups) for answer in ANSWERS]
-    return {each.answer: allowance_ns(each, run.lookup_times) / 1e9 for each in lookups}
+    return {lookup.answer: allowance_ns(lookup, run.lookup_times) / 1e9 for lookup in lookups}
 
 
 def usual_fault_types(profile: Profile, has_spares: bool = False, capabilities: Collection[str] = ()) -> list[str]:
-    """The kinds that are drawn on hosts against this system if none are asked for.
+    """Returns the fault types to inject into this system on hosts if the user chooses none.
 
-    Hosts that can really lose their power would, and take minutes to boot.  The user has to ask for that.
-    Likewise for wrong names beside a primary: its deciders look names up too, and no bound allows for that.
+    Power cuts are left out if the hosts can really be powered off, because they would take minutes to boot. DNS faults
+    are left out for a primary with replicas, because its coordinators also look up names and no deadline allows for
+    that.
     """
     if profile.lease:
         return default_fault_types(DefaultUse.STORES | DefaultUse.CANDIDATES)
@@ -89,15 +93,18 @@ def usual_fault_types(profile: Profile, has_spares: bool = False, capabilities: 
 
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:
-    """How long a recovery phase may take: a third longer than the claimed bounds, or it could prove nothing.
+    """Returns the seconds to reserve for a recovery phase: a third more than the deadlines, so that a miss can show.
 
-    A fast run sets aside time only for its fast bounds.  If it misses one, it takes longer.
+    A run with shortened timeouts reserves time only for its shortened deadlines, and takes longer if it misses one.
     """
     return round(longest_clock_ns(msgspec.convert(run, schema.RunOp).at_fast_deadlines()) / 1e9, 3)
 
 
-def by_times(schedule: Schedule, where: str) -> Schedule:
-    """The schedule for `--repeat times`.  Raises UsageError if no run has recorded how long its conditions took."""
+def with_recorded_times(schedule: Schedule, where: str) -> Schedule:
+    """Returns the schedule for `--repeat times`, with recorded times in place of its waits for recovery.
+
+    Raises UsageError if the schedule has such waits but no recorded times.
+    """
     if not schedule.waited_s and any(fault.after or fault.until for fault in schedule.faults):
         raise UsageError(
             "this schedule waits for recovery, but has no recorded wait times to repeat",
@@ -108,7 +115,7 @@ def by_times(schedule: Schedule, where: str) -> Schedule:
 
 
 def check_events(schedule: Schedule, events: Collection[str], where: str) -> None:
-    """Whether the system has every event that a fault waits for.  Raises UsageError."""
+    """Raises UsageError if a fault is triggered by an event that is not among the system's `events`."""
     for fault in schedule.faults:
         if fault.when is not None and synonyms.resolve(fault.when.event, events) not in events:
             raise UsageError(

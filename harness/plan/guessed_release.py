@@ -1,4 +1,4 @@
-"""The release that repeats an incident: the one in its logs if that can be fetched, and otherwise the nearest."""
+"""Picks the release for reproducing an incident: the one in its logs if that is available, or else the nearest."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ from onethrone.harness.systems.interface import Versioned
 from onethrone.harness.systems.packages.program_cache import version_key
 
 
-def available(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[Text]]:
-    """The plan of an imported folder with a release that exists, and a notice if it changed.  Other plans stay."""
+def with_available_release(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[Text]]:
+    """Returns an imported incident's plan with a release that can be downloaded, and a warning if that changed it.
+
+    Any other plan is returned unchanged, without warnings.
+    """
     wanted = getattr(plan.system_settings, "version", "")
     folder = plan_file.parent if plan_file else None
     if not (wanted and folder and (folder / GUESS_NAME).is_file() and (folder / "incident.json").is_file()):
@@ -35,7 +38,9 @@ def available(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[Text]]:
 
 
 def nearest(wanted: str, releases: list[str]) -> str:
-    """The closest release of the same minor version, preferably an older one, which lacks the same fixes; or "".
+    """Returns the closest release with the same minor version, or "" if there is none.
+
+    An older release is preferred, because it lacks the same fixes.
 
     >>> nearest("3.4.23", ["3.3.15", "3.4.15", "3.4.16", "3.4.30"]), nearest("3.5.9", ["3.4.16"])
     ('3.4.16', '')

@@ -1,4 +1,4 @@
-"""The table `[hosts]` of a plan: where the servers run, and how it is turned into a spec of hosts and back.
+"""The table `[hosts]` of a plan: where the servers run. Converts the table to a `HostSpec` and back.
 
 [hosts]
 make = "lab:5"                                     # made for the run, as `--hosts lab:5`
@@ -27,7 +27,7 @@ import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
@@ -69,7 +69,7 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def address_problems(network: str, addresses: Mapping[str, str], names: Collection[str]) -> Iterator[Problem]:
-    """What is wrong with the keys `network` and `addresses` for hosts of these names."""
+    """Yields the problems in `[hosts] network` and `addresses`: invalid addresses, and hosts not in `names`."""
     try:
         if network:
             ipaddress.ip_network(network, strict=False)
@@ -85,7 +85,7 @@ def address_problems(network: str, addresses: Mapping[str, str], names: Collecti
 
 
 def host_spec(hosts: HostsPlan) -> HostSpec:
-    """The hosts that a plan asks for.  Raises UsageError."""
+    """Converts `[hosts]` to a `HostSpec`. Raises UsageError unless exactly one of make, names and simulated is set."""
     ways = [hosts.make != "", hosts.simulated != 0, hosts.names != ()].count(True)
     if ways != 1:
         message = "no hosts were given" if ways == 0 else "only one of make, names and simulated can be set"
@@ -101,8 +101,11 @@ def host_spec(hosts: HostsPlan) -> HostSpec:
     return registry.parse(provisioned, ssh_config) if provisioned else registry.existing(hosts.names, ssh_config)
 
 
-def on_hosts(hosts: HostsPlan, spec: HostSpec) -> HostsPlan:
-    """The same plan, with the hosts of `spec`.  Hosts that are made get their addresses from who makes them."""
+def with_host_spec(hosts: HostsPlan, spec: HostSpec) -> HostsPlan:
+    """Returns the `[hosts]` table changed to use the hosts of `spec`, without settings that applied to other hosts.
+
+    Hosts that Onethrone creates get their addresses from their provisioner.
+    """
     return msgspec.structs.replace(
         hosts,
         network="" if spec.provisioned else hosts.network,
@@ -119,7 +122,7 @@ def on_hosts(hosts: HostsPlan, spec: HostSpec) -> HostsPlan:
 
 
 def names_of(hosts: HostsPlan) -> tuple[str, ...]:
-    """The hosts of the members at the start, in the order of the servers' ids.  Raises UsageError."""
+    """Returns the hosts of the initial members, without spares, in the order of the server IDs. Raises UsageError."""
     if HOSTS_MAX < hosts.simulated <= SIMULATED_MAX:  # the plan of a simulated run, whose servers need no hosts
         return tuple(f"n{number}" for number in range(1, hosts.simulated + 1))
     names = spec_with_spares(hosts).names
@@ -127,12 +130,15 @@ def names_of(hosts: HostsPlan) -> tuple[str, ...]:
 
 
 def spares_of(hosts: HostsPlan) -> tuple[str, ...]:
-    """The spare hosts, whose ids follow those of the members.  Raises UsageError."""
+    """Returns the spare hosts, whose server IDs follow those of the members. Raises UsageError."""
     return spec_with_spares(hosts).names[-hosts.spares :] if hosts.spares else ()
 
 
 def spec_with_spares(hosts: HostsPlan) -> HostSpec:
-    """The hosts of the members and the spare ones.  Raises UsageError."""
+    """Returns the `HostSpec` for the members and the spares together. Raises UsageError.
+
+    Spares are added to hosts that Onethrone creates. With existing hosts, the last ones are the spares.
+    """
     spec = host_spec(hosts)
     if not hosts.spares or (not spec.provisioned and hosts.spares < len(spec.names)):
         return spec

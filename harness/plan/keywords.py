@@ -1,4 +1,4 @@
-"""Checks the keywords of a call of the Python API."""
+"""Validates the keyword arguments of a call to the Python API."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from os import PathLike
 from typing import Any, Literal, get_args, get_origin
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.common.toml import did_you_mean
+from onethrone.harness.formats.toml import did_you_mean
 from onethrone.harness.plan.options import Declaration, declarations
 
 _NOUNS: dict[object, str] = {
@@ -26,19 +26,20 @@ _NOUNS: dict[object, str] = {
 
 
 def check_keywords(values: Mapping[str, object], keywords: type) -> None:
-    """Raise UsageError, a line for each problem, unless the values fit the TypedDict `keywords`.  None always fits."""
+    """Raises UsageError, with a line per problem, unless the values match the TypedDict `keywords`. None is allowed."""
     hints = declarations(keywords)
     problems = [problem for key, value in values.items() if (problem := _problem(key, value, hints))]
     if problems:
         raise UsageError("\n".join(problems))
 
 
-def _problem(key: str, value: Any, hints: Mapping[str, Declaration]) -> str:
+def _problem(key: str, value: Any, hints: Mapping[str, Declaration]) -> str | None:
+    """Returns an error message if the keyword is unknown or its value is invalid, and otherwise None."""
     if key not in hints:
         renamed = next((name for name in hints if str(Option(name)) == f"--{key.replace('_', '-')}"), key)
         return f"unknown keyword {key!r}{did_you_mean(renamed, hints)}"
     if value is None:
-        return ""
+        return None
     hint, least, most, _ = hints[key]
     if not _fits(value, hint):
         return f"{key}: must be {_describe(hint)}, not {value!r:.100}"
@@ -46,10 +47,11 @@ def _problem(key: str, value: Any, hints: Mapping[str, Declaration]) -> str:
         return f"{key}: the value is empty; omit it, or pass None"
     if least is not None and not least <= value <= most:
         return f"{key}: must be from {least:.10g} to {most:.10g}, not {value!r:.100}"
-    return ""
+    return None
 
 
 def _fits(value: object, hint: Any) -> bool:
+    """Returns True if the value has the type `hint`. An int is accepted as a float, but a bool is not a number."""
     origin, arguments = get_origin(hint) or hint, get_args(hint)
     if origin in (types.UnionType, typing.Union):
         return any(_fits(value, argument) for argument in arguments)
@@ -63,6 +65,7 @@ def _fits(value: object, hint: Any) -> bool:
 
 
 def _describe(hint: Any) -> str:
+    """Describes a type for an error message, such as "a string or a path"."""
     origin, arguments = get_origin(hint) or hint, get_args(hint)
     if origin in (types.UnionType, typing.Union):
         return " or ".join(map(_describe, arguments))

@@ -1,13 +1,13 @@
-"""A latency for the whole run, as between regions: `latency_s` and `jitter_s` under `[nemesis]`.
+"""Adds network latency for the whole run, as between regions: `latency_s` and `jitter_s` under `[nemesis]`.
 
-The model.  Every packet between two hosts is late, from before the first server starts until the last has stopped.
-Hosts apply it as a `delay` of every link.  But it is no fault of the history: it is the network in which the system has
-to keep its promises.  The rules:
+Every packet between two hosts is delayed, from before the first server starts until the last has stopped. Hosts apply
+this as a `delay` fault on every link. But the history does not record it as a fault: it is the normal network, in
+which the system must meet its guarantees. The rules:
 
-1.  It excuses nothing.  Each bound that the system states grows as it would by a small fault of this size.
-2.  It must leave the system's failure detector room, or no election could be expected to end.
+1.  The latency never explains a violation. Instead, the system's deadlines grow as they would for a minor fault.
+2.  It must stay well below the system's failure detection timeout, or no election could be expected to finish.
 
-Example: with 50 ms of latency and 10 ms of jitter, a bound of 9 s becomes 10.2 s.
+Example: with 50 ms of latency and 10 ms of jitter, a deadline of 9 s becomes 10.2 s.
 """
 
 from __future__ import annotations
@@ -16,30 +16,30 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from onethrone.checker.facts.sizes import TRIPS
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.systems.interface import Profile
 from onethrone.nemesis.fault_types.delay import Delay
-from onethrone.nemesis.faults import Fault, ResolvedFault, resolve
+from onethrone.nemesis.faults import FaultSpec, ResolvedFault, resolve
 from onethrone.nemesis.targets import ClusterView
 
 FAULT_TYPE = Delay.name
 FAULT_ID = "_latency_of_the_run"
 SHARE_MAX = 0.25
-"""The greatest latency, with its jitter, as a share of the time of failure detection: a round trip takes half of it."""
+"""The maximum latency plus jitter, as a fraction of the failure detection time. A round trip then takes half."""
 
 
 def as_fault(plan: NemesisPlan, hosts: Sequence[str]) -> ResolvedFault | None:
-    """What the hosts have to do; None if the plan has no latency."""
+    """Returns the `delay` fault that applies the plan's latency to all links, or None if the plan has no latency."""
     if not plan.latency_s:
         return None
     return resolve(
-        Fault(FAULT_ID, FAULT_TYPE, 0.0, shape="shatter", params=_params(plan)), ClusterView(tuple(hosts)), 0
+        FaultSpec(FAULT_ID, FAULT_TYPE, 0.0, shape="shatter", params=_params(plan)), ClusterView(tuple(hosts)), 0
     )
 
 
 def problems(plan: NemesisPlan, profile: Profile) -> Iterator[Problem]:
-    """Why a run of this system cannot have the plan's latency."""
+    """Yields the reasons why the plan's latency and jitter cannot be used with this system."""
     if (plan.jitter_s or 0) > (plan.latency_s or 0):
         yield Problem("nemesis", "jitter_s", "must not be greater than latency_s")
     if plan.latency_s and plan.never:
@@ -57,7 +57,10 @@ def problems(plan: NemesisPlan, profile: Profile) -> Iterator[Problem]:
 
 
 def with_latency(run: dict[str, Any], plan: NemesisPlan, own_deadlines: Collection[str]) -> dict[str, Any]:
-    """The value of the op `run`, with the latency and the bounds that it leaves.  `own_deadlines` stay as they are."""
+    """Returns the value of the `run` op with the latency recorded, and with deadlines and timeouts extended for it.
+
+    The deadlines named in `own_deadlines` were set by the user, and are not extended.
+    """
     if not plan.latency_s:
         return run
     added_s = TRIPS * _longest_s(plan)
@@ -77,8 +80,10 @@ def with_latency(run: dict[str, Any], plan: NemesisPlan, own_deadlines: Collecti
 
 
 def _longest_s(plan: NemesisPlan) -> float:
+    """Returns the longest delay of a packet in seconds: latency plus jitter."""
     return (plan.latency_s or 0.0) + (plan.jitter_s or 0.0)
 
 
 def _params(plan: NemesisPlan) -> dict[str, float]:
+    """Returns the plan's latency and jitter as parameters of the `delay` fault, in milliseconds."""
     return {"delay_ms": round((plan.latency_s or 0) * 1000, 3), "jitter_ms": round((plan.jitter_s or 0) * 1000, 3)}

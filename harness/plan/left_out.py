@@ -1,12 +1,12 @@
-"""The markers that stand in a pack for the files and secrets that `onethrone pack` left out.
+"""The markers that replace the files and secrets that `onethrone pack` left out of a pack.
 
-The model.  A run's *inputs* are what is needed to repeat it: the plan, the copy of the system file with its files, and
+A run's *inputs* are what is needed to repeat it: the plan, the copy of the system file with its files, and
 the generated test.  In a pack, an input has a marker wherever something is missing:
 
     settings.password = "<left-out secret password>"
     programs.node_modules.upload = "<left-out file node_modules>"
 
-So a pack needs no list of what it lacks, and nothing in it points at the sender's disk.  `harness.pack` writes the
+So a pack needs no list of what is missing, and nothing in it points at the sender's disk.  `harness.pack` writes the
 markers, and `harness.plan.supplies` replaces them.  A plan that still has one is refused (`harness.plan.checks`).
 
 >>> items_in({"start": "thingd --pass <left-out secret pass>"})
@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.toml_system import sources
 
@@ -31,17 +31,18 @@ FILE, SECRET, NUMBER = "file", "secret", "number"
 """The kinds of item.  FILE includes folders, and NUMBER is a secret setting that is not a string."""
 MARKER = re.compile(r'<left-out (file(?= )|(?:secret|number)(?= [a-z0-9_]+>)) ([^<>"\\\x00-\x1f]{1,300})>')
 DEPTH_MAX = 12
-"""No input of ours is nested deeper, but a hostile one may be."""
+"""The nesting depth at which searches stop. Our own inputs are never deeper, but a hostile one may be."""
 
 
 class Item(NamedTuple):
-    """Something that was left out.  The name of a file is a relative path, and may contain `{version}`."""
+    """A file or secret that was left out of a pack. A file's name is a relative path, and may contain `{version}`."""
 
     kind: str
     name: str
 
     @property
     def marker(self) -> str:
+        """The text that takes this item's place in a pack, such as `<left-out secret password>`."""
         return f"<left-out {self.kind} {self.name}>"
 
     @property
@@ -51,15 +52,17 @@ class Item(NamedTuple):
 
     @property
     def how_to_set(self) -> str:
+        """Advice for the receiver on how to supply this secret."""
         return f"add --set {self.name}=VALUE, or set {self.variable} in the environment"
 
     @property
     def how_to_upload(self) -> str:
+        """Advice for the receiver on how to supply this file."""
         return f"add --upload {shlex.quote(f'PATH/TO/{self.name}')}"
 
 
 def map_texts(value: Any, change: Callable[[str], Any], depth: int = 0) -> Any:
-    """A copy of TOML or JSON data, with each string changed.  Keys stay as they are."""
+    """Returns a copy of TOML or JSON data with `change` applied to each string value. Keys are unchanged."""
     if isinstance(value, str):
         return change(value)
     if isinstance(value, dict) and depth < DEPTH_MAX:
@@ -70,7 +73,7 @@ def map_texts(value: Any, change: Callable[[str], Any], depth: int = 0) -> Any:
 
 
 def items_in(value: Any, systems: Iterable[Path] = ()) -> list[Item]:
-    """The items whose markers are in this data, or in these system files and their copied files."""
+    """Returns the items whose markers appear in `value`, or in these system files and their copied files."""
     texts: list[str] = []
     map_texts(value, texts.append)
     texts += [sources.text_of(path) for system in systems for path in files_of(system)]
@@ -78,14 +81,14 @@ def items_in(value: Any, systems: Iterable[Path] = ()) -> list[Item]:
 
 
 def systems_of(plan: dict[str, Any]) -> list[Path]:
-    """The system file that the document of a plan names, if any.  The document may be invalid."""
+    """Returns the system files that a plan's document names, usually one or none. The document may be invalid."""
     system = plan.get("system")
     names = list(system) if isinstance(system, dict) else [system]
     return [Path(file) for name in names if isinstance(name, str) and (file := notation.file_in(name))]
 
 
 def files_of(system: Path) -> list[Path]:
-    """A system file, and the regular files that a run has copied for it.  Links are not followed."""
+    """Returns a system file and the regular files that a run copied for it. Symlinks are skipped."""
     paths, folder = [system], sources.folder_of(system)
     if sources.has_copies(system) and not os.path.islink(folder):
         with contextlib.suppress(OSError):  # whoever uses the system reports what cannot be read

@@ -8,7 +8,7 @@ An option is one entry of `Options`.  Everything else follows from it:
     the flag       the name with dashes and without `_s`: --heal-after (`harness.Option`, `harness.cli.options`)
     type, range    the annotation, which flags and keywords are both checked against (`harness.plan.keywords`)
     the key        the option replaces this key of the plan, so it is saved with the run (`harness.runs.options`)
-    trust          a text under that key is unsafe in a foreign plan, unless the flag says what is data (`trust`)
+    trust          a string under that key is unsafe in an untrusted plan, unless it matches `Flag.data` (`trust`)
 
 Every command imports this module, so it imports little.
 """
@@ -30,7 +30,7 @@ from onethrone.nemesis import SEED_MAX
 DAY_S = 86_400.0
 WEEK_S = 7 * DAY_S
 START_S = 60.0
-"""The least time that each step of a boot gets by default."""
+"""The minimum default timeout for each step of starting the cluster."""
 MAX_WORKERS = 16
 MAX_RATE_PER_S = 1000.0
 
@@ -82,14 +82,14 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def boot_limit_s(self) -> float | None:
-        """The user's timeout for a boot, under either name; None if there is none."""
+        """The user's start timeout in seconds, from `start_timeout_s` or its old name, or None if it is not set."""
         if self.start_timeout_s or self.start_s == START_S:  # version 0.5 wrote its default into every plan
             return self.start_timeout_s
         return self.start_s
 
     @property
     def request_s(self) -> float:
-        """The timeout of each request that prepares a host.  A machine on which servers boot slowly is slow at that."""
+        """The timeout in seconds for each request that prepares a host. It grows with the user's start timeout."""
         return max(START_S, self.boot_limit_s or 0.0)
 
 
@@ -103,7 +103,7 @@ class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     schedule: str = ""
     """A schedule file to run instead of random faults."""
     repeat: Repeat = "conditions"
-    """Where a repeated schedule waits for recovery: wait for it again, or reuse the recorded "times"."""
+    """How to repeat a saved schedule: "conditions" waits for recovery again, and "times" reuses the recorded waits."""
     scenarios: tuple[str, ...] | None = None
     """The scenarios to pick from (`nemesis.scenarios`). Default: all."""
     max_down: MaxDown | None = None
@@ -136,12 +136,12 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def custom_client(self) -> str:
-        """The reference of your class; empty if there is none."""
+        """The reference to the user's client class, or "" if the run uses the built-in clients or none."""
         return "" if self.client in (NO_WORKLOAD, DEFAULT_WORKLOAD) else self.client or ""
 
     @property
     def is_default(self) -> bool:
-        """Whether the system's own clients run."""
+        """True if the run uses the system's built-in clients."""
         return self.client != NO_WORKLOAD and not self.custom_client
 
 
@@ -181,13 +181,13 @@ HOSTS_HELP = (
 
 @dataclass(frozen=True)
 class Flag:
-    """What an option needs beside its name and its type.
+    """The description of an option, apart from its name and type.
 
     Attributes:
-        help: An imperative, then the default.
-        metavar: What stands for its value in the help.  Default: N for a number, or NAME.
-        key: The key of the plan that it replaces, with dots.  Empty: none, or `harness.runs.options` has a rule for it.
-        data: A regular expression for the texts under that key that are plain data.  Empty: none are.
+        help: The help text: an imperative sentence, then the default.
+        metavar: The placeholder for its value in the help. Default: N for a number, or NAME.
+        key: The dotted plan key that it overrides. Empty if there is none, or if `harness.runs.options` handles it.
+        data: A regex for the strings under that key that are safe in an untrusted plan. Empty if none are.
     """
 
     help: str
@@ -494,11 +494,12 @@ class Declaration(NamedTuple):
 
 
 def declarations(keywords: type) -> dict[str, Declaration]:
-    """By name, the keywords of a TypedDict such as `Options`."""
+    """Maps each keyword of a TypedDict such as `Options` to its type, range and `Flag`."""
     return {name: _declaration(hint) for name, hint in get_type_hints(keywords, include_extras=True).items()}
 
 
 def _declaration(hint: Any) -> Declaration:
+    """Splits an `Annotated` type into its type, range and `Flag`. Raises TypeError for a number without a range."""
     type_, *notes = get_args(hint) if get_origin(hint) is Annotated else [hint]
     meta = next((note for note in notes if isinstance(note, Meta)), Meta())
     if type_ in (int, float) and (meta.ge is None or meta.le is None):

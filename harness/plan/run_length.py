@@ -1,6 +1,6 @@
 """Refuses a default run that a timeout would stretch to hours, and names that timeout.
 
-The model.  A run's default length and its deadlines follow from the system's timeouts.  A system is *too slow* if that
+A run's default length and its deadlines follow from the system's timeouts.  A system is *too slow* if that
 length, or a single wait for recovery, exceeds `DEFAULT_MAX_S`.  Usually somebody has mixed up two units.
 
 The rules:
@@ -25,7 +25,7 @@ import msgspec
 
 from onethrone.checker.watch import PAST_DEADLINE
 from onethrone.harness import Message, Option, Text, UsageError
-from onethrone.harness.common import durations
+from onethrone.harness.formats import durations
 from onethrone.harness.plan.options import WEEK_S
 from onethrone.harness.plan.schema import Plan, own_settings, system_of, time_limit_s
 from onethrone.harness.systems import timeouts
@@ -38,9 +38,9 @@ DEFAULT_MAX_S = 3600.0
 SAVING_MIN = 0.1
 """A setting is a cause only if halving it saves at least this share of the time."""
 LONG_S = 120.0
-"""From this length on, a time that is written out counts as a cause (rule 3)."""
+"""A time in a system file or plug-in is reported as a cause if it is at least this long."""
 DERIVED_TIMEOUTS = 4
-"""A bound of up to this many timeouts is a default, or follows from the timeout.  It is not a cause of its own."""
+"""A deadline of up to this many timeouts is a default or follows from the timeout, so it is not a separate cause."""
 
 
 class _Times(NamedTuple):
@@ -51,16 +51,17 @@ class _Times(NamedTuple):
 
     @property
     def longest_s(self) -> float:
+        """The longer of the two times."""
         return max(self.run_s, self.wait_s)
 
 
 def is_too_slow(plan: Plan, system: System) -> bool:
-    """Whether a run of this system needs an explicit length."""
+    """Returns True if a default run, or a single wait for recovery, could take more than an hour."""
     return _times(plan, system).longest_s > DEFAULT_MAX_S
 
 
 def explanation(plan: Plan, system: System) -> str:
-    """Says what would take too long, and which timeout is the cause.  Only for a system that `is_too_slow`."""
+    """Returns a sentence on what would take too long and which timeout causes it. The system must be `is_too_slow`."""
     times = _times(plan, system)
     if times.run_s > DEFAULT_MAX_S:
         effect = f"a default run would last {durations.text(times.run_s)}"
@@ -88,14 +89,15 @@ def refuse_if_too_slow(plan: Plan, system: System, way_out: Text = "") -> None:
 
 
 def warnings(plan: Plan, system: System) -> list[str]:
-    """What to tell a user who has set the length for a system that is too slow."""
+    """Returns a warning that the run may take hours if the system is too slow, and otherwise an empty list."""
     if not is_too_slow(plan, system):
         return []
     return [f"warning: this may take hours: {explanation(plan, system)}"]
 
 
 def _times(plan: Plan, system: System) -> _Times:
-    # The user's own bound replaces the system's.  A longer one is a choice, and not the result of a timeout.
+    """Returns the default length of a run and its longest wait for recovery, ignoring the plan's time limit."""
+    # The user's deadline replaces the system's. A longer one is ignored here, since no timeout caused it.
     own_s = {"convergence": plan.deadlines.convergence_s, "stepping-down": plan.deadlines.stepping_down_s}
     deadlines_s = [
         min(deadline_s, own_s.get(name) or deadline_s) for name, deadline_s in _deadlines_s(system.profile()).items()
@@ -106,7 +108,7 @@ def _times(plan: Plan, system: System) -> _Times:
 
 
 def _deadlines_s(profile: Profile) -> dict[str, float]:
-    """The bounds that a run waits for, by promise.  It waits for convergence even if that is not claimed."""
+    """Maps each guarantee that a run waits for to its deadline. Includes convergence even if it is not enforced."""
     return {
         spec.guarantee: spec.deadline_s
         for spec in profile.guarantees
@@ -115,7 +117,7 @@ def _deadlines_s(profile: Profile) -> dict[str, float]:
 
 
 def _slow_settings(plan: Plan, system: System) -> list[str]:
-    """The settings that make the system slow, each with its value (rule 2)."""
+    """Finds the settings that make the run long by halving each in turn, and describes them with their values."""
     now_s = _times(plan, system).longest_s
     savings_s: dict[str, float] = {}
     for setting in _numeric_settings(plan, system):
@@ -131,6 +133,7 @@ def _slow_settings(plan: Plan, system: System) -> list[str]:
 
 
 def _numeric_settings(plan: Plan, system: System) -> Iterator[NumericSetting]:
+    """Yields each numeric setting of the system, with a function that creates the system with another value for it."""
     if isinstance(system, HasOtherSettings):
         yield from system.other_settings()
     if plan.attach.enabled:  # the servers' own settings have replaced the plan's
@@ -145,7 +148,7 @@ def _numeric_settings(plan: Plan, system: System) -> Iterator[NumericSetting]:
 
 
 def _long_times(profile: Profile) -> list[str]:
-    """The long times in a profile, each with its value, named by its key in a system file (rule 3)."""
+    """Describes the long timeouts and deadlines in a profile, each as "KEY is DURATION" with its system file key."""
     timeout_s = profile.timing.detect_s
     times_s = {"[lease] duration_s" if profile.lease else "detect_s": timeout_s}
     for guarantee, deadline_s in _deadlines_s(profile).items():

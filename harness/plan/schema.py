@@ -57,8 +57,10 @@ from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.targets import ClusterView
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
-"""The least default length of a fast run: in seconds, and in times of failure detection.  Making its lab and judging it
-are then a small part of it, and it has no room for a long fault, during which nobody is elected."""
+"""The minimum default length of a run with shortened timeouts, in seconds and in failure detection times.
+
+This is long enough that creating the lab and checking the run add little, and too short for a long fault, during which
+no elections would be tested."""
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -88,41 +90,46 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     limits: LimitsPlan = LimitsPlan()
 
     def replace(self, **changes: Any) -> Plan:
+        """Returns a copy of the plan with these fields changed."""
         return msgspec.structs.replace(self, **changes)
 
     def with_key(self, key: str, value: object) -> Plan:
-        """The plan with another value for a key such as "seed" or "nemesis.faults"."""
+        """Returns a copy of the plan with another value for a key such as "seed" or "nemesis.faults"."""
         table, _, name = key.rpartition(".")
         changes = {table: msgspec.structs.replace(getattr(self, table), **{name: value})} if table else {name: value}
         return self.replace(**changes)
 
     def limited(self, limits: Limits) -> Plan:
-        """The plan with these limits on top of its own: it can only become stricter."""
+        """Returns the plan with these safety limits combined with its own. The result is never less strict."""
         both = Limits(self.nemesis.max_down, self.nemesis.never).combined(limits)
         return self.with_key("nemesis.max_down", both.max_down).with_key("nemesis.never", both.never)
 
     def to_toml(self) -> str:
+        """Returns the plan as TOML text, including default values."""
         return toml_document.dumps(self)
 
 
 def host_names(plan: Plan) -> tuple[str, ...]:
-    """The hosts of the members at the start, in the order of their sids: the first is server 1.  Raises UsageError."""
+    """Returns the hosts of the initial members, in the order of their server IDs (from 1). Raises UsageError."""
     names, members = names_of(plan.hosts), registry.member_hosts(plan.system)
     return members if len(members) == len(names) and not plan.hosts.names else names
 
 
 def all_hosts(plan: Plan) -> tuple[str, ...]:
-    """Those of `host_names`, and then the spare hosts.  Raises UsageError."""
+    """Returns the hosts of the initial members, followed by the spare hosts. Raises UsageError."""
     return host_names(plan) + spares_of(plan.hosts)
 
 
 def system_name(plan: Plan) -> str:
-    """The name of the system under test, or of all of them.  Raises UsageError."""
+    """Returns the name of the system under test, or a combined name for a mixed cluster. Raises UsageError."""
     return mixed.name(plan.hosts.systems.get(name, plan.system) for name in host_names(plan))
 
 
 def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble:
-    """Who takes part; without `nodes`, as it is known before there are hosts, which may have names."""
+    """Returns the plan's cluster: its servers and their roles.
+
+    Without `nodes`, the servers have no addresses yet, as before the hosts are created.
+    """
     if nodes is None:
         nodes = {name: Node(name, sid, name=name_of(name)) for sid, name in enumerate(all_hosts(plan), 1)}
     ensemble, spares = plan.ensemble, spares_of(plan.hosts)
@@ -138,34 +145,34 @@ def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble
 
 
 def own_settings(plan: Plan) -> SystemSettings:
-    """The system's settings as the user has them.  Raises UsageError if there is no such system."""
+    """Returns the system's settings before any speedup or lowered thresholds. Raises UsageError."""
     return plan.system_settings or registry.load(plan.system).Settings()
 
 
 def low_thresholds(plan: Plan) -> dict[str, int]:
-    """The settings that the plan's `low_thresholds` changes, with their new values."""
+    """Maps the settings that --low-thresholds changes to their new values. Empty if the plan does not use it."""
     return thresholds.lowered(own_settings(plan)) if plan.nemesis.low_thresholds else {}
 
 
 def settings_of(plan: Plan) -> SystemSettings:
-    """The settings that the servers get: the user's own, with the plan's speedup and its low thresholds."""
+    """Returns the settings that the servers get: the user's, with the plan's speedup and low thresholds applied."""
     return msgspec.structs.replace(timeouts.divided(own_settings(plan), plan.time.speedup), **low_thresholds(plan))
 
 
 def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
-    """The system under test, for this ensemble (by default the plan's).  Raises UsageError where there is none."""
+    """Creates the system under test for this cluster, by default the plan's. Raises UsageError if that fails."""
     return mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble or ensemble_of(plan))
 
 
 def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
-    """The events that can trigger a fault, with their lines on the first host.  All hosts have the same names."""
+    """Maps each event that can trigger a fault to its log lines on the first host. All hosts have the same events."""
     return system.server(host_names(plan)[0]).events
 
 
 def hosts_of_services(plan: Plan) -> dict[str, str]:
-    """The host of each service, and of each member of a Compose file, by its name.  Raises UsageError.
+    """Maps the name of each supporting service, and of each member in a Compose file, to its host. Raises UsageError.
 
-    A member also has its position, such as n1, and each alias that means nothing else.
+    A member can also be found by its position, such as n1, and by any alias that no other member has.
     """
     system = system_of(plan)
     members = host_names(plan) if registry.is_compose(plan.system) else ()
@@ -177,18 +184,16 @@ def hosts_of_services(plan: Plan) -> dict[str, str]:
 
 
 def service_hosts(plan: Plan, system: System) -> dict[str, str]:
-    """The host of each of the system's services, by its name.  An attached run starts none."""
+    """Maps the name of each of the system's supporting services to its host. Empty with `[attach]`."""
     services = () if plan.attach.enabled else system.profile().services
-    return {one.startup.name: host_of(one.startup.name) for one in services}
+    return {service.startup.name: host_of(service.startup.name) for service in services}
 
 
 def roles_of(plan: Plan, system: System) -> ClusterView:
-    """The hosts of a run with their roles, before anybody leads.  Spares are among its `servers`."""
+    """Returns the run's hosts by role, as a view without a leader. Its `servers` include the spares."""
     profile, servers, services = system.profile(), all_hosts(plan), service_hosts(plan, system)
-    names, hosts = (
-        profile.replication.coordinators if profile.replication else (),
-        {one: one for one in servers} | services,
-    )
+    names = profile.replication.coordinators if profile.replication else ()
+    hosts = {server: server for server in servers} | services
     return ClusterView(
         servers,
         candidates=tuple(profile.candidates),
@@ -198,7 +203,7 @@ def roles_of(plan: Plan, system: System) -> ClusterView:
 
 
 def usual_hosts(system: str, settings: SystemSettings | None) -> int:
-    """The number of hosts for a store and its candidates, or for a Compose file's members.  Otherwise 0.
+    """Returns the default number of hosts for a lock test or a Compose file, and 0 for any other system.
 
     Raises UsageError.
     """
@@ -209,18 +214,18 @@ def usual_hosts(system: str, settings: SystemSettings | None) -> int:
 
 
 def replica_sizes(system: str, settings: SystemSettings | None) -> tuple[int, ...]:
-    """The usual numbers of servers for a primary with its replicas; none if the servers vote.  Raises UsageError."""
+    """Returns the default cluster sizes for a primary with replicas, or () if the servers vote. Raises UsageError."""
     plan = Plan(system=system, system_settings=settings, hosts=HostsPlan(make="lab:3"))
     return (3, 2) if system_of(plan).profile().replication else ()
 
 
 def time_limit_s(plan: Plan, system: System) -> float:
-    """The length of a drawn schedule: the plan's, or else the system's default."""
+    """Returns the length of a generated schedule in seconds: the plan's time limit, or else the system's default."""
     if plan.time.limit_s:
         return plan.time.limit_s
     profile = system.profile()
-    if profile.replication:  # its bound allows for rare retries, and can be far longer than any usual failover
-        return generator.primary_s(profile.timing.detect_s)
-    if plan.time.speedup == 1 or profile.lease:  # whose default counts in leases
+    if profile.replication:  # its deadline allows for rare retries, and can be far longer than any usual failover
+        return generator.default_primary_limit_s(profile.timing.detect_s)
+    if plan.time.speedup == 1 or profile.lease:  # a lock test's default already scales with the lease
         return profile.timing.run_s
     return max(FAST_RUN_S, 10.0 * math.ceil(FAST_RUN_DETECTIONS * profile.timing.detect_s / 10))

@@ -1,4 +1,4 @@
-"""A system's settings as KEY=VALUE, the form that `--set` takes and `bisect --install` reads."""
+"""Applies a system's settings in the form KEY=VALUE, which `--set` takes and `bisect --install` reads."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness import Message, Option, Text, UsageError, joined
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.compose import variables
@@ -19,8 +19,12 @@ OPTION = Option("settings")
 
 
 def with_settings(plan: Plan, changes: Iterable[str], option: Text = OPTION) -> Plan:
-    """The plan with these settings of its system, each KEY=VALUE; a value is TOML, or a text without its quotes."""
-    if (changes := list(changes)) and registry.is_compose(plan.system):
+    """Returns the plan with these KEY=VALUE changes to its system's settings. A value is TOML or an unquoted string.
+
+    Raises UsageError, which names `option`, for an unknown key or an invalid value.
+    """
+    changes = list(changes)
+    if changes and registry.is_compose(plan.system):
         changes = variables.without_variables(Path(plan.system), changes)
     settings: type[SystemSettings] = registry.load(plan.system).Settings
     try:

@@ -1,17 +1,17 @@
-"""A fast run: `speedup` under `[time]`, which divides the system's timeouts (`harness.systems.timeouts`).
+"""Runs with shortened timeouts: `speedup` under `[time]` divides the system's timeouts (`harness.systems.timeouts`).
 
-The model.  A plan keeps the user's own settings, and the speedup beside them.  `system_of` divides them, so whatever
-repeats a plan repeats its speed.  The times of a schedule belong to the speed of the plan that it came with.
+A plan stores the user's own settings and the speedup separately. `system_of` applies the speedup, so repeating a plan
+also repeats its speed. The times in a schedule refer to the speed of the plan that it came with.
 
 The rules:
 
-1.  TCP's back-off, a disk and the start of a process do not scale.  So the bound of `convergence` gets an allowance.
-2.  At another speed, a schedule is stretched as much as the system's time of failure detection.  That may be less than
-    the speedup: the election timeout of NATS is no setting.
-3.  Clients give up sooner, but never in less than a second.  They keep their rate, because the CPU is what is scarce.
+1.  TCP's backoff, disks and process startup do not get faster. So the failover deadline gets an allowance.
+2.  At another speed, a schedule is scaled by as much as the system's failure detection time. That may be less than the
+    speedup: for example, the election timeout of NATS is not configurable.
+3.  Clients time out sooner, but never in less than a second. They keep their rate, because CPU time is what is scarce.
 
-Example: with `--speedup 10`, etcd's election timeout is 100 ms.  Its bound of 11 s becomes 2 s, plus 2.7 s of
-allowance.  `--speedup 1` on that run's folder turns a pause of 0.3 s into one of 3 s.
+Example: with `--speedup 10`, etcd's election timeout is 100 ms. Its deadline of 11 s becomes 2 s, plus an allowance of
+2.7 s. Repeating that run with `--speedup 1` turns a pause of 0.3 s into 3 s.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from onethrone.checker.schema import CLIENT_TIMEOUT_S
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan.options import WEEK_S
 from onethrone.harness.plan.schema import Plan, own_settings, settings_of, system_of
 from onethrone.harness.systems import registry, timeouts
@@ -28,17 +28,17 @@ from onethrone.nemesis.schedule import Schedule
 
 KEY = "time.speedup"
 ALLOWANCE_S = 3.0
-"""The most that a speedup adds to a bound.  After a cut of 3 s, TCP stays silent for up to 3.2 s more."""
+"""The most that is added to a shortened deadline. After a 3 s partition, TCP stays silent for up to 3.2 s more."""
 CLIENT_TIMEOUT_MIN_S = 1.0
 
 
 def fastest(plan: Plan) -> float:
-    """The greatest speedup that the plan's system allows; 1 if it allows none."""
+    """Returns the highest speedup that the plan's system allows, which is 1 if its timeouts cannot be shortened."""
     return 1.0 if plan.attach.enabled else timeouts.fastest(own_settings(plan))
 
 
 def why_no_faster(plan: Plan) -> str:
-    """What limits `fastest`."""
+    """Returns the reason why the speedup cannot be higher than `fastest(plan)`."""
     settings = own_settings(plan)
     if plan.attach.enabled:
         return "[attach] cannot reconfigure running servers"
@@ -51,7 +51,7 @@ def why_no_faster(plan: Plan) -> str:
 
 
 def problems(plan: Plan) -> Iterator[Problem]:
-    """Why a run of this system cannot have the plan's speedup."""
+    """Yields the reasons why the plan's speedup cannot be used with its system."""
     if plan.time.speedup == 1:
         return
     if plan.time.speedup > (most := fastest(plan)):
@@ -62,14 +62,14 @@ def problems(plan: Plan) -> Iterator[Problem]:
 
 
 def changes(plan: Plan) -> str:
-    """The settings that the speedup changes, such as "election_ms 100 instead of 1000"."""
+    """Describes the settings that the speedup changes, such as "election_ms 100 instead of 1000"."""
     own, fast = own_settings(plan), settings_of(plan)
     names = timeouts.shortest_values(own)
     return ", ".join(f"{name} {getattr(fast, name):g} instead of {getattr(own, name):g}" for name in names)
 
 
 def at_speed(plan: Plan, speedup: float) -> Plan:
-    """The plan with another speedup.  A slower run gets a longer time limit.  For its schedule, use `stretched`."""
+    """Returns the plan with another speedup. Slowing down extends the time limit. For a schedule, use `stretched`."""
     other = plan.with_key(KEY, speedup)
     if not plan.time.limit_s or speedup >= plan.time.speedup:
         return other
@@ -77,23 +77,28 @@ def at_speed(plan: Plan, speedup: float) -> Plan:
 
 
 def stretched(schedule: Schedule, plan: Plan, speedup: float) -> Schedule:
-    """A schedule of this plan, for a run with another speedup (rule 2).  Raises UsageError."""
+    """Returns the plan's schedule for another speedup, with times scaled like failure detection. Raises UsageError."""
     return schedule.stretched(_stretch(plan, speedup))
 
 
 def _stretch(plan: Plan, speedup: float) -> float:
-    old, new = (system_of(each).profile().timing.detect_s for each in (plan, plan.with_key(KEY, speedup)))
-    return new / old
+    """Returns the factor by which the failure detection time changes if `speedup` replaces the plan's speedup."""
+    old_s = system_of(plan).profile().timing.detect_s
+    new_s = system_of(plan.with_key(KEY, speedup)).profile().timing.detect_s
+    return new_s / old_s
 
 
 def client_timeout_s(plan: Plan) -> float:
-    """How long a client waits for an answer (rule 3)."""
+    """Returns the clients' request timeout: the plan's, or the default, which a speedup shortens to 1 s at least."""
     usual_s = CLIENT_TIMEOUT_S if plan.time.speedup == 1 else round(CLIENT_TIMEOUT_S / _stretch(plan, 1.0), 3)
     return plan.workload.deadline_s or max(CLIENT_TIMEOUT_MIN_S, usual_s)
 
 
 def with_allowance(run: dict[str, Any], plan: Plan) -> dict[str, Any]:
-    """The value of the op `run`, with the allowance of rule 1.  A bound that the plan states stays as it is."""
+    """Returns the value of the `run` op with its failover deadline extended for delays that a speedup cannot shorten.
+
+    The allowance never extends the deadline beyond that at normal speed. A deadline that the user has set is unchanged.
+    """
     if plan.time.speedup == 1 or plan.deadlines.convergence_s:
         return run
     deadline_s = run["bounds"]["convergence_s"]

@@ -4,7 +4,7 @@
 
 The rules:
 
-1.  A file comes from `--upload`, which names the file or a folder that contains it.  Otherwise it is looked for beside
+1.  A file comes from `--upload`, which names the file or a folder that contains it.  Otherwise it is looked for next to
     the pack, unless it may be private: a pack chooses the names, and could ask for the receiver's own `.env`.
 2.  A secret comes from `--set`, or from the variable `ONETHRONE_SECRET_NAME`.
 3.  One error names everything that is missing.
@@ -25,10 +25,11 @@ from typing import Any, NamedTuple
 import tomli_w
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.common import files, provenance, toml
-from onethrone.harness.common.embedding import notify
+from onethrone.harness.filesystem import files, provenance
+from onethrone.harness.formats import toml
 from onethrone.harness.plan import left_out
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, Item
+from onethrone.harness.process.embedding import notify
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.compose import copies, mounts
 from onethrone.harness.systems.compose import file as compose_file
@@ -41,12 +42,12 @@ _VERSION = "{version}"
 
 
 class Supplies(NamedTuple):
-    """What the options of a command offer.
+    """The options with which the receiver of a pack supplies its left-out files and secrets.
 
     Attributes:
         uploads: The values of `--upload`, each PATH or NAME=PATH.
         settings: The values of `--set`, each NAME=VALUE.
-        is_test: They come from pytest, which spells its options differently.
+        is_test: True if the values come from pytest, whose options have other names in error messages.
     """
 
     uploads: Sequence[str] = ()
@@ -55,7 +56,9 @@ class Supplies(NamedTuple):
 
     @classmethod
     def of(cls, options: Mapping[str, Any], settings: Sequence[str] | None = None) -> Supplies:
-        """Those among the options of a run.  The uploads of a `candidate` are its own."""
+        """Extracts the supplies from a run's options. With --candidate, uploads belong to the candidate and are
+        ignored.
+        """
         paths = () if options.get("candidate") else options.get("upload") or ()
         return cls([os.fspath(path) for path in paths], options.get("settings", ()) if settings is None else settings)
 
@@ -64,19 +67,22 @@ NO_SUPPLIES = Supplies()
 
 
 def completed_plan(document: dict[str, Any], folder: Path, supplies: Supplies) -> dict[str, Any]:
-    """The document of a plan in this folder, with the supplies in place of its markers.  Raises UsageError."""
+    """Returns the document of a plan in `folder`, with supplied files and secrets in place of its markers.
+
+    Raises UsageError if something is missing.
+    """
     systems, system = left_out.systems_of(document), document.get("system")
     if isinstance(system, dict):
         replaced = {change.partition("=")[0] for change in supplies.settings}
-        document = document | {"system": {name: _without(table, replaced) for name, table in system.items()}}
+        document = document | {"system": {name: _without_replaced(table, replaced) for name, table in system.items()}}
     document, moved = _completed(document, systems, folder, supplies)
     if moved and isinstance(system, dict):
         document["system"] = {_with_moved(name, moved): table for name, table in document["system"].items()}
     return document
 
 
-def _without(settings: Any, replaced: set[str]) -> Any:
-    """A setting that `--set` replaces as a whole no longer needs the secrets in it."""
+def _without_replaced(settings: Any, replaced: set[str]) -> Any:
+    """Drops each setting that `--set` replaces as a whole, so that the secrets inside it are no longer needed."""
     if not isinstance(settings, dict):
         return settings
     kept = dict(settings)
@@ -87,7 +93,10 @@ def _without(settings: Any, replaced: set[str]) -> Any:
 
 
 def completed_test(options: dict[str, Any], folder: Path, upload: Sequence[str]) -> dict[str, Any]:
-    """The options of a test in this folder, with the supplies in place of their markers.  Raises UsageError."""
+    """Returns the options of a generated test in `folder`, with supplied files and secrets in place of their markers.
+
+    Raises UsageError if something is missing.
+    """
     marked = {key: value for key, value in options.items() if key in ("system", "settings", "guarantees", "workload")}
     systems = [Path(name) for name in notation.files_in(str(options.get("system") or ""))]
     if not left_out.items_in(marked, systems):
@@ -96,13 +105,13 @@ def completed_test(options: dict[str, Any], folder: Path, upload: Sequence[str])
 
 
 def other_settings(changes: Sequence[str], plan: dict[str, Any], own: Sequence[str]) -> list[str]:
-    """The values of `--set` without those that only supply a secret of this plan.  `own` are the system's settings."""
+    """Returns the `--set` values except those that only supply a left-out secret. `own` names the system's settings."""
     secrets = {item.name for item in left_out.items_in(plan, left_out.systems_of(plan)) if item.kind != FILE}
     return [change for change in changes if change.partition("=")[0] not in secrets - set(own)]
 
 
 def refuse_other_settings(changes: Sequence[str], plan_file: Path) -> None:
-    """Raise UsageError unless each value of `--set` supplies a secret, for commands that change no settings."""
+    """Raises UsageError unless each `--set` value supplies a left-out secret. For commands that change no settings."""
     if not changes:
         return
     plan = toml.read(plan_file) if plan_file.is_file() else {}
@@ -119,11 +128,11 @@ def refuse_other_settings(changes: Sequence[str], plan_file: Path) -> None:
 
 
 def describe(item: Item, folder: Path) -> str:
-    """Where an item of the pack in this folder would come from, for the list that precedes `--trust`."""
+    """Says where a left-out item of the pack in `folder` would come from, for the user to review before `--trust`."""
     if item.kind != FILE:
         return f"the secret {item.name}, from --set or {item.variable}"
-    path = _beside(folder) / item.name
-    if _is_safe_beside(item, folder):
+    path = _folder_around_pack(folder) / item.name
+    if _is_usable_without_upload(item, folder):
         return (
             f"{item.name}: {os.path.realpath(path)} FROM THIS MACHINE will be used, unless --upload names another file"
         )
@@ -136,24 +145,29 @@ def describe(item: Item, folder: Path) -> str:
 def _completed(
     data: dict[str, Any], systems: list[Path], folder: Path, supplies: Supplies
 ) -> tuple[dict[str, Any], dict[str, str]]:
-    """The data without markers, and the path of each completed system file by that of its original."""
+    """Fills in the markers in `data` and in the system files. Raises UsageError if an item is not supplied.
+
+    Returns the completed data, and a mapping from the path of each incomplete system file to its completed copy.
+    """
     items = left_out.items_in(data, systems)
     values = _files(items, folder, supplies) | _secrets(items, supplies)
     if missing := [item for item in items if item not in values]:
-        raise _incomplete(missing, systems, folder, supplies)
+        raise _missing_items_error(missing, systems, folder, supplies)
     if not items:
         return data, {}
-    moved = {str(one): str(_completed_system(one, values)) for one in systems if left_out.items_in(None, [one])}
+    moved = {str(path): str(_completed_system(path, values)) for path in systems if left_out.items_in(None, [path])}
     return left_out.map_texts(data, lambda text: _filled(_with_moved(text, moved), values)), moved
 
 
 def _with_moved(text: str, moved: Mapping[str, str]) -> str:
+    """Returns the text with each old path in `moved` replaced by its new path."""
     for old, new in moved.items():
         text = text.replace(old, new)
     return text
 
 
 def _secrets(items: list[Item], supplies: Supplies) -> dict[Item, str]:
+    """Maps each secret item that `--set` or the environment supplies to its value. Raises UsageError."""
     given = {name: value for name, _, value in (change.partition("=") for change in supplies.settings)}
     values = {}
     for item in items:
@@ -167,21 +181,26 @@ def _secrets(items: list[Item], supplies: Supplies) -> dict[Item, str]:
 
 
 def _files(items: list[Item], folder: Path, supplies: Supplies) -> dict[Item, str]:
-    """The absolute path of each file that is supplied (rule 1)."""
+    """Maps each file item to its absolute path, if `--upload` supplies it or it can be taken from next to the pack.
+
+    Prints a notice for each file that is used.
+    """
     wanted = [item for item in items if item.kind == FILE]
     found: dict[Item, Path] = {}
     for upload in supplies.uploads:
         found |= _supplied_by(upload, wanted)
     for item in wanted:
-        if item not in found and _is_safe_beside(item, folder):
-            found[item] = _beside(folder) / item.name
+        if item not in found and _is_usable_without_upload(item, folder):
+            found[item] = _folder_around_pack(folder) / item.name
     for item, path in found.items():
         notify(f"the pack left out {item.name}; using {path}")
     return {item: str(path) for item, path in found.items()}
 
 
 def _supplied_by(upload: str, wanted: list[Item]) -> dict[Item, Path]:
-    """The items that one value of `--upload` stands for.  Raises UsageError if there are none."""
+    """Maps the `wanted` items that one value of `--upload` supplies to their paths. Raises UsageError if there are
+    none.
+    """
     name, _, other = upload.partition("=")
     named = [item for item in wanted if item.name == name and other]
     path = Path(os.path.abspath(os.path.expanduser(other if named else upload)))
@@ -203,7 +222,11 @@ def _supplied_by(upload: str, wanted: list[Item]) -> dict[Item, Path]:
 
 
 def _with_same_name(path: Path, wanted: list[Item]) -> dict[Item, Path]:
-    """The item whose name ends most like this path.  n1/server.key and n2/server.key differ only in their folders."""
+    """Returns `{item: path}` for the item whose name shares the longest ending with `path`, or an empty dict.
+
+    Whole path components are compared, since n1/server.key and n2/server.key differ only in their folders. Raises
+    UsageError if several items match equally well.
+    """
     shared = {item: _shared_ending(path, item.name) for item in wanted}
     longest = max(map(len, shared.values()), default=0)
     best = [item for item, parts in shared.items() if parts and len(parts) == longest]
@@ -218,7 +241,7 @@ def _with_same_name(path: Path, wanted: list[Item]) -> dict[Item, Path]:
 
 
 def _shared_ending(path: Path, name: str) -> list[str]:
-    """The last parts of an item's name that the path has too.  `{version}` stands for any release."""
+    """Returns the trailing components of an item's `name` that match `path`. `{version}` matches any release."""
     shared: list[str] = []
     for own, part in zip(reversed(path.parts[1:]), reversed(name.split("/")), strict=False):
         if not re.fullmatch(re.escape(part).replace(re.escape(_VERSION), r"v?\d[\w.+-]*"), own):
@@ -228,9 +251,14 @@ def _shared_ending(path: Path, name: str) -> list[str]:
 
 
 def _inside(folder: Path, wanted: list[Item]) -> dict[Item, Path]:
-    """The items in a folder that the user names.  A home folder holds too much to count as a choice."""
+    """Maps the `wanted` items that exist in `folder` to their paths.
+
+    Finds nothing in a home or system folder, which contains too much to count as the user's deliberate choice.
+    """
     found = {}
-    for item in () if mounts.refusal(str(folder)) else wanted:
+    if mounts.why_forbidden(str(folder)):
+        return {}
+    for item in wanted:
         paths = [folder / item.name, folder.parent / item.name] if sources.is_below(item.name) else []
         for path in paths:
             if _exists(path) and Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder)):
@@ -238,42 +266,45 @@ def _inside(folder: Path, wanted: list[Item]) -> dict[Item, Path]:
     return found
 
 
-def _beside(folder: Path) -> Path:
-    """The folder in which a pack lies.  `folder` is the unpacked pack, or the folder of its test."""
+def _folder_around_pack(folder: Path) -> Path:
+    """Returns the folder that contains the pack. `folder` is the unpacked pack, or the folder of its test."""
     folder = Path(os.path.abspath(folder))
     is_test = not provenance.is_run(folder) and provenance.is_run(folder.parent)
     return folder.parent.parent if is_test else folder.parent
 
 
 def _releases(path: Path) -> list[Path]:
-    """The paths that exist for this one, which may contain `{version}`."""
+    """Returns the existing paths that match `path`, in which `{version}` stands for any release."""
     if _VERSION in str(path):
         return [Path(str(path).replace(_VERSION, version)) for version in uploads.list_releases(str(path))]
     return [path] if os.path.exists(path) else []
 
 
 def _exists(path: Path) -> bool:
+    """Returns True if the path exists, for at least one release if it contains `{version}`."""
     return bool(_releases(path))
 
 
-def _is_safe_beside(item: Item, folder: Path) -> bool:
-    """Whether the item lies beside the pack, and may be used without being named (rule 1)."""
-    paths = _releases(_beside(folder) / item.name) if sources.is_below(item.name) else []
+def _is_usable_without_upload(item: Item, folder: Path) -> bool:
+    """Returns True if the item's file is next to the pack and does not look private, so it can be used unasked."""
+    paths = _releases(_folder_around_pack(folder) / item.name) if sources.is_below(item.name) else []
     return bool(paths) and not needs_upload(item) and not any(map(_may_be_private, paths))
 
 
 def needs_upload(item: Item) -> bool:
-    """Whether a file's name alone keeps it from being taken from beside the pack."""
+    """Returns True if a file's name looks secret, so that it must be supplied explicitly with `--upload`."""
     return any(map(sources.has_secret_name, PurePosixPath(item.name).parts))
 
 
 def _may_be_private(path: Path) -> bool:
+    """Returns True if the path is a home or system folder, or is, contains or links to a file that looks secret."""
     real = Path(os.path.realpath(path))
     is_linked_to_secret = real.name != path.name and sources.has_secret_name(real.name)
-    return bool(mounts.refusal(str(path))) or is_linked_to_secret or any(sources.secret_files(real))
+    return bool(mounts.why_forbidden(str(path))) or is_linked_to_secret or any(sources.secret_files(real))
 
 
-def _incomplete(missing: list[Item], systems: list[Path], folder: Path, supplies: Supplies) -> UsageError:
+def _missing_items_error(missing: list[Item], systems: list[Path], folder: Path, supplies: Supplies) -> UsageError:
+    """Returns the error that lists all missing items and Compose variables, and how to supply each."""
     lines = [f"  {item.name}: {_remedy(item, folder, supplies)}" for item in missing]
     lines += [f"  {name}: set this environment variable for the Compose file" for name in _variables(systems)]
     return UsageError(
@@ -282,17 +313,19 @@ def _incomplete(missing: list[Item], systems: list[Path], folder: Path, supplies
 
 
 def _remedy(item: Item, folder: Path, supplies: Supplies) -> str:
+    """Returns advice on how to supply one missing item, for the command line or for pytest."""
     if item.kind != FILE:
         return f"set {item.variable} in the environment" if supplies.is_test else item.how_to_set
-    path, upload = _beside(folder) / item.name, item.how_to_upload
+    path, upload = _folder_around_pack(folder) / item.name, item.how_to_upload
     if supplies.is_test:
         upload = upload.replace("--upload ", "--onethrone-upload=")
     if _exists(path):
         return f"{upload} ({path} may be private, so it is used only if you name it)"
-    return upload if needs_upload(item) else f"put it in {_beside(folder)}, or {upload}"
+    return upload if needs_upload(item) else f"put it in {_folder_around_pack(folder)}, or {upload}"
 
 
 def _variables(systems: list[Path]) -> Iterator[str]:
+    """Yields the secret environment variables that the systems' Compose files need but that are not set."""
     for path in (path for system in systems for path in left_out.files_of(system)):
         if notation.is_compose_file(path):
             yield from compose_file.missing_secrets(path)
@@ -302,18 +335,25 @@ def _variables(systems: list[Path]) -> Iterator[str]:
 
 
 def is_system_file(path: Path, system: Path) -> bool:
-    """Whether one of `left_out.files_of(system)` describes a system or its store, and is no file for the hosts."""
+    """Returns True if a file in `left_out.files_of(system)` describes the system or its lock service.
+
+    The other files are copied to the hosts.
+    """
     return path.suffix == notation.FILE and (path == system or path.parent.name == STORE_COPY)
 
 
 def _filled(text: str, values: Mapping[Item, str]) -> str | int:
+    """Returns the text with each marker replaced by its value. A text that is just a number's marker becomes an int."""
     if (match := MARKER.fullmatch(text)) and match[1] == NUMBER:
         return int(values[Item(*match.groups())])
     return MARKER.sub(lambda match: values[Item(*match.groups())], text)
 
 
 def _completed_system(system: Path, values: Mapping[Item, str]) -> Path:
-    """Write the system file and its files without markers (rule 4), and return the new system file."""
+    """Copies a system file and its files into a new private folder, with the markers filled in. Raises UsageError.
+
+    Returns the path of the new system file. The pack's own files are not changed.
+    """
     try:
         contents = {
             path.relative_to(system.parent): _completed_file(path, system, values) for path in left_out.files_of(system)
@@ -335,6 +375,7 @@ def _completed_system(system: Path, values: Mapping[Item, str]) -> Path:
 
 
 def _completed_file(path: Path, system: Path, values: Mapping[Item, str]) -> bytes:
+    """Returns the content of one of the system's files with the markers filled in, escaped to suit its format."""
     text = sources.text_of(path)
     if not MARKER.search(text):
         return files.read(path, sources.BYTES_MAX)
@@ -350,6 +391,7 @@ def _completed_file(path: Path, system: Path, values: Mapping[Item, str]) -> byt
 
 
 def _write_folder(folder: Path, contents: Mapping[Path, bytes]) -> None:
+    """Atomically creates a private folder with these files. It is no error if another process creates it first."""
     partial_path = files.temporary_path(folder)
     partial_path.mkdir(0o700)
     try:

@@ -1,4 +1,4 @@
-"""The option --system, in the notation of `harness.systems.notation`."""
+"""Applies the option --system, whose notation `harness.systems.notation` defines, to a plan."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OPTION = Option("system")
 
 
 def apply(plan: Plan, text: str, where: Text = OPTION) -> Plan:
-    """The plan with the one ensemble that the option names.  Raises UsageError."""
+    """Returns the plan with the system (or mixed cluster) that a --system value names. Raises UsageError."""
     registry.refuse_kubernetes(text)
     with _in_option(text, where):
         ensemble = notation.parse_ensemble(text)
@@ -27,13 +27,13 @@ def apply(plan: Plan, text: str, where: Text = OPTION) -> Plan:
 
 
 def ensembles(text: str) -> list[EnsembleSpec]:
-    """Every ensemble that the option names.  Raises UsageError."""
+    """Parses a --system value that may list several clusters to test, such as "etcd,zookeeper". Raises UsageError."""
     with _in_option(text):
         return notation.parse_ensembles(text)
 
 
 def with_ensemble(plan: Plan, ensemble: EnsembleSpec, where: Text = OPTION) -> Plan:
-    """The plan with these systems; settings stay where the old system and the new one have the same."""
+    """Returns the plan with the systems of `ensemble`. Settings that the new system also has keep their values."""
     name, version, changes = ensemble.default or SystemSpec(plan.system)
     absolute = functools.partial(registry.absolute, folder=Path())
     with _in_option(str(ensemble), where):
@@ -53,7 +53,7 @@ def with_ensemble(plan: Plan, ensemble: EnsembleSpec, where: Text = OPTION) -> P
 
 @contextmanager
 def _in_option(text: str, where: Text = OPTION) -> Iterator[None]:
-    """Make an error name the option, unless it names a file."""
+    """Adds `where` (an option) as the location of a UsageError in the block, unless `text` is a file's name."""
     try:
         yield
     except UsageError as error:

@@ -1,13 +1,13 @@
-"""A run with `low_thresholds` under `[nemesis]`, which lowers the system's thresholds (`harness.systems.thresholds`).
+"""Validates `low_thresholds` under `[nemesis]`, which lowers the system's thresholds (`harness.systems.thresholds`).
 
-A plan keeps the user's own settings, and `settings_of` lowers them.  So whatever repeats a plan repeats its thresholds.
+A plan stores the user's own settings, and `settings_of` lowers them. So repeating a plan also repeats its thresholds.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan.schema import Plan, own_settings
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.thresholds import Threshold, in_release, lowered
@@ -16,13 +16,13 @@ from onethrone.harness.systems.timeouts import marks
 KEY = "nemesis.low_thresholds"
 
 
-def why_not(plan: Plan) -> str:
-    """Why no threshold of the plan's system can be lowered; empty if one can."""
+def why_cannot_lower(plan: Plan) -> str | None:
+    """Returns the reason why none of the system's snapshot or batch thresholds can be lowered, or None if one can."""
     settings = own_settings(plan)
     if plan.attach.enabled:
         return "[attach] cannot reconfigure running servers"
     if lowered(settings):
-        return ""
+        return None
     if marks(settings, Threshold):
         names = ", ".join(in_release(settings))
         return (
@@ -38,6 +38,6 @@ def why_not(plan: Plan) -> str:
 
 
 def problems(plan: Plan) -> Iterator[Problem]:
-    """Why a run of this system cannot have the low thresholds that its plan asks for."""
-    if plan.nemesis.low_thresholds and (why := why_not(plan)):
+    """Yields a problem if the plan asks for low thresholds but none can be lowered."""
+    if plan.nemesis.low_thresholds and (why := why_cannot_lower(plan)):
         yield Problem("nemesis", "low_thresholds", f"{why}; remove this option")

@@ -1,4 +1,4 @@
-"""The TOML document of a plan, a run's or a campaign's: `harness.common.toml`, plus the system under test.
+"""Reads and writes the TOML of run and campaign plans. Extends `harness.formats.toml` with the system under test.
 
 A table with the fields `system` and `system_settings` names a system.  In TOML that is a key, `system = "NAME"`, or a
 table `[system.NAME]` with the system's settings.  NAME is in the notation of `harness.systems.notation`.
@@ -16,8 +16,8 @@ import msgspec
 import tomli_w
 
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import Document, Problem, Table
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Document, Problem, Table
 from onethrone.harness.systems import notation, registry
 
 SYSTEM, SETTINGS, ENSEMBLE = "system", "system_settings", "ensemble"
@@ -31,7 +31,10 @@ _DROPPED_KEYS = ("triggers", "prefer")
 
 
 def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
-    """Parse the plan of a `kind`; `remedy` says what to do if there is no such file.  Raises UsageError."""
+    """Parses a plan file for the Struct `kind`, and returns its document with current key names and absolute paths.
+
+    `remedy` says what to do if the file is missing. Raises UsageError.
+    """
     document = toml.read(path, remedy, file_format="campaign plan" if TARGETS in kind.__struct_fields__ else "plan")
     if "start" in document and "patterns" in document:
         raise UsageError(
@@ -46,6 +49,7 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
 
 
 def _refuse_old_plan(document: Document, path: Path) -> None:
+    """Raises UsageError if the plan has keys from before Onethrone 0.4."""
     tables = [document, document.get("hosts"), document.get("nemesis")]
     if keys := [key for table in tables if isinstance(table, dict) for key in table if key in _OLD_KEYS]:
         raise UsageError(
@@ -57,13 +61,15 @@ def _refuse_old_plan(document: Document, path: Path) -> None:
 
 
 def system_tables(document: Document) -> list[Document]:
-    """The tables that may name a system: the top level, and each target of a campaign."""
+    """Returns the tables that may name a system: the top level, and each target of a campaign."""
     targets = document.get(TARGETS)
-    return [document, *(table for table in (targets if isinstance(targets, list) else ()) if isinstance(table, dict))]
+    if not isinstance(targets, list):
+        return [document]
+    return [document, *(table for table in targets if isinstance(table, dict))]
 
 
 def rename_systems(document: Document, rename: Callable[[str], str]) -> None:
-    """Replace the system of the plan, and that of each target of a campaign."""
+    """Applies `rename` to the system of the plan and of each campaign target, in place."""
     for table in system_tables(document):
         system = table.get(SYSTEM)
         if isinstance(system, str):
@@ -73,7 +79,7 @@ def rename_systems(document: Document, rename: Callable[[str], str]) -> None:
 
 
 def with_absolute_paths(document: Document, folder: Path) -> Document:
-    """Make the paths of TOML systems, promises and workloads absolute; they are relative to `folder`."""
+    """Resolves the paths of system files, guarantees and workloads against `folder`, in place. Returns the document."""
     rename_systems(document, lambda text: _absolute(text, folder))
     for table in system_tables(document):
         _make_references_absolute(table, folder)
@@ -84,6 +90,7 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
 
 
 def _make_references_absolute(table: Document, folder: Path) -> None:
+    """Resolves the file paths of a table's custom guarantees and workload against `folder`, in place."""
     if isinstance(guarantees := table.get("guarantees"), list):
         table["guarantees"] = [absolute_reference(text, folder) if type(text) is str else text for text in guarantees]
     if isinstance(workload := table.get("workload"), dict) and isinstance(workload.get("client"), str):
@@ -91,12 +98,13 @@ def _make_references_absolute(table: Document, folder: Path) -> None:
 
 
 def absolute_reference(reference: str, folder: Path) -> str:
-    """`FILE.py:NAME` as it works from any directory.  Any other reference (`harness.plan.custom`) stays as it is."""
+    """Returns `FILE.py:NAME` with the path resolved against `folder`. Any other reference is returned unchanged."""
     file, _, name = reference.rpartition(":")
     return f"{os.path.normpath(folder.resolve() / file)}:{name}" if file.endswith(".py") else reference
 
 
 def _absolute(text: str, folder: Path) -> str:
+    """Returns a --system value with its file paths resolved against `folder`. Raises UsageError."""
     if text.endswith(notation.FILES) and os.path.isfile(folder / text):
         return registry.absolute(text, folder)
     registry.refuse_kubernetes(text, folder)
@@ -106,7 +114,7 @@ def _absolute(text: str, folder: Path) -> str:
 def decode(
     document: Document, kind: type[Table], problems: list[Problem], at: str = "", *, as_data: bool = False
 ) -> Table:
-    """Like `toml.decode`, for a plan.
+    """Decodes a plan's table like `toml.decode`, including its system and the system's settings.
 
     With `as_data`, a system that is not installed is neither imported nor read: it keeps its name, and has no settings.
     """
@@ -130,7 +138,10 @@ def _system_fields(
     at: str,
     as_data: bool,
 ) -> dict[str, Any]:
-    """The fields that the key `system` sets: the system, its settings, and the systems of single hosts."""
+    """Decodes the key `system`, and returns the fields that it sets: the system, its settings, and per-host systems.
+
+    Mistakes are appended to `problems`. `fields` has the table's other fields, which are already decoded.
+    """
     system: dict[str, Any] = {}
     try:
         name, table, by_host = _parse_system(document.get(SYSTEM, registry.DEFAULT))
@@ -152,7 +163,10 @@ def _system_fields(
 
 
 def _parse_system(value: Any) -> tuple[str, Document, dict[str, str]]:
-    """The system's name, its settings with its release, and the systems of single hosts.  Raises UsageError."""
+    """Splits the value of the key `system` into the name, the settings (with the version) and the per-host systems.
+
+    Raises UsageError.
+    """
     text, table = next(iter(value.items())) if isinstance(value, dict) and len(value) == 1 else (value, {})
     if not (isinstance(text, str) and isinstance(table, dict)):
         raise UsageError(
@@ -169,7 +183,7 @@ def _parse_system(value: Any) -> tuple[str, Document, dict[str, str]]:
 
 
 def _point_to_settings(problem: Problem, fields: Mapping[str, Any], at: str) -> Problem:
-    """The problem, or a better message if it is a setting of the system that stands in `[ensemble]`."""
+    """Returns the problem, with a better message if its key is a system setting that was put into `[ensemble]`."""
     name = fields.get(SYSTEM)
     if problem.table != _dotted(at, ENSEMBLE) or name not in registry.names():
         return problem
@@ -179,15 +193,17 @@ def _point_to_settings(problem: Problem, fields: Mapping[str, Any], at: str) -> 
 
 
 def _dotted(*names: str) -> str:
+    """Joins the non-empty names with dots."""
     return ".".join(filter(None, names))
 
 
 def dumps(plan: msgspec.Struct) -> str:
-    """The plan as TOML, with every key that has a value, including the system's settings."""
+    """Returns the plan as TOML text, with every key that has a value, including the system's settings."""
     return tomli_w.dumps(_to_document(plan))
 
 
 def _to_document(value: Any) -> Any:
+    """Converts a plan, or part of one, to dicts and lists. Omits None, and puts the settings under `[system.NAME]`."""
     if isinstance(value, tuple | list):
         return [_to_document(item) for item in value]
     if isinstance(value, dict):

@@ -1,14 +1,15 @@
-"""A run's folder is data: which values of a plan are unsafe, and when they may be used.  See SECURITY.md.
+"""Keeps untrusted runs from executing code: decides which values of a plan are unsafe, and when they may be used.
 
-The rules:
+See SECURITY.md. The rules:
 
-1.  Every string that is not known to be plain data (`_DATA`) is *unsafe*: plug-ins, TOML systems, commands,
-    paths, packages, SSH configuration, a webhook.  So a key that is added later is distrusted until it is listed here.
-2.  A plan that you name yourself, outside any run's folder, is yours.
-3.  A plan in a run's folder is yours if it has your seal.  `write` seals its unsafe values, its consent, and the
-    real path of its file.  So the seal survives a change of a time or a seed, but neither a copy nor a new command.
-4.  Any other plan is *foreign*.  It loses its consent, and `admit` refuses its unsafe values unless you trust
-    it.  All this happens before the plan is decoded, which is when its plug-in is imported.
+1.  Every string that is not known to be plain data (`_DATA`) is *unsafe*: plug-ins, system files, commands, paths,
+    packages, SSH configuration, a webhook. So a newly added key is distrusted until it is listed here.
+2.  A plan that you name yourself, outside any run's folder, is trusted.
+3.  A plan in a run's folder is trusted if it has your seal. `write` seals its unsafe values, its *consent* (the
+    permission to inject faults on hosts), and the real path of its file. So the seal survives a change to a time or a
+    seed, but not copying the plan or changing a command.
+4.  Any other plan is *untrusted*. It loses its consent, and `admit` refuses its unsafe values unless you pass --trust.
+    All this happens before the plan is decoded, because decoding imports its plug-in.
 """
 
 from __future__ import annotations
@@ -27,13 +28,14 @@ from typing import Any, NamedTuple
 
 from onethrone import _old_files, _old_names
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.common import files, provenance, toml
-from onethrone.harness.common.embedding import notify
+from onethrone.harness.filesystem import files, provenance
+from onethrone.harness.formats import toml
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.plan import left_out, supplies
 from onethrone.harness.plan.options import ANY_TEXT, OPTIONS
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
+from onethrone.harness.process.embedding import notify
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.compose import copies
 from onethrone.harness.systems.interface import Program
@@ -72,7 +74,7 @@ _DATA = {
     **dict.fromkeys(("known_limits.type", "known_limits.role", "known_limits.shape", "nemesis.scenarios"), ANY_TEXT),
     **{option.flag.key: option.flag.data for option in OPTIONS.values() if option.flag.data},
 }
-"""By key of a run's plan, a campaign's plan, or one of its settings: the texts that are plain data."""
+"""Maps keys of run and campaign plans (as glob patterns) to a regex for the strings that are plain data there."""
 
 _EFFECTS = {
     "hosts.ssh_config": "OpenSSH reads this file, and runs any commands in it on this machine",
@@ -105,23 +107,26 @@ _SEAL = "# Made here (SECURITY.md): "
 
 
 class UnsafeValue(NamedTuple):
-    """A string in a plan that is more than data.  `key` has dots, and begins anew in each of a campaign's settings."""
+    """A string in a plan that could execute code or access files. `key` is dotted, and starts anew in each target."""
 
     key: str
     value: str
 
     @property
     def is_system(self) -> bool:
+        """True if the value names the system under test, or the system of one host."""
         return self.key == "system" or _matches(self.key, ("systems.*", "hosts.systems.*"))
 
     @property
     def is_description(self) -> bool:
-        """Whether it names a file that describes a system, which can be read without running anything."""
+        """True if the value names a system file, which can be read without running anything."""
         return self.is_system and bool(notation.file_in(self.value))
 
     @property
     def reaches_plug_in(self) -> bool:
-        """Whether even making the system under test might execute it, or read a file of yours."""
+        """True if merely creating the system under test, as a dry run does, might execute the value or read a user's
+        file.
+        """
         if self.is_description:
             description = Path(notation.file_in(self.value))
             checks = (_depends_on_settings, _configures_plug_in, _names_your_files, _needs_compose)
@@ -130,7 +135,7 @@ class UnsafeValue(NamedTuple):
 
 
 class Trust(NamedTuple):
-    """What the command line says about a foreign plan."""
+    """The command-line options that decide whether an untrusted plan may be used."""
 
     granted: bool = False
     """Whether --trust was given."""
@@ -142,7 +147,7 @@ NO_TRUST = Trust()
 
 
 class Untrusted(UsageError):
-    """A foreign plan has unsafe values, and --trust was not given."""
+    """An untrusted plan has unsafe values, and --trust was not given. The message lists those values."""
 
     def __init__(self, path: Path, unsafe: list[UnsafeValue]) -> None:
         self.path, self.unsafe = path, unsafe
@@ -167,16 +172,19 @@ def admit(
     resumed: Path | None = None,
     quiet: bool = False,
 ) -> dict[str, Any]:
-    """The document of the plan in `path`, as far as it may be used.
+    """Decides whether the plan in `path` may be used, and returns the usable part of its document.
+
+    The user's own plan is returned unchanged. An untrusted plan loses its permission to inject faults on hosts, and the
+    unsafe keys that options replace.
 
     Args:
-        of_run: The plan was found through a run. Otherwise the user named it, and its place decides.
+        of_run: The plan was found through a run. Otherwise the user named it, and its location decides.
         also: The unsafe values of other files in its folder, as they were given to `write`.
-        resumed: A folder that the command will write into. A foreign one must have no links that lead out of it.
+        resumed: A folder that the command will write into. If untrusted, it must have no symlinks that lead out of it.
         quiet: Do not say on standard error that consent was dropped.
 
     Raises:
-        Untrusted: The plan is foreign, has unsafe values, and is not trusted.
+        Untrusted: The plan is untrusted and has unsafe values, and --trust was not given.
     """
     also = list(also)
     if not (of_run or resumed or provenance.in_run(path)) or _is_sealed(path, document, also):
@@ -194,25 +202,32 @@ def admit(
 
 
 def admit_all(paths: Iterable[Path], trust: Trust, resumed: Path) -> None:
-    """Raise Untrusted with the unsafe values of all plans in a folder, since one --trust admits them all."""
+    """Raises Untrusted if any of these plans in the folder `resumed` is unsealed and unsafe, unless --trust was given.
+
+    The error lists the unsafe values of all plans, since one --trust admits them all.
+    """
     unsafe: list[UnsafeValue] = []
-    for path in () if trust.granted else paths:
+    if trust.granted:
+        return
+    for path in paths:
         document = read(path, Plan)
-        unsafe += [] if _is_sealed(path, document, []) else unsafe_values(document)
+        if not _is_sealed(path, document, []):
+            unsafe += unsafe_values(document)
     if unsafe:
         raise Untrusted(path, list(dict.fromkeys([*unsafe, *_links_out(resumed)])))
 
 
 def admit_folder(folder: Path, trust: Trust) -> None:
-    """Raise Untrusted if a folder that a command is about to write into has links that lead out of it."""
+    """Raises Untrusted if an output folder has symlinks that lead out of it, unless --trust was given."""
     if not trust.granted and (links := list(_links_out(folder))):
         raise Untrusted(folder, links)
 
 
 def write(path: Path, text: str, also: Iterable[UnsafeValue] = (), *, sealed: bool = True) -> None:
-    """Write a plan into a folder of ours, with a seal if it needs one.  Raises OSError.
+    """Writes a plan's TOML text, with a seal that marks it as this user's if it needs one. Raises OSError.
 
-    A plan that was admitted only by --trust must not be `sealed`: that would trust it from then on.
+    `also` has unsafe values from other files that the seal should cover. Pass `sealed=False` for a plan that was
+    admitted only by --trust, because a seal would make it trusted permanently.
     """
     document = with_absolute_paths(tomllib.loads(text), path.parent)
     seals = dict.fromkeys([_seal(path, document, []), _seal(path, document, list(also))])  # not every reader has `also`
@@ -220,27 +235,34 @@ def write(path: Path, text: str, also: Iterable[UnsafeValue] = (), *, sealed: bo
 
 
 def unsafe_values(document: dict[str, Any]) -> list[UnsafeValue]:
-    """Everything in a run's plan or a campaign's that is more than data, except its consent."""
+    """Returns every string in a run or campaign plan that is not known to be plain data, except for its consent."""
     _, *targets = system_tables(document)
     texts = (text for table in (document | {TARGETS: ""}, *targets) for text in _strings(table))
     return list(dict.fromkeys(text for text in texts if text.key not in CONSENT and not _is_data(text)))
 
 
 def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
-    """Lines that show each item in full, with what it does and what its file holds.  Paths start from `folder`."""
+    """Returns lines that show the user each unsafe value, what it does, and what its file contains.
+
+    Relative paths are resolved against `folder`.
+    """
     lines = []
     for item in unsafe:
         effect = next((effect for key, effect in _EFFECTS.items() if fnmatchcase(item.key, key)), "")
         inside: Iterable[str] = ()
         if item.is_description:
-            effect, inside = "the commands in this file run on each host", _commands(Path(notation.file_in(item.value)))
+            effect, inside = (
+                "the commands in this file run on each host",
+                _system_file_lines(Path(notation.file_in(item.value))),
+            )
         elif item.is_system:
             effect = "this plug-in or system is loaded on this machine, which can run Python code"
-            inside = [line for file in notation.files_in(item.value) for line in _commands(Path(file))]
+            inside = [line for file in notation.files_in(item.value) for line in _system_file_lines(Path(file))]
         elif item.key == "hosts.ssh_config":
             inside = _ssh_lines(folder / item.value)
         lines += _indented(f"{item.key} = {item.value}", 2)
-        lines += [f"    ({effect})"] if effect else []
+        if effect:
+            lines.append(f"    ({effect})")
         lines += [line for text in inside for line in _indented(text, 6)]
     return lines
 
@@ -249,7 +271,10 @@ def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
 
 
 def _strings(table: dict[str, Any]) -> Iterator[UnsafeValue]:
-    """Every string that is not empty.  A table `[system.NAME]` counts as `system = NAME`, and `system.KEY`."""
+    """Yields every non-empty string in a table, at any depth, with its dotted key.
+
+    A table `[system.NAME]` counts as `system = NAME` and keys `system.KEY`. Harmless one-word settings are skipped.
+    """
     pending = list(table.items())
     for key, value in pending:  # no recursion: tables may be nested a thousand deep
         if key == "system" and isinstance(value, dict):
@@ -270,7 +295,7 @@ def _strings(table: dict[str, Any]) -> Iterator[UnsafeValue]:
 
 
 def _is_catalog_word(system: str, name: str, setting: Any) -> bool:
-    """Whether a setting is a harmless single word for a system of the catalog."""
+    """Returns True if a setting is a harmless single word, and the system is one of the built-in system files."""
     if name in _NEVER_WORDS or (name == "user" and setting != "nobody"):
         return False
     is_word = isinstance(setting, str) and _WORD.fullmatch(setting) is not None
@@ -278,9 +303,9 @@ def _is_catalog_word(system: str, name: str, setting: Any) -> bool:
 
 
 def _depends_on_settings(description: Path, *, is_store: bool = False) -> bool:
-    """Whether a flag or a number in the plan may choose what a file, or that of its store, loads or reads.
+    """Returns True if a setting can choose which other files a system file, or its lock service's file, loads.
 
-    The other checks see only what the defaults choose.
+    The other checks see only the files that the default settings choose.
     """
     try:
         document = toml.read(description, noun="system file")
@@ -293,7 +318,7 @@ def _depends_on_settings(description: Path, *, is_store: bool = False) -> bool:
 
 
 def _configures_plug_in(description: Path) -> bool:
-    """Whether a file gives its store, which is written in Python, a setting that is more than data."""
+    """Returns True if a system file's lock service is written in Python, and has an unsafe name or setting."""
     try:
         store = store_of(toml.read(description, noun="system file"))
     except UsageError:
@@ -302,7 +327,7 @@ def _configures_plug_in(description: Path) -> bool:
 
 
 def _names_your_files(description: Path, *, is_store: bool = False) -> bool:
-    """Whether a file in a run, or that of its store, names a file to read that lies outside any run."""
+    """Returns True if a system file in a run, or its lock service's file, refers to a file outside any run."""
     try:
         document = toml.read(description, noun="system file")
     except UsageError:
@@ -316,34 +341,42 @@ def _names_your_files(description: Path, *, is_store: bool = False) -> bool:
 
 
 def _needs_compose(description: Path) -> bool:
-    """Whether it, or its store, has a Compose file.  Reading one reads your variables, and any file that it names."""
+    """Returns True if a system file or its lock service uses a Compose file.
+
+    Loading a Compose file reads the user's environment variables, and any file that it names.
+    """
     with contextlib.suppress(UsageError):
         store = store_file(schema.document_of(description), description)
-        return any(map(schema.compose_file_of, [description, *([Path(store.name)] if store else [])]))
+        system_files = [description, Path(store.name)] if store else [description]
+        return any(map(schema.compose_file_of, system_files))
     return False
 
 
 def _is_in_run(path: Path) -> bool:
+    """Returns True if the path is inside a run's folder after symlinks are resolved."""
     return provenance.in_run(Path(os.path.realpath(path)))
 
 
 def _is_data(text: UnsafeValue) -> bool:
+    """Returns True if the value matches the pattern in `_DATA` for its key, and is therefore safe."""
     pattern = next((pattern for key, pattern in _DATA.items() if fnmatchcase(text.key, key)), None)
     return pattern is not None and re.fullmatch(pattern, text.value, re.ASCII) is not None
 
 
 def _matches(key: str, patterns: Iterable[str]) -> bool:
+    """Returns True if the key matches any of the glob patterns."""
     return any(fnmatchcase(key, pattern) for pattern in patterns)
 
 
 def _consent(document: dict[str, Any]) -> dict[str, Any]:
+    """Returns the keys of `[hosts]` that permit faults (`allowed`, `allow_host_clock`) and are set, with values."""
     hosts = document.get("hosts")
     keys = hosts.items() if isinstance(hosts, dict) else ()
     return {key: value for key, value in keys if value and f"hosts.{key}" in CONSENT}
 
 
 def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
-    """The document without these keys of its top level, of `[hosts]` and of `[workload]`."""
+    """Returns a copy of the document without these dotted keys of its top level, `[hosts]` or `[workload]`."""
     remaining = {key: value for key, value in document.items() if key not in keys}
     for name in ("hosts", "workload"):
         if isinstance(table := remaining.get(name), dict):
@@ -352,12 +385,13 @@ def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
 
 
 def _left_out(document: dict[str, Any], folder: Path) -> Iterator[UnsafeValue]:
-    """What a pack would take from this machine, in place of the files and secrets that it lacks."""
+    """Yields an entry for each file or secret that a pack left out, saying where on this machine it would come from."""
     for item in left_out.items_in(document, left_out.systems_of(document)):
         yield UnsafeValue(_LEFT_OUT, supplies.describe(item, folder))
 
 
 def _links_out(folder: Path) -> Iterator[UnsafeValue]:
+    """Yields an entry for each symlink below the folder that points outside it. Raises UsageError."""
     inside = os.path.realpath(folder)
     try:
         for path in files.walk(folder):
@@ -371,7 +405,11 @@ def _links_out(folder: Path) -> Iterator[UnsafeValue]:
 
 
 def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue], *, with_old_keys: bool = False) -> str:
-    """Empty for a plan that has nothing to seal.  Files count by their content if they travel with the plan."""
+    """Returns the HMAC of a plan's path, unsafe values and consent, or "" if it has no unsafe values and no consent.
+
+    The seal also covers the content of system files and SSH configs in the plan's folder. `with_old_keys` computes the
+    seal as release 0.5 did.
+    """
     unsafe, consent = [*unsafe_values(document), *also], _consent(document)
     if not unsafe and not consent:
         return ""
@@ -387,6 +425,7 @@ def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue], *, with
 
 
 def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> bool:
+    """Returns True if the plan file contains this user's seal for its current path and unsafe values."""
     text = _content(path)
     if _SEAL.encode() not in text:
         return False
@@ -396,14 +435,19 @@ def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) ->
 
 
 def _copies(description: Path) -> list[Path]:
-    """The files that travel with a TOML system, with those of its store.  The note of its original has its own seal."""
+    """Returns the files that a run copied for a system file and its lock service.
+
+    The note about the original is left out, because it has its own seal.
+    """
     folder = sources.folder_of(description)
-    return [path for path in _entries(folder) if path.name not in (STORE_COPY, sources.ORIGINAL)] + [
-        path for entry in _entries(folder / STORE_COPY) for path in _entries(entry) or [entry]
-    ]
+    paths = [path for path in _entries(folder) if path.name not in (STORE_COPY, sources.ORIGINAL)]
+    for entry in _entries(folder / STORE_COPY):
+        paths += _entries(entry) or [entry]
+    return paths
 
 
 def _entries(folder: Path) -> list[Path]:
+    """Returns the sorted entries of a folder, or an empty list if it cannot be listed."""
     try:
         return sorted(folder.iterdir())
     except (OSError, ValueError):
@@ -411,7 +455,7 @@ def _entries(folder: Path) -> list[Path]:
 
 
 def _content(path: Path) -> bytes:
-    """The bytes of a file; none if it cannot be read, which whoever uses the file reports."""
+    """Returns the bytes of a file, or b"" if it cannot be read. The code that uses the file reports that error."""
     try:
         return files.read(path, files.PLAN_BYTES_MAX)
     except (OSError, ValueError):
@@ -421,8 +465,11 @@ def _content(path: Path) -> bytes:
 # ---- what is shown ---------------------------------------------------------------------------------------------------
 
 
-def _commands(description: Path, *, is_store: bool = False) -> list[str]:
-    """The files that a TOML system copies, and all its strings but patterns and claims: any of them may be run."""
+def _system_file_lines(description: Path, *, is_store: bool = False) -> list[str]:
+    """Returns lines that show everything that a system file could run: its strings and the files that it copies.
+
+    Log patterns and guarantees are harmless, and are left out.
+    """
     try:
         document = schema.document_of(description)
     except UsageError as error:
@@ -431,42 +478,49 @@ def _commands(description: Path, *, is_store: bool = False) -> list[str]:
     harmless = ("patterns", "guarantees", "says")  # `says` is what 0.2 called the patterns
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
     named = (sources.find(description, name) for name in sources.names(document) if not left_out.items_in(name))
-    return [
-        *(f"{key} = {value}" for key, value in _strings(shown)),
-        *(f"lock service: {line}" for line in ([] if is_store else _store_commands(document, description))),
-        *filter(None, map(_effect_of, programs.of_document(document, description))),
-        *(_compose_lines(compose) if compose else ()),
-        *(f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)]) if file != compose),
-    ]
+    lines = [f"{key} = {value}" for key, value in _strings(shown)]
+    if not is_store:
+        lines += [f"lock service: {line}" for line in _store_file_lines(document, description)]
+    lines.extend(filter(None, map(_effect_of, programs.of_document(document, description))))
+    if compose:
+        lines += _compose_lines(compose)
+    lines += [f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)]) if file != compose]
+    return lines
 
 
 def _compose_lines(file: Path) -> list[str]:
-    """What a Compose file would run and read.  Compose itself does not see the file."""
+    """Returns lines that show what a Compose file would run and read, without passing the file to Compose."""
     if not _is_in_run(file):
         return [f"{file}: NOT SHOWN (outside the run); its services run on the hosts"]
     unknown = "not a copy made by Onethrone, so Compose will read it, your environment variables, and any file it names"
     return copies.listing(file) or [f"{file}: {unknown}:\n{_text(file)}"]
 
 
-def _store_commands(document: dict[str, Any], description: Path) -> list[str]:
-    """A run may name any TOML file of yours as its store, so that is shown only if it lies in a run, too."""
+def _store_file_lines(document: dict[str, Any], description: Path) -> list[str]:
+    """Returns lines that show what the system file of the lock service could run, if there is such a file.
+
+    A run could name any of the user's TOML files as its lock service, so a file outside the run is not shown.
+    """
     store = store_file(document, description)
     if store and provenance.in_run(description) and not _is_in_run(Path(store.name)):
         return [f"{store.name}: NOT SHOWN (outside the run); its commands run on the lock service's hosts"]
-    return _commands(Path(store.name), is_store=True) if store else []
+    return _system_file_lines(Path(store.name), is_store=True) if store else []
 
 
-def _effect_of(program: Program) -> str:
-    """What fetching a program does on this machine, beyond a download."""
+def _effect_of(program: Program) -> str | None:
+    """Describes what fetching a program does on this machine, or returns None if it does no more than download."""
     if program.upload and not left_out.items_in(program.upload):
         return f"{os.path.realpath(program.upload)} is uploaded to each host, unless the settings choose another path"
     if program.pypi:
         return f"pip may run the build scripts of {program.pypi} and its dependencies on this machine"
-    return ""
+    return None
 
 
 def _text(file: Path) -> str:
-    """The content of a file, unless it lies outside any run: then it may be a secret of yours, or never end."""
+    """Returns a file's text for the listing, or a "NOT SHOWN" notice if it is unreadable, binary or outside any run.
+
+    A file outside a run may be one of the user's secrets.
+    """
     content = _content(file) if _is_in_run(file) else b""
     if not content or b"\0" in content:
         return "NOT SHOWN (outside the run, empty, unreadable, too large, or not text); it is sent to each host"
@@ -474,7 +528,10 @@ def _text(file: Path) -> str:
 
 
 def _ssh_lines(config: Path) -> Iterator[str]:
-    """The lines that matter of a config and of what it includes, without asking `ssh`, which would obey them."""
+    """Yields the lines of an SSH config, and of the files that it includes, that run, load or redirect something.
+
+    The files are parsed here, because `ssh` itself would execute their commands.
+    """
     pending = [config]
     for number, file in enumerate(pending):
         text = _content(file).decode(errors="replace")
@@ -493,6 +550,6 @@ def _ssh_lines(config: Path) -> Iterator[str]:
 
 
 def _indented(text: str, spaces: int) -> list[str]:
-    """The whole text.  Its later lines are marked, so that they cannot pass for lines of ours."""
+    """Splits text into indented lines. Continuation lines start with "|", so they cannot pass for our own output."""
     parts = [line[at : at + _SHOWN_WIDTH] for line in text.split("\n") for at in range(0, len(line), _SHOWN_WIDTH)]
     return [f"{' ' * spaces}{'  | ' if number else ''}{part}" for number, part in enumerate(parts)]

@@ -7,15 +7,15 @@
 
 The keys are those of a saved schedule (`nemesis.schedule`), with these shortcuts and defaults:
 
-1.  `at` and `for` stand for `at_s` and `for_s`.  Times take units, as in a plan.  Parameters may be written beside the
+1.  `at` and `for` stand for `at_s` and `for_s`.  Times take units, as in a plan.  Parameters may be written next to the
     other keys.  A fault's `id` is its position (f1, f2, ...), and a network fault isolates its targets.
-2.  `after = "f1"` counts `at` from the end of that fault, and `with = "f1"` from its start.  After a change of members
-    without a length, a fault waits until the cluster has converged.
+2.  `after = "f1"` counts `at` from the end of that fault, and `with = "f1"` from its start.  After a membership change
+    without a duration, a fault waits until the cluster has converged.
 3.  Any other fault without `at` starts a second after all before it have ended, once the cluster has converged.
     For a permanent fault, only the start counts.
-4.  A fault with `until` and without `for` is held for at least a second.  With neither it is permanent.
-5.  The storm ends a second after its last fault.  Each recovery phase lasts a second, and then until the cluster has
-    converged, unless all phases are given.
+4.  A fault with `until` and without `for` stays active for at least a second.  With neither it is permanent.
+5.  The fault phase ends a second after its last fault. Each recovery phase lasts a second, and then until the cluster
+    has converged, unless all phases are given.
 
 All mistakes are reported at once.
 
@@ -37,22 +37,24 @@ import msgspec
 
 from onethrone import _old_api, _old_files
 from onethrone.harness import Text, UsageError, joined
-from onethrone.harness.common import durations, files, toml
-from onethrone.harness.common.toml import Document, Problem
+from onethrone.harness.filesystem import files
+from onethrone.harness.formats import durations, toml
+from onethrone.harness.formats.toml import Document, Problem
 from onethrone.harness.plan.options import ScheduleData
 from onethrone.nemesis import faults, target_lists, targets
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.fault_types.members import spares_needed
-from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, Fault
+from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 
 FILE_NAME = "written-schedule.json"
 """The name of the temporary file in which a run finds a schedule that was given as data."""
 GUESS_NAME = "schedule.toml"
-"""The schedule in an imported folder.  That of a run is `schedule.json`."""
+"""The file name of the guessed schedule in an imported incident's folder. A run's is `schedule.json`."""
 
 
 STEP_S = 1.0
+"""The default gap between faults, and the default length of a phase."""
 PROBLEMS_MAX = 50
 """Maximum number of mistakes that are listed."""
 _PHASES = ("majority_at_s", "everyone_at_s", "duration_s")
@@ -61,14 +63,18 @@ _UNITS_S = {"_ms": 0.001, "_s": 1}
 
 
 Services = Mapping[str, str]
-"""The host of each service, and of each member of a Compose file, by its name."""
+"""Maps the name of each supporting service, and of each member in a Compose file, to its host."""
 NO_SERVICES: Services = {}
 _TARGET_KEYS = ("target", "targets", "names", "via")
 
 
 def file_of(path: Path, option: Text = "") -> Path:
-    """The path itself, or the schedule of a run's folder.  Raises UsageError, which starts with `option`."""
-    for file in (path / name for name in ("schedule.json", GUESS_NAME)) if path.is_dir() else (path,):
+    """Returns `path` if it is a file, or else the schedule file in that folder.
+
+    Raises UsageError, whose message starts with `option`, if there is no schedule.
+    """
+    choices = [path / "schedule.json", path / GUESS_NAME] if path.is_dir() else [path]
+    for file in choices:
         if file.is_file():
             return file
     missing = "schedule" if path.exists() else "such file or folder"
@@ -77,12 +83,12 @@ def file_of(path: Path, option: Text = "") -> Path:
 
 
 def name_of(path: Path | str) -> str:
-    """What errors call a schedule: its path, unless it has none or was given as data."""
+    """Returns the name of a schedule for error messages: its path, or "schedule" if it was given as data."""
     return str(path) if path and Path(path).name != FILE_NAME else "schedule"
 
 
 def load(path: Path, hosts: Collection[str] = (), seed: int = 0, services: Services = NO_SERVICES) -> Schedule:
-    """The schedule of a file, written by hand or saved by a run.  It is TOML unless its name or its start says JSON.
+    """Reads a handwritten or saved schedule. The file is TOML, unless it ends in `.json` or starts with a brace.
 
     Args:
         hosts: The hosts of the run, if they are known.  Their number is the default of `servers`.
@@ -104,7 +110,11 @@ def load(path: Path, hosts: Collection[str] = (), seed: int = 0, services: Servi
 
 
 def complete(data: ScheduleData, servers: int, seed: int, services: Services = NO_SERVICES) -> Schedule:
-    """The schedule of this data.  `servers` and `seed` are defaults.  Raises UsageError, naming the fault and key."""
+    """Builds a schedule from Python data, a list of faults or a dict, and fills in the defaults.
+
+    `servers` and `seed` apply unless the data sets them. Raises UsageError, which names the fault and key of each
+    mistake.
+    """
     document = dict(data) if isinstance(data, Mapping) else {"faults": data}
     if not isinstance(document.get("faults"), list | tuple):
         raise UsageError('must be a list of faults, or a dict with such a list under "faults"', where="schedule")
@@ -122,12 +132,12 @@ def complete(data: ScheduleData, servers: int, seed: int, services: Services = N
 def as_file(
     data: ScheduleData, servers: int, seed: int, resources: ExitStack, services: Services = NO_SERVICES
 ) -> Path:
-    """The same schedule as a file, which exists until `resources` is closed."""
+    """Builds a schedule from Python data, and saves it in a temporary file that lasts until `resources` is closed."""
     return temporary_file(complete(data, servers, seed, services), resources)
 
 
 def temporary_file(schedule: Schedule, resources: ExitStack) -> Path:
-    """The schedule as a file, which exists until `resources` is closed."""
+    """Saves the schedule in a temporary file that exists until `resources` is closed, and returns its path."""
     file = resources.enter_context(files.temporary_folder()) / FILE_NAME
     schedule.save(file)
     return file
@@ -136,7 +146,10 @@ def temporary_file(schedule: Schedule, resources: ExitStack) -> Path:
 def _build(
     document: Document, where: Path | str, hosts: Collection[str], servers: int, seed: int, services: Services
 ) -> Schedule:
-    """`where` is a Path if mistakes can be looked up in a TOML file, for their lines."""
+    """Builds a schedule from a parsed document, and fills in the defaults. Raises UsageError with all mistakes.
+
+    If `where` is a Path, the errors get line numbers from that TOML file. A string only labels them.
+    """
     array = "faults" if "faults" in document else "fault"
     records = document.pop(array, None)
     if not isinstance(records, list):
@@ -164,12 +177,12 @@ def _build(
     if services and any(problem.key in _TARGET_KEYS for problem in problems):
         members = {host: name for name, host in services.items()}  # its own name comes after its aliases
         problems.append(Problem("", "", f"you can also target these services by name: {', '.join(members.values())}"))
-    toml.refuse(where, problems)
+    toml.raise_problems(where, problems)
     return schedule
 
 
 def _with_hosts(value: Any, services: Services, is_target: bool = False) -> Any:
-    """A fault's record, with its host in place of each service that a target names."""
+    """Returns a fault's table, or a value in it, with service names in its targets replaced by their hosts."""
     if isinstance(value, dict) and not is_target:
         return {
             key: _with_hosts(part, services, key in _TARGET_KEYS) if key in (*_TARGET_KEYS, "params") else part
@@ -180,15 +193,16 @@ def _with_hosts(value: Any, services: Services, is_target: bool = False) -> Any:
     return target_lists.renamed(value, services, targets.TARGETS) if is_target and isinstance(value, str) else value
 
 
-def _least_servers(all_faults: Sequence[Fault]) -> int:
-    """A schedule that names n5 needs five hosts, of which its spares are the last."""
+def _least_servers(all_faults: Sequence[FaultSpec]) -> int:
+    """Returns the smallest cluster that has every host that the faults name, counting spares. Naming n5 needs five."""
     hosts = (target_lists.host_of(name) for fault in all_faults for name in target_lists.names(fault.targets))
     highest = max((int(host[1:]) for host in hosts if host and target_lists.name_of(host) == host), default=0)
     counts = range(schedules.SERVERS_MIN, highest)
     return next((servers for servers in counts if servers + spares_needed(all_faults, servers) >= highest), highest)
 
 
-def _default_phases(in_order: Sequence[Fault], head: Document) -> Document:
+def _default_phases(in_order: Sequence[FaultSpec], head: Document) -> Document:
+    """Returns default times for the schedule's phases, given its sorted faults and its top-level keys (`head`)."""
     phases: Document = {"calm_s": min(in_order[0].at_s if in_order else STEP_S, STEP_S)}
     end_s = max([STEP_S, *map(_end_s, in_order)])
     for phase in _PHASES:
@@ -198,25 +212,25 @@ def _default_phases(in_order: Sequence[Fault], head: Document) -> Document:
     return phases if head.keys() >= {*_PHASES} else phases | {"until": CONVERGED}
 
 
-def _end_s(fault: Fault) -> float:
-    """When a fault ends; for a permanent one, its latest start."""
+def _end_s(fault: FaultSpec) -> float:
+    """Returns the latest time at which a fault ends, or the latest time at which a permanent fault starts."""
     return fault.latest_s + (fault.for_s or 0.0)
 
 
 class _FaultReader:
-    """Reads faults in the order of the file.  A wrong one is replaced by a stand-in, so the others can be checked."""
+    """Reads faults in file order. An invalid fault gets a stand-in, so that the others can still be checked."""
 
     def __init__(self, array: str) -> None:
-        self.faults: list[Fault] = []
+        self.faults: list[FaultSpec] = []
         self.problems: list[Problem] = []
         self._array = array
         self._end_s = 0.0
-        self._earlier: dict[str, Fault] = {}
+        self._earlier: dict[str, FaultSpec] = {}
         self._places: dict[str, tuple[str, Document]] = {}
         """By id: the name of the fault's table, and its keys as they were written."""
 
     def read(self, record: object) -> None:
-        """Add a fault to `faults`, and its mistakes to `problems`."""
+        """Decodes one fault's table, and appends the fault to `faults` and its mistakes to `problems`."""
         position = len(self.faults) + 1
         table, problems = f"{self._array} {position}", list[Problem]()
         if not isinstance(record, dict):
@@ -226,26 +240,30 @@ class _FaultReader:
             problems.append(Problem(table, "type", f"this key is required (choose from: {', '.join(FAULT_TYPES)})"))
         fields: Document = {"id": f"f{position}", "type": ""} | _fields(record, table, problems)
         problems += (Problem(table, key, message) for key, message in self._set_times(fields))
-        fault = _with_usual_targets(Fault(**fields))
+        fault = _with_usual_targets(FaultSpec(**fields))
         self._places[fault.id] = table, record
         unreadable = {_SHORT_KEYS.get(problem.key, problem.key) for problem in problems}
-        for error in faults.mistakes(fault) if record else ():
-            if error.field not in unreadable:
-                problems.append(self.locate(schedules.Mistake(fault.id, error.field, _explain(fault, error))))
+        if record:
+            for error in faults.mistakes(fault):
+                if error.field not in unreadable:
+                    problems.append(self.locate(schedules.Mistake(fault.id, error.field, _explain(fault, error))))
         self.problems += problems
         self.faults.append(_stand_in(fault) if problems else fault)
         self._earlier[fault.id] = self.faults[-1]
         self._end_s = max(self._end_s, _end_s(self.faults[-1]))
 
     def locate(self, mistake: schedules.Mistake) -> Problem:
-        """The mistake with its fault's table, and with its key as it was written."""
+        """Converts a mistake to a `Problem` that names its fault's table, and the key as the user wrote it."""
         table, record = self._places[mistake.fault] if mistake.fault else ("", {})
         short = mistake.key.removeprefix("params.").removesuffix("_s")
         key = next((key for key in (short, f"{short}_s") if key in record), mistake.key)
         return Problem(table, key, mistake.message)
 
     def _set_times(self, fields: Document) -> Iterator[tuple[str, str]]:
-        """Turn the times into those of a saved schedule.  Yields the key and the message of each mistake."""
+        """Resolves `after`, `with` and missing times in a fault's `fields` to absolute times, in place.
+
+        Yields the key and the message of each mistake.
+        """
         if fields.get("until"):
             fields.setdefault("for_s", STEP_S)
         relations = {key: fields.pop(key) for key in ("with", "after") if fields.get(key) not in (None, "", CONVERGED)}
@@ -272,10 +290,10 @@ class _FaultReader:
 
 
 def _fields(record: Document, table: str, problems: list[Problem]) -> Document:
-    """The keys of a fault that can be read, as fields of `Fault`, and `with`."""
+    """Decodes a fault's table into fields of `FaultSpec`, plus `with`. Invalid keys are appended to `problems`."""
     fault_type = FAULT_TYPES.get(str(record.get("type")))
     names = fault_type.params if fault_type else {name for other in FAULT_TYPES.values() for name in other.params}
-    hints = {**dict.fromkeys(_SHORT_KEYS, Any), **toml.hints_of(Fault), "with": str, **dict.fromkeys(names, Any)}
+    hints = {**dict.fromkeys(_SHORT_KEYS, Any), **toml.hints_of(FaultSpec), "with": str, **dict.fromkeys(names, Any)}
     long_keys = {_SHORT_KEYS.get(key, key): key for key in record}
     problems += (
         Problem(table, key, f"this is short for {long}, which is also set; remove one")
@@ -290,13 +308,13 @@ def _fields(record: Document, table: str, problems: list[Problem]) -> Document:
     unreadable: list[Problem] = []
     fields = toml.decode_fields(document, hints, unreadable, table)
     problems += (problem._replace(key=long_keys.get(problem.key, problem.key)) for problem in unreadable)
-    beside = {name: fields.pop(name) for name in names if name in fields and name not in toml.hints_of(Fault)}
-    params = {name: _in_its_unit(name, value) for name, value in (fields.get("params", {}) | beside).items()}
+    inline = {name: fields.pop(name) for name in names if name in fields and name not in toml.hints_of(FaultSpec)}
+    params = {name: _in_its_unit(name, value) for name, value in (fields.get("params", {}) | inline).items()}
     return fields | {"params": params}
 
 
 def _in_its_unit(name: str, value: Any) -> Any:
-    """A parameter such as `delay_ms` may be "2s"."""
+    """Converts a duration such as "2s" to the unit of a parameter such as `delay_ms`. Other values are unchanged."""
     unit_s = next((unit_s for suffix, unit_s in _UNITS_S.items() if name.endswith(suffix)), None)
     if (
         unit_s
@@ -308,7 +326,8 @@ def _in_its_unit(name: str, value: Any) -> Any:
     return value
 
 
-def _with_usual_targets(fault: Fault) -> Fault:
+def _with_usual_targets(fault: FaultSpec) -> FaultSpec:
+    """Returns the fault with its type's default targets, and the shape "isolate", where these are not given."""
     fault_type = FAULT_TYPES.get(fault.type)
     if fault_type is None:
         return fault
@@ -316,16 +335,18 @@ def _with_usual_targets(fault: Fault) -> Fault:
     return msgspec.structs.replace(fault, shape=shape, targets=fault.targets or fault_type.usual_targets)
 
 
-def _explain(fault: Fault, error: faults.FaultError) -> str:
-    """For a misspelled target, the closest one says more than the list of all."""
-    if error.field == "targets" and fault.targets.isidentifier() and targets.problem(fault.targets):
+def _explain(fault: FaultSpec, error: faults.FaultError) -> str:
+    """Returns the message for a fault's error. For a misspelled target, it suggests the closest valid target."""
+    if error.field == "targets" and fault.targets.isidentifier() and targets.syntax_problem(fault.targets):
         closest = toml.did_you_mean(fault.targets[:50], targets.TARGETS)
         return f"unknown target {fault.targets!r:.50}{closest}; write host:NAME for a host, or @ID for an earlier fault"
     return str(error)
 
 
-def _stand_in(fault: Fault) -> Fault:
-    """A valid fault with as much of this one as the rules of a schedule look at."""
+def _stand_in(fault: FaultSpec) -> FaultSpec:
+    """Returns a valid `kill` fault with the ID, times and targets of an invalid fault, as far as those are usable."""
     at_s = fault.at_s if 0 <= fault.at_s < 1e7 else 0.0
     for_s = fault.for_s if fault.for_s is None or 0 < fault.for_s < 1e7 else STEP_S
-    return Fault(fault.id, "kill", at_s, for_s, "all" if targets.problem(fault.targets) else fault.targets or "all")
+    return FaultSpec(
+        fault.id, "kill", at_s, for_s, "all" if targets.syntax_problem(fault.targets) else fault.targets or "all"
+    )

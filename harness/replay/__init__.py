@@ -1,1 +1,1 @@
-"""Replay: every server's recorded inputs through the same core again, offline."""
+"""Replays the recorded inputs of each built-in server through the same protocol code, offline."""

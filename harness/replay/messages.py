@@ -2,14 +2,14 @@
 
     exchanged = exchange(Path("results/latest"))
     for message in exchanged.within(9_000_000_000, 9_500_000_000): ...
-        ->  Message('n3', 'n1', 9012345678, 9014000120, 'LEADERINFO', 'LEADERINFO, epoch 4', ...)
+        ->  ReplayedMessage('n3', 'n1', 9012345678, 9014000120, 'LEADERINFO', 'LEADERINFO, epoch 4', ...)
 
-The model.  A journal holds a server's inputs.  Replaying it yields the server's effects, and so each
-`Send`.  A connection is two numbers, one at either end, and no journal says which belong together.  The rules:
+A journal holds a server's inputs. Replaying it yields the server's effects, including each `Send`. The two ends of a
+connection have different ids, and no journal says which ids belong together. They are matched as follows:
 
-1.  An accepted connection is the youngest dial of its peer that succeeded, was aimed at this server and port, had sent
-    something by then, and whose messages begin with those that came in on it, in their order, and the other way round:
-    TCP loses nothing in between.  The first message (an introduction, or FOLLOWERINFO) identifies the peer.
+1.  The first message on an accepted connection (an introduction, or FOLLOWERINFO) identifies the peer. The other end
+    is that peer's latest successful dial to this server and port that had already sent something and has matching
+    traffic. TCP skips nothing, so what each end received must be a prefix of what the other end sent.
 2.  So the k-th message received on a connection is the k-th that was sent on it, in each direction.  What was sent
     after the last that was received never arrived: lost with the connection, or the receiver stopped too early.
 3.  Times are the run's: a server's own clock, mapped by the transitions that the history has (`server.ClockMap`).
@@ -56,13 +56,13 @@ from onethrone.node.wire.messages import (
 from onethrone.node.wire.messages import Message as WireMessage
 
 VOTE, INTRODUCTION, SNAPSHOT = "vote", "introduction", "snapshot"
-"""Values of `Message.kind`. For a quorum packet, the kind is its name, such as "LEADERINFO"."""
+"""Values of `ReplayedMessage.kind`. For a quorum packet, the kind is its name, such as "LEADERINFO"."""
 JOURNALS_BYTES_MAX = 64_000_000
 """Maximum size of a run's journals together. Replaying an input of 200 bytes takes about 0.1 ms."""
 _MAPPING_NS = 2_000_000
 """How much later than its acceptance a dial may appear, because mapping the clocks has errors."""
 _SKEW_NS = 2_000_000_000
-"""... and if nothing else explains the acceptance, because a clock was skewed."""
+"""The same tolerance for a skewed clock. It applies only if no dial matches within `_MAPPING_NS`."""
 _DIALS_TRIED = 200
 _FOREVER = 1 << 62
 
@@ -78,21 +78,21 @@ class RefusedDial(NamedTuple):
     reason: str
 
 
-class Message(NamedTuple):
-    """One message.  Times are nanoseconds since the run began."""
+class ReplayedMessage(NamedTuple):
+    """One message between two servers. Times are in nanoseconds since the run began."""
 
     sender: str
     receiver: str
     sent_ns: int
     received_ns: int | None
-    """None: it never arrived."""
+    """When the message arrived, or None if it never did."""
     kind: str
     text: str
     """The content, as `node.protocol.describe.message` formats it."""
     label: str
     """The same in two or three words."""
     port: str
-    """`node.wire.messages.ELECTION` or QUORUM: whose connection it travelled on."""
+    """`node.wire.messages.ELECTION` or QUORUM: whose connection it traveled on."""
     sent_line: int
     """The line of the sender's journal that made it send this.  One line may send several, in the order given here."""
     received_line: int | None
@@ -116,16 +116,16 @@ class Exchange:
     def __len__(self) -> int:
         return len(self.rows)
 
-    def __iter__(self) -> Iterator[Message]:
+    def __iter__(self) -> Iterator[ReplayedMessage]:
         return self.within(-_FOREVER, _FOREVER)
 
-    def within(self, since_ns: int, until_ns: int) -> Iterator[Message]:
-        """The messages that were in flight at any time from `since_ns` to `until_ns`, inclusive."""
+    def within(self, since_ns: int, until_ns: int) -> Iterator[ReplayedMessage]:
+        """Yields the messages that were in flight at any time from `since_ns` to `until_ns`, inclusive."""
         for sent, received, source, target, description, port, sent_line, received_line in self.rows:
             if sent > until_ns:
                 return
             if max(sent, received) >= since_ns:
-                yield Message(
+                yield ReplayedMessage(
                     self.hosts[source],
                     self.hosts[target],
                     sent,
@@ -138,10 +138,10 @@ class Exchange:
 
 
 def exchange(run: Path) -> Exchange:
-    """The messages of the run's folder.
+    """Reconstructs all messages between the servers of a run by replaying their journals.
 
-    A journal that does not repeat is used up to its first difference, and a note says so.  Raises UsageError: there are
-    no journals (another system's run), they are too large to be repeated here, or there is no history to give times.
+    A journal that replays differently is used up to its first difference, with a note. Raises UsageError if the run has
+    no journals, if they are too large, or if it has no history to take times from.
     """
     hosts = journals(run)
     size = sum((run / host / JOURNAL).stat().st_size for host in hosts)
@@ -171,20 +171,20 @@ def exchange(run: Path) -> Exchange:
         if replayed.damage or replayed.difference is not None:
             known_until[host] = replayed.times.at(tracker.line, tracker.now) or 0
             reason = replayed.damage or f"line {tracker.line + 1} of its journal replays differently"
-            tracker.cut()
+            tracker.mark_truncated()
             result.notes.append(f"{host}'s messages are known only up to {known_until[host] / 1e9:.3f} s: {reason}")
     silent = [host for host in ensemble if host not in hosts]
     if silent:
         result.notes.append(f"no journal for {', '.join(silent)}, so messages to and from there are not shown")
     result.descriptions = list(descriptions)
-    _match(result, ends, known_until)
+    _match_messages(result, ends, known_until)
     return result
 
 
 # ---- one server's ends of its connections ----------------------------------------------------------------------------
 
 
-class _Column:
+class _MessageColumns:
     """The messages of one direction of a connection, as one end saw them, in parallel arrays."""
 
     __slots__ = ("descriptions", "fingerprints", "lines", "times")
@@ -193,14 +193,15 @@ class _Column:
         self.times, self.lines, self.descriptions, self.fingerprints = array("q"), array("L"), array("L"), array("q")
 
     def add(self, now: int, line: int, description: int, fingerprint: int) -> None:
+        """Appends a message: its time, journal line, index of its description, and fingerprint."""
         self.times.append(now)
         self.lines.append(line)
         self.descriptions.append(description)
         self.fingerprints.append(fingerprint)
 
-    def begins_with(self, other: _Column, is_cut: bool) -> bool:
-        """Whether `other` is a prefix of this. If this end's journal `is_cut`, `other` may also be longer."""
-        both = min(len(self.fingerprints), len(other.fingerprints)) if is_cut else len(other.fingerprints)
+    def begins_with(self, other: _MessageColumns, is_truncated: bool) -> bool:
+        """Returns True if `other`'s messages are a prefix of these. If our journal `is_truncated`, it may be longer."""
+        both = min(len(self.fingerprints), len(other.fingerprints)) if is_truncated else len(other.fingerprints)
         return self.fingerprints[:both] == other.fingerprints[:both]
 
 
@@ -218,15 +219,16 @@ class _ConnectionEnd:
     up: bool
     known: bool = True
     """Whether the run times of this process are known."""
-    cut: bool = False
+    is_truncated: bool = False
     """Whether it was still open at the last line that could be replayed."""
     refused: tuple[int, int, str] | None = None
-    """Of a dial that failed: when, on which line of the journal, and why."""
-    sent: _Column = field(default_factory=_Column)
-    received: _Column = field(default_factory=_Column)
+    """For a dial that failed: the time, the journal line and the reason."""
+    sent: _MessageColumns = field(default_factory=_MessageColumns)
+    received: _MessageColumns = field(default_factory=_MessageColumns)
 
     @property
     def first_sent_at(self) -> int:
+        """The time of the first message sent, or of the connection's start if none was sent."""
         return self.sent.times[0] if self.sent.times else self.since
 
 
@@ -241,6 +243,7 @@ class _ConnectionTracker:
         self._open: dict[int, _ConnectionEnd] = {}
 
     def __call__(self, step: ReplayedStep) -> None:
+        """Records the connections and messages in one replayed step."""
         now = self.now = step.entry.now
         line = self.line = step.line
         if isinstance(step.entry, Start):
@@ -257,7 +260,7 @@ class _ConnectionTracker:
         elif isinstance(event, Received) and event.conn in self._open:
             end = self._open[event.conn]
             end.received.add(now, line, self._description_index(event.message), _fingerprint(event.message))
-            end.peer = end.peer or self._names.get(_introduced(event.message), "")
+            end.peer = end.peer or self._names.get(_introduced_sid(event.message), "")
         for effect in step.effects:
             if isinstance(effect, Dial):
                 peer = self._names.get(effect.sid, "")
@@ -268,20 +271,22 @@ class _ConnectionTracker:
                 )
 
     def _begin(self, conn: int, end: _ConnectionEnd) -> None:
+        """Starts to track a new connection end under the id `conn`."""
         self._open[conn] = end
         self.ends.append(end)
 
     def _description_index(self, message: WireMessage) -> int:
-        description = (_kind(message), describe.message(message), describe.label(message))
+        """Returns the index of a message's description in the shared table, adding it if it is new."""
+        description = (_message_kind(message), describe.message(message), describe.label(message))
         return self._descriptions.setdefault(description, len(self._descriptions))
 
-    def cut(self) -> None:
-        """Note that the rest of the journal could not be replayed."""
+    def mark_truncated(self) -> None:
+        """Marks all open connections as incomplete, because the rest of the journal could not be replayed."""
         for end in self._open.values():
-            end.cut = True
+            end.is_truncated = True
 
     def to_run_time(self, times: ClockMap) -> None:
-        """Convert all times from the server's clock to run time."""
+        """Converts all recorded times from the server's clock to nanoseconds since the run began."""
         for end in self.ends:
             since = times.at(end.line, end.since)
             if since is None:
@@ -296,16 +301,17 @@ class _ConnectionTracker:
                     column.times[k] = times.at(line, now) or 0
 
 
-def _kind(message: WireMessage) -> str:
+def _message_kind(message: WireMessage) -> str:
+    """Returns a quorum packet's name, or "vote", "introduction" or "snapshot" for other messages."""
     if isinstance(message, QuorumPacket):
         return PACKET_NAMES.get(message.type, f"packet of type {message.type}")
-    return (
-        VOTE if isinstance(message, Notification) else INTRODUCTION if isinstance(message, InitialMessage) else SNAPSHOT
-    )
+    if isinstance(message, Notification):
+        return VOTE
+    return INTRODUCTION if isinstance(message, InitialMessage) else SNAPSHOT
 
 
 def _fingerprint(message: WireMessage) -> int:
-    """A hash that is equal at both ends. It uses only integers, whose hashes are the same in every process."""
+    """Returns a hash of a message that is equal at both ends. It hashes only integers, which no process randomizes."""
     if isinstance(message, Notification):
         return hash((0, message.state, message.leader, message.zxid, message.round, message.peer_epoch))
     if isinstance(message, QuorumPacket):
@@ -313,8 +319,8 @@ def _fingerprint(message: WireMessage) -> int:
     return hash((2, message.sid)) if isinstance(message, InitialMessage) else hash((3, message.zxid))
 
 
-def _introduced(message: WireMessage) -> int:
-    """The sid of the server that introduces itself with this message, or -1."""
+def _introduced_sid(message: WireMessage) -> int:
+    """Returns the sid of the server that introduces itself with this message, or -1 for other messages."""
     if isinstance(message, InitialMessage):
         return message.sid
     if isinstance(message, QuorumPacket) and message.type in (FOLLOWERINFO, OBSERVERINFO) and message.data:
@@ -328,14 +334,18 @@ def _introduced(message: WireMessage) -> int:
 # ---- both ends of a connection ---------------------------------------------------------------------------------------
 
 
-def _match(result: Exchange, ends: list[_ConnectionEnd], known_until: dict[str, int]) -> None:
+def _match_messages(result: Exchange, ends: list[_ConnectionEnd], known_until: dict[str, int]) -> None:
+    """Pairs sent with received messages, and fills `result` with the rows, the refused dials and a note on omissions.
+
+    `known_until` is the run time in ns up to which each host's journal could be replayed.
+    """
     host_index = {host: n for n, host in enumerate(result.hosts)}
     unknown = 0
 
     def pair(source: _ConnectionEnd, receiver: str, target: _ConnectionEnd | None) -> None:
-        """What `source` sent, and its arrivals at the other end of the connection, if it has another end."""
+        """Adds a row for each message that `source` sent, with its arrival at `target` (None if unmatched)."""
         nonlocal unknown
-        sent, received = source.sent, target.received if target is not None else _Column()
+        sent, received = source.sent, target.received if target is not None else _MessageColumns()
         arrived = len(received.times)
         if receiver not in host_index or not source.known or (target is not None and not target.known):
             unknown += len(sent.times)
@@ -343,7 +353,7 @@ def _match(result: Exchange, ends: list[_ConnectionEnd], known_until: dict[str, 
         for k, at in enumerate(sent.times):
             if k < arrived:
                 when, line = max(at, received.times[k]), received.lines[k]
-            elif (target is not None and target.cut) or at > known_until[receiver] - _SKEW_NS:
+            elif (target is not None and target.is_truncated) or at > known_until[receiver] - _SKEW_NS:
                 unknown += 1
                 continue
             else:
@@ -374,7 +384,7 @@ def _match(result: Exchange, ends: list[_ConnectionEnd], known_until: dict[str, 
 
 
 def _directions(ends: list[_ConnectionEnd]) -> Iterator[tuple[_ConnectionEnd, str, _ConnectionEnd | None]]:
-    """Each direction of each connection: the sending end, the receiving host, and its end if there is one."""
+    """Yields each direction of each connection: the sending end, the receiving host, and its end, if known."""
     dials: dict[tuple[str, str], list[_ConnectionEnd]] = {}
     for end in sorted((end for end in ends if end.dialed), key=lambda end: end.since):
         dials.setdefault((end.port, end.peer), []).append(end)
@@ -393,7 +403,11 @@ def _directions(ends: list[_ConnectionEnd]) -> Iterator[tuple[_ConnectionEnd, st
 
 
 def _dial_of(accepted: _ConnectionEnd, dials: list[_ConnectionEnd]) -> _ConnectionEnd | None:
-    """Find the dial of an accepted connection, by rule 1. `dials` are the unmatched ones, in time order."""
+    """Returns the dialing end that belongs to an accepted connection, or None if no dial matches.
+
+    This is the peer's latest successful dial that had already sent something and whose traffic matches in both
+    directions. A later dial is used only as a fallback for clock skew. `dials` are the unmatched dials, in time order.
+    """
     later: _ConnectionEnd | None = None
     tried = 0
     for dial in reversed(dials):
@@ -405,8 +419,8 @@ def _dial_of(accepted: _ConnectionEnd, dials: list[_ConnectionEnd]) -> _Connecti
         ):
             continue
         tried += 1
-        if dial.sent.begins_with(accepted.received, dial.cut) and accepted.sent.begins_with(
-            dial.received, accepted.cut
+        if dial.sent.begins_with(accepted.received, dial.is_truncated) and accepted.sent.begins_with(
+            dial.received, accepted.is_truncated
         ):
             if dial.first_sent_at <= accepted.since + _MAPPING_NS:
                 return dial

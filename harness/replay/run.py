@@ -1,7 +1,7 @@
 """Replays a run: all its servers' journals, and then the verdict.
 
 Each server is replayed on its own (`harness.replay.server`), and compared with its host's `events.jsonl` and with the
-history.  If all of them match, the history is judged again with the replayed transitions instead of the recorded ones.
+history.  If all of them match, the history is checked again with the replayed transitions instead of the recorded ones.
 So a violation is reproduced exactly, or the difference is reported.  Only the run's folder is needed.
 """
 
@@ -15,17 +15,17 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.custom import CustomGuarantees
-from onethrone.checker.facts.loading import load
 from onethrone.checker.history import JSON_ERRORS, History, HistoryError, Op, describe_json_error, read
+from onethrone.checker.loading import load
 from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict, check, check_table
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
-from onethrone.harness.common.bug_names import check_bug
-from onethrone.harness.common.progress import working
-from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.common.terminal import Row, colored, with_rows
+from onethrone.harness.filesystem import files
 from onethrone.harness.replay.server import JOURNAL, Difference, RecordedTransitions, ServerReplay, replay_host
+from onethrone.harness.results.rerun import rerun_command
+from onethrone.harness.systems.bug_names import check_bug
+from onethrone.harness.terminal.printing import Row, colored, with_rows
+from onethrone.harness.terminal.progress import working
 from onethrone.node.agent import agent
 
 EVENTS = "events.jsonl"
@@ -49,18 +49,21 @@ class Replay:
 
     @property
     def differences(self) -> list[Difference]:
+        """The first difference of each server whose replay differs from the recording."""
         return [server.difference for server in self.servers if server.difference]
 
     @property
     def damaged(self) -> list[str]:
+        """An error message for each journal that is corrupt."""
         return [server.damage for server in self.servers if server.damage]
 
     @property
     def same(self) -> bool:
+        """Whether all servers replayed as recorded, no journal is corrupt, and the verdict did not change."""
         return not self.differences and not self.damaged and self.verdict_same is not False
 
     def text(self, *, verbose: bool = False) -> str:
-        """For a terminal: the earliest difference, or with `verbose` each server's, and then the result."""
+        """Returns the report for a terminal: the earliest difference (each server's if `verbose`), then the result."""
         unreplayed = [f"{host}: its journal is missing" for host in self.missing]
         unreplayed += [f"{host}: {name} does not write a journal" for host, name in self.without.items()]
         rows: list[Row] = [
@@ -70,11 +73,15 @@ class Replay:
             ("Not tested", unreplayed),
             ("Notes", [*self.notes, *(note for server in self.servers for note in server.notes)]),
         ]
-        ending = with_rows(colored(self._summary(), self.same and ("unknown" if self.missing else True)), rows)
-        shown = sorted(self.differences, key=lambda difference: difference.time_s or 0.0)[: None if verbose else 1]
+        summary = colored(self._summary(), "unknown" if self.same and self.missing else self.same)
+        ending = with_rows(summary, rows)
+        shown = sorted(self.differences, key=lambda difference: difference.time_s or 0.0)
+        if not verbose:
+            shown = shown[:1]
         return "\n\n".join([*("\n".join(difference.lines()) for difference in shown), ending])
 
     def _describe_second_check(self, verbose: bool) -> list[str]:
+        """Returns lines that compare the replayed verdict with the recorded one, or none if it was not checked."""
         if self.verdict is None:
             return []
         violations = f", with {plural(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
@@ -83,6 +90,7 @@ class Replay:
         return [f"{same}: {word}{violations}", self.verdict.summary if verbose else ""]
 
     def _summary(self) -> str:
+        """Returns one sentence that says whether the replay matches, differs, or hit a corrupt journal."""
         servers = plural(len(self.servers), "server")
         if self.differences:
             return f"The replay differs: {len(self.differences)} of {servers} did not behave as recorded."
@@ -96,6 +104,7 @@ class Replay:
         )
 
     def to_json(self) -> dict[str, Any]:
+        """Returns the result as JSON-compatible data, with an entry for each server."""
         return {
             "same": self.same,
             "run": str(self.run),
@@ -124,17 +133,29 @@ class Replay:
 
 
 def _describe_server(server: ServerReplay) -> str:
+    """Returns a line that says whether a server's replay matches, with its counts of inputs and effects."""
     parts = {"input": server.inputs, "start": server.starts, "transition": server.transitions, "effect": server.effects}
     counts = ", ".join(plural(count, noun) for noun, count in parts.items())
-    status = "matches" if server.same else "CORRUPTED" if server.damage else "DIFFERENT"
-    cut = f"; {plural(server.cut_short, 'transition was', 'transitions were')} not recorded because of a crash"
-    return f"{server.host}: {status}: {counts}{cut if server.cut_short else ''}"
+    if server.same:
+        status = "matches"
+    elif server.damage:
+        status = "CORRUPTED"
+    else:
+        status = "DIFFERENT"
+    line = f"{server.host}: {status}: {counts}"
+    if server.cut_short:
+        line += f"; {plural(server.cut_short, 'transition was', 'transitions were')} not recorded because of a crash"
+    return line
 
 
 def replay_run(
     run: Path, only: str | None = None, bug: str | None = None, guarantees: CustomGuarantees | None = None
 ) -> Replay:
-    """Replay all journals of a run, or only those of one host, optionally with another bug. Raises UsageError."""
+    """Replays the journals of a run, or of the host `only`, and compares them with the recording. Raises UsageError.
+
+    `bug` replaces the run's planted bug ("" for none). If the whole run matches with its own bug, the guarantees are
+    checked again on the replayed transitions.
+    """
     hosts = journals(run, only)
     history, ensemble, states, complete, notes = read_history(run)
     silent = [host for host in ensemble if host not in hosts] if only is None else []
@@ -146,7 +167,7 @@ def replay_run(
         work.total = len(hosts)
         for host in hosts:
             records = []
-            events = _events(run / host / EVENTS)
+            events = _read_transitions(run / host / EVENTS)
             if events is not None:
                 records.append(RecordedTransitions(f"{host}/{EVENTS}", [(value, None) for value in events]))
             if history is not None:
@@ -165,7 +186,9 @@ def replay_run(
 
 
 def journals(run: Path, only: str | None = None) -> list[str]:
-    """The hosts of the run's folder that have a journal, in the order of their numbers.  Raises UsageError."""
+    """Returns the hosts of a run that have a journal, in numeric order, or just `only`. Raises UsageError if there is
+    none.
+    """
     if not run.is_dir():
         raise UsageError(f"{run}: no such folder", remedy="Pass the folder of a run, such as results/latest.")
     hosts = sorted((path.parent.name for path in run.glob(f"*/{JOURNAL}")), key=lambda name: (len(name), name))
@@ -184,7 +207,12 @@ States = dict[str, list[tuple[Any, Op | None]]]
 
 
 def read_history(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], States, bool, list[str]]:
-    """Return the history, its ensemble, each host's states, whether it has all events, and notes. Raises UsageError."""
+    """Reads what a replay needs from a run's history. Raises UsageError if the history is empty or malformed.
+
+    Returns:
+        The history (None if the run has none), the description of each host, each host's `state` values with their ops,
+        whether the history has all events, and notes for the user.
+    """
     if not (run / "history.jsonl").exists():
         return None, {}, {}, False, ["the run has no history, so times are unknown and no guarantees are checked"]
     history = read(run)
@@ -199,17 +227,17 @@ def read_history(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], 
                     raise HistoryError(history.path, history.line_of(op.index), "the value of 'state' is not an object")
                 states.setdefault(op.process, []).append((op.value, op))
             elif op.f == "run":
-                ensemble = _objects(op.value, "ensemble")
+                ensemble = _objects_in_field(op.value, "ensemble")
                 if invalid := [host for host, about in ensemble.items() if not isinstance(about.get("sid", 0), int)]:
                     raise HistoryError(
                         history.path, history.line_of(op.index), f"the sid of {invalid[0]} is not a number"
                     )
             elif op.f == "end":
-                streams = _objects(op.value, "streams")
+                streams = _objects_in_field(op.value, "streams")
                 complete = all(stream.get("sent") == stream.get("received") for stream in streams.values())
     except HistoryError as error:
         raise UsageError(str(error)) from None
-    if not has_ops:  # nothing can be held against it, and what came out again would be called the same
+    if not has_ops:  # with nothing to compare against, any replay would seem to match
         raise UsageError(
             "the history is empty",
             where=str(history.path),
@@ -218,16 +246,16 @@ def read_history(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], 
     return history, ensemble, states, complete and not history.missing, list(history.notes)
 
 
-def _objects(value: Any, name: str) -> dict[str, dict[str, Any]]:
-    """The objects in the field `name` of an op's value. The checker rejects anything else later."""
+def _objects_in_field(value: Any, name: str) -> dict[str, dict[str, Any]]:
+    """Returns the entries of `value[name]` that are JSON objects. The checker rejects other entries later."""
     objects = value.get(name) if isinstance(value, dict) else None
-    return (
-        {key: about for key, about in objects.items() if isinstance(about, dict)} if isinstance(objects, dict) else {}
-    )
+    if not isinstance(objects, dict):
+        return {}
+    return {key: about for key, about in objects.items() if isinstance(about, dict)}
 
 
-def _events(path: Path) -> list[Any] | None:
-    """The transitions that the host's own file has; None without the file."""
+def _read_transitions(path: Path) -> list[Any] | None:
+    """Returns the state transitions in a host's events file, or None if it is missing. Raises UsageError."""
     if not path.exists():
         return None
     states = []
@@ -243,25 +271,28 @@ def _events(path: Path) -> list[Any] | None:
                     states.append(dict(event["value"]))
             except (*JSON_ERRORS, KeyError, TypeError) as error:
                 if not line.endswith(b"\n"):
-                    break  # cut by a crash
+                    break  # a crash truncated the last line
                 reason = describe_json_error(error) if isinstance(error, JSON_ERRORS) else "'f' or 'value' is missing"
                 raise UsageError(f"{path}:{number}: invalid event: {reason}") from None
     return states
 
 
 def _check_again(replay: Replay, history: History, guarantees: CustomGuarantees | None) -> None:
+    """Checks the history with the replayed transitions, and stores in `replay` the verdict and whether it changed."""
     try:
-        read_history = check(history.path, guarantees=guarantees)
+        recorded_verdict = check(history.path, guarantees=guarantees)
     except HistoryError as error:
         raise UsageError(str(error), remedy="Restore the run's history, or delete the file.") from None
     repeated = {index: value for server in replay.servers for index, value in server.repeated.items()}
     ops = (msgspec.structs.replace(op, value=repeated.get(op.index, op.value)) for op in history)
     replay.verdict = check_table(load(ops), history.path, history, guarantees)
-    replay.verdict_same = replay.verdict.to_dict()["results"] == read_history.to_dict()["results"]
+    replay.verdict_same = replay.verdict.to_dict()["results"] == recorded_verdict.to_dict()["results"]
 
 
 def parse_bug(name: str | None) -> str | None:
-    """Check the value of `--bug`, and turn "none" into "". Raises UsageError."""
+    """Validates the value of `--bug`, and returns the bug's name, "" for "none", or None if not given. Raises
+    UsageError.
+    """
     if name is not None:
         name = check_bug(name, "none")
     return "" if name == "none" else name

@@ -1,6 +1,6 @@
 """Replays one server's journal through the protocol core.
 
-The model.  A journal holds all inputs of a server, in order, each with a digest of the resulting effects.  The inputs
+A journal holds all inputs of a server, in order, each with a digest of the resulting effects.  The inputs
 are fed to a fresh core, which must reproduce two things:
 
 *   the *effects* of each input, by their digest: every message, timer and write, byte for byte;
@@ -9,7 +9,7 @@ are fed to a fresh core, which must reproduce two things:
 The rules:
 
 1.  A server's replay stops at the first difference, because its state has diverged from then on.
-2.  A crash may cut the effects of an input short.  So the transitions of a process's last input may be missing from the
+2.  A crash may interrupt the effects of an input. So the transitions of a process's last input may be missing from the
     records, but no others.
 3.  A journal that was modified is an error that names the file and the line, not a difference.
 """
@@ -28,11 +28,11 @@ import msgspec
 
 from onethrone.checker.history import Op
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.node.agent import journal
 from onethrone.node.agent.journal import Entry, JournalError, JournalStep, Start, digest
 from onethrone.node.agent.storage import StorageError
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol import describe
 from onethrone.node.protocol.events import Effect, Report
 from onethrone.node.protocol.server import Server
@@ -67,6 +67,7 @@ class Difference:
     repeated: list[str]
 
     def lines(self) -> list[str]:
+        """Returns this difference as lines: its location, the input, and the recorded and replayed output."""
         when = "" if self.time_s is None else f" ({self.time_s:.3f} s)"
         lines = [
             f"{self.host}: {self.problem}, at {self.host}/{JOURNAL}:{self.line}{when}",
@@ -88,15 +89,18 @@ class ClockMap:
         self._processes: list[tuple[int, list[tuple[int, int]]]] = []
 
     def begin(self, line: int) -> None:
-        """A server process began at `line` of the journal."""
+        """Starts a new mapping for the server process that begins at `line` of the journal."""
         self._processes.append((line, []))
 
     def add(self, now: int, time: int) -> None:
+        """Records that the current process's clock read `now` at the run time `time`. Both are in ns."""
         if self._processes:
             self._processes[-1][1].append((now, time))
 
     def at(self, line: int, now: int) -> int | None:
-        """The run time in ns of the entry at `line`, at the server's time `now`; None if the history has no anchor."""
+        """Converts the server's time `now` at journal `line` to run time in ns. Returns None if that process has no
+        known time.
+        """
         process = bisect_right(self._processes, line, key=lambda process: process[0]) - 1
         points = self._processes[process][1] if process >= 0 else []
         if not points:
@@ -125,13 +129,14 @@ class ServerReplay:
     """Why the rest of the journal cannot be read, with file and line."""
     notes: list[str] = field(default_factory=list)
     codes: set[str] = field(default_factory=set)
-    """Digests of the programs that wrote it."""
+    """The digests of the server versions that wrote the journal."""
     repeated: dict[int, Any] = field(default_factory=dict)
     """The replayed value of each `state` op, by its index in the history."""
     times: ClockMap = field(default_factory=ClockMap)
 
     @property
     def same(self) -> bool:
+        """Whether the journal is intact and replayed exactly as recorded."""
         return self.difference is None and not self.damage
 
 
@@ -147,18 +152,20 @@ class _Entries(Iterator[Entry]):
         self._advance()
 
     def _entries(self, note: Callable[[str], None]) -> Iterator[Entry]:
-        files.open_file(self._path).close()  # what reads a journal would wait for a pipe
+        """Yields the journal's entries. Raises JournalError for an invalid timestamp or configuration."""
+        files.open_file(self._path).close()  # rejects a named pipe, on which `journal.read` would block
         for line, entry in enumerate(journal.read(str(self._path), note), 1):
             if entry.now.bit_length() > 63:
                 raise JournalError("the timestamp is out of range", f"{self._path}:{line}")
             if isinstance(entry, Start):
-                try:  # text that is multiplied to nanoseconds takes gigabytes
-                    msgspec.convert(asdict(entry.config), Config)
+                try:  # a string in place of a timeout would be multiplied to gigabytes
+                    msgspec.convert(asdict(entry.config), ServerConfig)
                 except (msgspec.ValidationError, RecursionError):
                     raise JournalError(WRONG_FIELD, f"{self._path}:{line}") from None
             yield entry
 
     def _advance(self) -> None:
+        """Reads one entry ahead. A JournalError is saved, and raised only when iteration reaches that line."""
         try:
             self._next = next(self._iterator, None)
         except JournalError as error:
@@ -182,6 +189,7 @@ class _Entries(Iterator[Entry]):
 
     @property
     def is_last_of_process(self) -> bool:
+        """Whether the current entry is the last before a restart or the end of the readable journal."""
         return isinstance(self._next, Start) or self._next is None
 
 
@@ -195,13 +203,16 @@ class RecordedTransitions:
         self._at = 0
 
     def comparable(self, value: dict[str, Any]) -> dict[str, Any]:
-        """The fields of a transition that the next record can confirm: version 0.1 had no `granted`."""
+        """Returns a transition without `granted` if the next recorded one has no such field, as in version 0.1."""
         if isinstance(self.next, dict) and "granted" not in self.next:
             return {name: item for name, item in value.items() if name != "granted"}
         return value
 
     def take(self, value: Any, *, may_be_missing: bool) -> tuple[bool, Op | None]:
-        """Consume the next record if it matches. Return whether `value` is acceptable, and its op."""
+        """Consumes the next recorded transition if it equals `value`. Returns (acceptable, its op or None).
+
+        A value that does not match is still acceptable if it `may_be_missing`, or if the recording has holes.
+        """
         if self._at < len(self._states) and self._states[self._at][0] == value:
             self._at += 1
             return True, self._states[self._at - 1][1]
@@ -209,7 +220,7 @@ class RecordedTransitions:
 
     @property
     def next(self) -> Any:
-        """What is recorded next, or None."""
+        """The next recorded transition, or None if all have been consumed."""
         return self._states[self._at][0] if self._at < len(self._states) else None
 
 
@@ -235,10 +246,11 @@ def replay_steps(
     until: Callable[[int, Entry], bool] = lambda line, entry: False,
     note: Callable[[str], None] = lambda text: None,
 ) -> Iterator[ReplayedStep]:
-    """A journal's inputs, repeated one at a time, as long as they are not past `until`.
+    """Replays a journal, and yields each input with its effects. Stops before the first entry for which `until` is
+    true.
 
-    `bug` puts another core in the place of the one that ran ("" is the correct one).  Raises JournalError, with file
-    and line; UsageError where there is no file that can be read.
+    `bug` replaces the recorded planted bug ("" for none). Raises JournalError with the file and line if the journal is
+    corrupt, and UsageError if it cannot be read.
     """
     entries = _Entries(path, note)
 
@@ -257,7 +269,9 @@ def replay_steps(
         except StopIteration:
             return
         except JournalError as error:
-            raise error if error.where else JournalError(str(error), f"{path}:{entries.line}") from None
+            if error.where:
+                raise error from None
+            raise JournalError(str(error), f"{path}:{entries.line}") from None
         if isinstance(entry, Start) or names is None:
             names = describe.PeerNames(servers[-1])
         names.refresh()
@@ -271,7 +285,9 @@ def replay_host(
     bug: str | None = None,
     on_step: Callable[[ReplayedStep], None] = lambda step: None,
 ) -> ServerReplay:
-    """Replay one server's journal and compare it with the records. `on_step` receives every step that matches."""
+    """Replays one server's journal, compares it with `records`, and returns the result. Calls `on_step` for matching
+    steps.
+    """
     result = ServerReplay(host)
     path = folder / host / JOURNAL
     step: ReplayedStep | None = None
@@ -299,7 +315,7 @@ def replay_host(
 
 
 def _steps_until_failure(path: Path, bug: str | None, result: ServerReplay) -> Iterator[ReplayedStep]:
-    """The steps of a journal. If it is damaged or the core raises, record that in `result` and stop."""
+    """Yields the replayed steps of a journal. If it is corrupt or the core raises, notes that in `result` and stops."""
     line = 0
     try:
         for step in replay_steps(path, bug, note=result.notes.append):
@@ -319,6 +335,7 @@ def _steps_until_failure(path: Path, bug: str | None, result: ServerReplay) -> I
 def _missing_transition(
     last: ReplayedStep, records: list[RecordedTransitions], result: ServerReplay
 ) -> Difference | None:
+    """Returns a difference if a recorded transition is left over after the `last` step, or else None."""
     for record in records:
         if record.next is not None:
             problem = f"the replay did not produce a transition recorded in {record.name}"
@@ -327,7 +344,7 @@ def _missing_transition(
 
 
 def _recorded_transition(value: Any) -> str:
-    """Describe a recorded transition, which may be malformed."""
+    """Returns a description of a recorded transition, or says that it is malformed."""
     try:
         return describe.transition(value)
     except WRONG_TYPE:
@@ -335,6 +352,7 @@ def _recorded_transition(value: Any) -> str:
 
 
 def _effects_differ(path: Path, step: ReplayedStep, result: ServerReplay) -> Difference | None:
+    """Returns a difference if the step's effects do not match the digest in the journal, or else None."""
     if digest(step.effects) == step.entry.effects:
         return None
     recorded = _recorded_effects(path, step)
@@ -343,7 +361,10 @@ def _effects_differ(path: Path, step: ReplayedStep, result: ServerReplay) -> Dif
 
 
 def _recorded_effects(path: Path, differs: ReplayedStep) -> list[str]:
-    """Describe the recorded effects. The journal has only their digest, so the original core must be rerun."""
+    """Returns descriptions of the effects recorded for the step that `differs`, or only their digest.
+
+    The journal has only the digest, so this replays it again with its original planted bug to recover the effects.
+    """
     try:
         for step in replay_steps(path):
             if step.line == differs.line:
@@ -358,6 +379,10 @@ def _recorded_effects(path: Path, differs: ReplayedStep) -> list[str]:
 def _transitions_differ(
     step: ReplayedStep, records: list[RecordedTransitions], result: ServerReplay
 ) -> Difference | None:
+    """Returns the first difference between the step's state transitions and the recorded ones, or None.
+
+    Also consumes the matching records, and updates the counts and the clock map in `result`.
+    """
     for effect in step.effects:
         if not isinstance(effect, Report):
             continue
@@ -377,13 +402,15 @@ def _transitions_differ(
                 result.times.add(step.entry.now, op.time)
             elif step.is_last_of_process and expected != value:
                 missing = True
-        result.cut_short += missing
+        if missing:
+            result.cut_short += 1
     return None
 
 
 def _difference(
     step: ReplayedStep, result: ServerReplay, problem: str, recorded: list[str], repeated: list[str]
 ) -> Difference:
+    """Returns a `Difference` at this step, with its run time and a description of its input."""
     time = result.times.at(step.line, step.entry.now)
     return Difference(
         result.host,
@@ -397,6 +424,7 @@ def _difference(
 
 
 def describe_input(step: ReplayedStep) -> str:
+    """Returns a one-line description of a step's input: an event, or the server's start."""
     if isinstance(step.entry, JournalStep):
         return describe.event(step.entry.event, step.names)
     bug = f" with the bug {step.entry.bug}" if step.entry.bug else ""

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.common.durations import seconds
+from onethrone.harness.formats.durations import seconds
 from onethrone.harness.replay.run import replay_run
 from onethrone.harness.replay.server import JOURNAL, WRONG_TYPE, ClockMap, ReplayedStep, describe_input, replay_steps
 from onethrone.node.agent.journal import Entry, JournalError, Start, digest
@@ -46,7 +46,9 @@ class Position:
             raise UsageError(f"--until {text!r}: line numbers start at line:1")
 
     def is_before(self, line: int, time: int | None) -> bool:
-        """Whether this position lies before the input at `line`, whose run time is `time`."""
+        """Returns True if this position precedes the input at `line`, whose run time is `time` (ns, or None if
+        unknown).
+        """
         if self.line is not None:
             return self.line < line
         return time is not None and self.ns < time
@@ -117,7 +119,7 @@ def step_through(
 
 
 def _clock_map(run: Path, host: str, until: Position | None) -> ClockMap:
-    """Map the server's clock to run time. Raises UsageError if the positions cannot be found in its journal."""
+    """Returns the mapping from a server's clock to run time. Raises UsageError if `until` needs unknown times."""
     replayed = replay_run(run, host).servers[0]
     if replayed.damage and not replayed.inputs:
         raise UsageError(replayed.damage)
@@ -131,21 +133,23 @@ def _clock_map(run: Path, host: str, until: Position | None) -> ClockMap:
 def _describe_end(
     host: str, last: ReplayedStep | None, times: ClockMap, origin_ns: int, until: Position | None
 ) -> list[str]:
+    """Returns the lines that show the server's full state after the `last` step, or say that there was no step."""
     if last is None:
         return [f"{host}: there are no inputs before {until.text if until else 'the end'}"]
-    heading = f"Full state of {host} after line {last.line}{_clock(times.at(last.line, last.entry.now))}:"
+    heading = f"Full state of {host} after line {last.line}{_time_suffix(times.at(last.line, last.entry.now))}:"
     return ["", heading, *(f"  {name}: {value}" for name, value in describe.state(last.server, origin_ns).items())]
 
 
-def _clock(time: int | None) -> str:
+def _time_suffix(time: int | None) -> str:
+    """Formats a run time in ns as a suffix such as ", 1.500 s". Returns "" if the time is unknown."""
     return "" if time is None else f", {time / 1e9:.3f} s"
 
 
 def _describe_step(
     step: ReplayedStep, times: ClockMap, before: dict[str, str], state: dict[str, str], full_state: bool
 ) -> list[str]:
-    """An input, what the core asked for, and its state or what changed in it."""
-    lines = ["", f"line {step.line}{_clock(times.at(step.line, step.entry.now))}  {describe_input(step)}"]
+    """Returns the lines for one step: its input, its effects, and the full state or the changes since `before`."""
+    lines = ["", f"line {step.line}{_time_suffix(times.at(step.line, step.entry.now))}  {describe_input(step)}"]
     lines += [f"    => {describe.effect(effect, step.names, step.entry.now)}" for effect in step.effects]
     if digest(step.effects) != step.entry.effects:
         lines.append("    !! these effects differ from the recording")
@@ -163,7 +167,7 @@ class _Prompt:
         self._waits_for = "Enter"
 
     def wait(self, step: ReplayedStep, state: dict[str, str]) -> bool:
-        """Pause after this input if the user asked for that. Return False to quit."""
+        """Prompts the user after a step, unless they chose to continue past it. Returns False if they want to quit."""
         transition = any(isinstance(effect, Report) for effect in step.effects)
         if self._waits_for == "c" or (self._waits_for == "t" and not transition):
             return True

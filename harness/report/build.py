@@ -1,10 +1,10 @@
-"""Builds the view of a run, which is everything that its page shows, from its history and its verdict.
+"""Builds the *view* of a run, which is everything that its page shows, from its history and its verdict.
 
     history.jsonl --> timeline, clients, connectivity, the ops that prove a violation --> view
-    verdict       --> headline, promises, violations
+    verdict       --> headline, guarantees, violations
 
-Memory grows with transitions and faults, not with what clients did.  The view has two parts: what the template writes
-as text and tables, and `data`, the columns that the page's script draws.
+Memory use grows with the number of state changes and faults, not with the number of client requests. The view has two
+parts: the values that the templates write as text and tables, and `data`, the columns that the page's script draws.
 """
 
 from __future__ import annotations
@@ -15,25 +15,28 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from onethrone.checker import account, scenarios
-from onethrone.checker.facts.loading import load_readable
+from onethrone.checker import run_stats, scenarios
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
-from onethrone.checker.results import Violation
+from onethrone.checker.loading import load_readable
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report import list_picture
-from onethrone.harness.report.causes.record import RunRecord
+from onethrone.harness.report.causes.record import RunEvidence
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
+from onethrone.harness.report.chart.connectivity import connectivity, table_of
+from onethrone.harness.report.chart.drawing import group_data, observed_period, run_data
+from onethrone.harness.report.chart.history_lines import TRUNCATION_MARK, HistoryLines
+from onethrone.harness.report.chart.lanes import Lanes
+from onethrone.harness.report.chart.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.elections.election_view import ElectionView, election_view
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.elections.lease_view import lease_view
-from onethrone.harness.report.explanation import tell
+from onethrone.harness.report.explanation import explain_violation
 from onethrone.harness.report.faults import describe_latency, fault_row, fault_type_descriptions
 from onethrone.harness.report.formatting import (
     as_dict,
@@ -44,19 +47,13 @@ from onethrone.harness.report.formatting import (
     truncate,
     visible,
 )
-from onethrone.harness.report.incident import comparison, incident_page
-from onethrone.harness.report.incident.incident_view import IncidentView, incident_view
+from onethrone.harness.report.incident_hooks import NO_INCIDENTS, ImportedRunReport, IncidentHooks
 from onethrone.harness.report.inconclusive import group_reasons
 from onethrone.harness.report.members import member_table
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.next_steps import is_shrunk, known_finding, next_steps
 from onethrone.harness.report.server_logs.log_excerpt import excerpt
 from onethrone.harness.report.server_logs.logs import ServerLogs
-from onethrone.harness.report.timeline.connectivity import connectivity, table_of
-from onethrone.harness.report.timeline.drawing import group_data, observed, run_data
-from onethrone.harness.report.timeline.history_lines import CUT_SHORT, HistoryLines
-from onethrone.harness.report.timeline.lanes import Lanes
-from onethrone.harness.report.timeline.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
     ViolationRow,
@@ -66,9 +63,11 @@ from onethrone.harness.report.violations import (
     span_of,
 )
 from onethrone.harness.results import folder as folders
+from onethrone.harness.results.rerun import rerun_command
+from onethrone.harness.timeline.timeline import Timeline
 
 PROOFS_MAX = 120
-"""Maximum number of ops that are quoted as proof.  A run may violate a promise in every second of an hour."""
+"""Maximum number of ops that are quoted as proof. A run may violate a guarantee every second for an hour."""
 PROOF_LENGTH_MAX = 8_000
 UNDELIVERED_OF_MAX = 20
 """Maximum number of violations for which the page lists the messages that were lost."""
@@ -76,13 +75,26 @@ UNDELIVERED_OF_MAX = 20
 Row = dict[str, Any]
 
 
-class _Run:
-    """What one pass over a history collects."""
+def _run_folder(history: Path) -> Path | None:
+    """Returns the run's folder, given that folder or its history file. Returns None for a standalone history file."""
+    if history.is_dir():
+        return history
+    return history.parent if history.name in FILE_NAMES else None
 
-    def __init__(self, history: Path, group: str | None, violations: Sequence[Violation], shown: range | None) -> None:
+
+class _Run:
+    """Everything that the report collects in one pass over a history, plus the server logs."""
+
+    def __init__(
+        self,
+        history: Path,
+        group: str | None,
+        violations: Sequence[ViolationRecord],
+        imported: ImportedRunReport | None,
+    ) -> None:
         in_order = dict.fromkeys(index for violation in violations for index in violation.ops)
         proof_indexes = set(list(in_order)[:PROOFS_MAX])
-        self.folder = history if history.is_dir() else history.parent if history.name in FILE_NAMES else None
+        self.folder = _run_folder(history)
         self.ops = 0
         self.header: dict[str, Any] = {}
         """The value of the first op, including the fields that the checker's type lacks."""
@@ -91,19 +103,19 @@ class _Run:
         self.lines = HistoryLines(proof_indexes)
         self.logs = ServerLogs()
         reader = read(history)
-        ops = reader if shown is None else incident_page.within(reader, shown, proof_indexes)
+        ops = reader if imported is None else imported.select_ops(reader, proof_indexes)
         self.timeline = Timeline(group)
-        self.record = RunRecord(self.timeline, violations, is_shrunk(history))
+        self.record = RunEvidence(self.timeline, violations, is_shrunk(history))
         for op in ordered(self._collect(ops, proof_indexes)):
             self.record.feed(op)
         self.logs.read(self.folder, self.timeline)
         self.reader_notes = reader.notes
         self.hosts = {host: self._host(host) for host in self.timeline.transitions}
         self.lanes = {host: self._host(host) for host in self.timeline.lanes}
-        """The `hosts`, and then the services that the timeline shows."""
+        """Everything that has a lane on the timeline: the `hosts`, followed by the services."""
 
     def _collect(self, ops: Iterable[Op], proof_indexes: set[int]) -> Iterator[Op]:
-        """Collects what needs no sorting, and yields the ops that do."""
+        """Feeds each op to the collectors that accept file order, and yields non-client ops for sorting by time."""
         for op in ops:
             self.ops += 1
             self.lines.feed(op)
@@ -119,6 +131,7 @@ class _Run:
                 yield op
 
     def _host(self, host: str) -> dict[str, str]:
+        """Returns the display fields of a server or service: its name, server ID, role, address and system."""
         server = as_dict(as_dict(self.header.get("ensemble")).get(host))
         is_service, run = host in self.timeline.services, self.timeline.run
         if is_service and run and host in run.coordinators:
@@ -132,51 +145,36 @@ class _Run:
         }
 
 
-def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str, Any]:
-    """The view of a run.
+def build(
+    history: Path, verdict: Verdict, group: str | None = None, incidents: IncidentHooks = NO_INCIDENTS
+) -> dict[str, Any]:
+    """Builds the view of a run: a dict with everything that the report's templates and script need.
 
     Args:
         history: A history file, or a run's folder.
         verdict: The verdict on that history.
-        group: The group for the timeline, in a run with many.  Default: the group of the first violation.
+        group: The group for the timeline, in a run with many. Default: the group of the first violation.
+        incidents: Supplies the parts for a run that was imported from logs, or that repeats an incident.
 
     Raises:
         HistoryError: The history cannot be read.
     """
-    violations, incident = verdict.worst_first, incident_view(history, verdict)
-    preferred = [group, *(violation.group for violation in violations), incident.group if incident else None]
+    violations, imported = verdict.worst_first, incidents.imported_run(history, verdict)
+    preferred = [group, *(violation.group for violation in violations), imported.group if imported else None]
     groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
-    shown = incident_page.shown_ops(incident, verdict.run["ops"]) if incident else None
-    run = _Run(history, groups[0] if groups else None, [*violations, *verdict.limits], shown)
-    view = _view(history, verdict, run, groups, incident)
-    if incident is not None:
-        return view | _of_incident(view, incident, run, verdict)
-    return view | {"comparison": run.folder and comparison.of_run(run.folder, verdict.words)}
+    run = _Run(history, groups[0] if groups else None, [*violations, *verdict.limits], imported)
+    view = _view(history, verdict, run, groups, imported)
+    if imported is not None:
+        return imported.adapt_view(view, run.timeline, list(run.hosts))
+    return view | {"comparison": run.folder and incidents.compare_with_incident(run.folder, verdict.words)}
 
 
-def _of_incident(view: Row, incident: IncidentView, run: _Run, verdict: Verdict) -> Row:
-    """The parts of the view that differ for imported logs."""
-    timeline, hosts, data = run.timeline, list(run.hosts), view["data"]
-    assert timeline.run is not None
-    assert timeline.run.imported is not None
-    is_cut = run.ops < verdict.run["ops"]
-    first, *others = (
-        incident_page.group_data(incident.incident, name, hosts) for name in view["on_timeline"] or [None]
-    )
-    groups = [own | other for own, other in zip(data["groups"], others, strict=True)]
-    data = data | first | {"groups": groups} | incident_page.run_data(incident, timeline.run.imported, timeline, is_cut)
-    if is_cut:
-        view["notes"].append(
-            "The history is too long for this page, so the timeline shows only part of each server's states."
-        )
-    return {"incident": incident, "comparison": None, "data": data, "run": view["run"] | {"ops": verdict.run["ops"]}}
-
-
-def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], incident: IncidentView | None) -> Row:
+def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], imported: ImportedRunReport | None) -> Row:
+    """Assembles the view from the collected run. `groups` has the group names, with the timeline's group first."""
     violations = verdict.worst_first
     timeline, facts = run.timeline, _facts(run)
-    table = load_readable(islice(read(history), 1)) if incident else table_of(read(history), timeline)
-    links, outages = connectivity(table, timeline), account.outages(table)
+    table = load_readable(islice(read(history), 1)) if imported else table_of(read(history), timeline)
+    links, outages = connectivity(table, timeline), run_stats.outages(table)
     lanes = Lanes(timeline)
     messages = read_messages(run.folder, list(run.hosts), [span_of(violation) for violation in violations])
     rows = _violation_rows(run, violations, messages)
@@ -187,7 +185,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
     }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
     lease = lease_view(run.record, table, violations, verdict.limits)
-    who_led = incident or lease or election_view(timeline, table, run.logs, violations)
+    who_led = imported or lease or election_view(timeline, table, run.logs, violations)
     opening = rows[0].explanation if rows else who_led.explanation
     view: dict[str, Any] = {
         "run": facts,
@@ -234,7 +232,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
     return view | {
         "lease": lease,
         "election": timeline.election,
-        "run": facts | {"quorum": "", "deadlines": []},  # they are the store's, which is not under test
+        "run": facts | {"quorum": "", "deadlines": []},  # These belong to the lock service, which is not under test.
         "data": view["data"] | lease.data,
         "explanation_log": run.logs.during(opening.servers, opening.focus),
     }
@@ -244,6 +242,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], inciden
 
 
 def _facts(run: _Run) -> dict[str, Any]:
+    """Returns the run's general facts for the templates, such as its name, system, seed, settings and deadlines."""
     header = run.header
     programs = header.get("programs")
     deadlines = {name: deadline for name, deadline in as_dict(header.get("bounds")).items() if deadline is not None}
@@ -261,13 +260,13 @@ def _facts(run: _Run) -> dict[str, Any]:
         "deadlines": [format_field(*deadline) for deadline in deadlines.items()],
         "explanations": {guarantee: format_value(text) for guarantee, text in explanations.items()},
         "end": run.timeline.now,
-        "observed": observed(run.timeline),
+        "observed": observed_period(run.timeline),
         "ops": run.ops,
     }
 
 
 def _program(fields: dict[str, Any]) -> tuple[str, str]:
-    """The name and the description of an entry of `programs` in the op `run`."""
+    """Returns the name and a description (origin, version, checksum) of one of the `run` op's `programs`."""
     name, origin, version, sha256, original = (
         format_value(fields.get(key)) for key in ("name", "origin", "version", "sha256", "original_sha256")
     )
@@ -275,15 +274,20 @@ def _program(fields: dict[str, Any]) -> tuple[str, str]:
     return name, f"{origin} {version}".strip() + f", SHA-256 {sha256[:16]}{changed}"
 
 
-def _violation_rows(run: _Run, violations: Sequence[Violation], messages: Messages) -> list[ViolationRow]:
+def _violation_rows(run: _Run, violations: Sequence[ViolationRecord], messages: Messages) -> list[ViolationRow]:
+    """Builds a numbered row with an explanation for each violation.
+
+    It also marks the log lines behind the first explanation as cited, so that the page includes them.
+    """
     rows = []
     for number, violation in enumerate(violations, 1):
-        explanation, lost = tell(run.record, violation), None
+        explanation, lost = explain_violation(run.record, violation), None
         if messages.exchange is not None and violation.since is not None and number <= UNDELIVERED_OF_MAX:
             lost = undelivered(messages.exchange, span_of(violation), explanation.servers)
-        for line in explanation.lines if number == 1 else ():
-            if line.op is not None and (source := run.logs.line_of(line.op)):
-                run.logs.cite(source)
+        if number == 1:
+            for line in explanation.lines:
+                if line.op is not None and (source := run.logs.line_of(line.op)):
+                    run.logs.cite(source)
         ops = [(index, index in run.proofs) for index in violation.ops]
         picture = list_picture.draw(violation, run.record.proof(violation))
         rows.append(ViolationRow(number, violation, visible(violation.message), explanation, ops, lost, picture))
@@ -291,7 +295,10 @@ def _violation_rows(run: _Run, violations: Sequence[Violation], messages: Messag
 
 
 def _replay_command(folder: Path | None, rows: Sequence[ViolationRow]) -> str:
-    """The command that steps through the inputs of a server, up to its violation."""
+    """Returns the `onethrone replay` command that steps through a server's inputs up to a violation.
+
+    Returns "" if no server that is involved in a violation has a journal.
+    """
     for row in rows:
         for server in row.explanation.servers:
             if folder is not None and (folder / server / "journal.jsonl").exists():
@@ -302,6 +309,7 @@ def _replay_command(folder: Path | None, rows: Sequence[ViolationRow]) -> str:
 
 
 def _proof_row(op: Op, words: Vocabulary) -> Row:
+    """Returns the template fields for an op that is quoted as evidence of a violation."""
     return {
         "index": op.index,
         "time": op.time,
@@ -310,12 +318,13 @@ def _proof_row(op: Op, words: Vocabulary) -> Row:
         "type": op.type,
         "f": visible(op.f),
         "summary": _summary(op, words),
-        "json": truncate(pretty(op.value), PROOF_LENGTH_MAX, CUT_SHORT),
+        "json": truncate(pretty(op.value), PROOF_LENGTH_MAX, TRUNCATION_MARK),
         "error": visible(op.error or ""),
     }
 
 
 def _summary(op: Op, words: Vocabulary) -> str:
+    """Returns a one-line summary of an op, for the list of evidence."""
     value = as_dict(op.value)
     if op.f == "state":
         epoch = value.get("epoch")
@@ -331,8 +340,9 @@ def _summary(op: Op, words: Vocabulary) -> str:
 
 
 def _fault_table(timeline: Timeline) -> dict[str, Any]:
+    """Returns the rows and totals of the fault table. If there are too many rows, unverified faults are kept."""
     rows = [fault_row(fault) for fault in timeline.faults.values()]
-    verified = [one.type for one in timeline.faults.values() if one.counts]
+    verified = [fault.type for fault in timeline.faults.values() if fault.counts]
     return {
         "rows": most_important(rows, lambda row: row["outcome"] != "verified", ROWS_MAX),
         "all": len(rows),
@@ -346,20 +356,24 @@ def _fault_table(timeline: Timeline) -> dict[str, Any]:
 
 
 def _leader_metrics(timeline: Timeline, table: Table, verdict: Verdict) -> Row:
-    """Those of the timeline's group, and whether another group had the longest time without a leader."""
-    figures, first_leader_at = account.stats(table), account.first_leader_at(table)
-    outages = (
-        [] if first_leader_at is None else [outage for outage in account.outages(table) if outage[0] >= first_leader_at]
-    )
+    """Returns the group's number of leaderships, and its total time without a leader after the first one.
+
+    The key `is_longest_elsewhere` says whether the run's longest outage was in a group other than the timeline's.
+    """
+    stats, first_leader_at = run_stats.stats(table), run_stats.first_leader_at(table)
+    outages = []
+    if first_leader_at is not None:
+        outages = [outage for outage in run_stats.outages(table) if outage[0] >= first_leader_at]
     return {
         "leaderships": len(timeline.leaderships_of(timeline.group)),
         "leaderless_ns": sum(until - since for since, until in outages),
         "is_longest_elsewhere": bool(verdict.groups)
-        and figures.get("longest_leaderless_s") != verdict.longest.leaderless_s,
+        and stats.get("longest_leaderless_s") != verdict.longest.leaderless_s,
     }
 
 
 def _reported_errors(verdict: Verdict) -> list[Row]:
+    """Returns a table row for each distinct error that the servers logged, up to `ROWS_MAX`."""
     return [
         {
             "signature": visible(error.signature),
@@ -374,8 +388,10 @@ def _reported_errors(verdict: Verdict) -> list[Row]:
 
 
 def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
+    """Returns the report's notes: why the run is inconclusive, what was not tested, and what the page omits."""
     notes = [*verdict.reasons, *(f"Could not test {line}" for line in verdict.untestable.reasons), *verdict.notes]
-    notes += [scenarios.describe(verdict.scenarios)] if verdict.scenarios else []
+    if verdict.scenarios:
+        notes.append(scenarios.describe(verdict.scenarios))
     notes += [note for note in run.reader_notes if note not in notes]
     if not verdict.reasons and not (run.timeline.end and run.timeline.end.complete):
         notes.append("The history is incomplete: the run was killed or is still in progress.")
@@ -389,14 +405,14 @@ def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
 
 
 def _other_group(
-    name: str, ops: list[Op], run: _Run, lanes: Lanes, violations: Sequence[Violation], rows_max: int
+    name: str, ops: list[Op], run: _Run, lanes: Lanes, violations: Sequence[ViolationRecord], rows_max: int
 ) -> tuple[Row, ElectionView]:
-    """What the script draws of a group, and its elections."""
+    """Returns the timeline data and the elections of a group other than the one that the page opens with."""
     timeline = Timeline(name)
     timeline.transitions = {host: [] for host in run.hosts}
     for op in ordered(ops):
         timeline.feed(op)
     timeline.now, timeline.services = run.timeline.now, run.timeline.services
     table = table_of(ops, timeline)
-    data = group_data(timeline, list(run.lanes), lanes, connectivity(table, timeline), account.outages(table))
+    data = group_data(timeline, list(run.lanes), lanes, connectivity(table, timeline), run_stats.outages(table))
     return data, election_view(timeline, table, run.logs, violations, rows_max)

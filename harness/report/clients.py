@@ -1,13 +1,13 @@
-"""What clients saw: the outcomes of their requests, in all and over time, as in Jepsen's plots.
+"""Summarizes what clients saw: the outcomes of their requests, in total and over time, as in Jepsen's plots.
 
-A request's latency is plotted at the time when it was sent, and it counts toward the throughput when it is answered.
-Both are counted in cells, so that a million requests take no more room than ten thousand:
+A request's latency is plotted at the time it was sent, and it counts toward throughput at the time it was answered.
+Requests are counted in grid cells, so that a million requests take no more space than ten thousand:
 
-    latency      for each series, (bin of time, bin of the latency's logarithm)
-    throughput   (bin of time, series)
+    latency      for each series, (time bin, bin of the latency's logarithm)
+    throughput   (time bin, series)
 
-Bins of time start at a millisecond, and become twice as wide whenever there are too many cells.  Each series has its
-own, so that rare failures keep their exact times among many successes.  `static/clients.js` draws the columns.
+Time bins start at one millisecond, and double in width whenever there are too many cells. Each latency series has its
+own width, so that rare failures keep their exact times among many successes. `static/clients.js` draws the plots.
 """
 
 from __future__ import annotations
@@ -24,10 +24,11 @@ from onethrone.harness.report.formatting import US, truncate, visible
 CELLS_MAX = 20_000
 """Maximum number of cells of one plot or series."""
 BINS_PER_DECADE = 12
-"""Of latency, from a microsecond on."""
+"""Number of latency bins per factor of ten, starting at one microsecond."""
 ERRORS_MAX = 1_000
+"""Maximum number of distinct errors that are counted."""
 ERRORS_SHOWN = 8
-"""Maximum numbers of different errors that are counted, and that are shown."""
+"""Maximum number of distinct errors that are shown."""
 
 WRITE_OK, READ_OK, UNKNOWN, FAILED, CUSTOM_OK = SERIES = range(5)
 _NAMES = {
@@ -42,7 +43,7 @@ _NAMES = {
 
 
 class RequestRow(NamedTuple):
-    """How the requests of one kind ended.  One that was never answered counts as unknown."""
+    """The outcomes of one kind of request. A request that was never answered counts as unknown."""
 
     name: str
     sent: int
@@ -52,21 +53,22 @@ class RequestRow(NamedTuple):
 
 
 class ClientView(NamedTuple):
-    """The section on clients.  It has no rows if there were none."""
+    """The report's section on clients. It has no rows if the run had no clients."""
 
     rows: list[RequestRow]
     errors: list[tuple[str, int]]
-    """The most frequent ones, and their counts."""
+    """The most frequent errors, with their counts."""
 
 
 class _Cells:
-    """Counts by bin of time and by level, in bounded memory."""
+    """A two-dimensional histogram over time and a level (a latency bin or a series), with bounded memory."""
 
     def __init__(self) -> None:
         self.bin_ns = 1_000_000
         self.counts: Counter[tuple[int, int]] = Counter()
 
     def add(self, time: int, level: int) -> None:
+        """Counts one request, and doubles the width of the time bins while there are more than `CELLS_MAX` cells."""
         self.counts[time // self.bin_ns, level] += 1
         while len(self.counts) > CELLS_MAX:
             narrow, self.counts = self.counts, Counter()
@@ -75,7 +77,7 @@ class _Cells:
                 self.counts[bin_ // 2, of_level] += count
 
     def runs(self) -> list[list[int]]:
-        """[bin, lowest level, highest level] for each run of adjacent cells, in order."""
+        """Returns [time bin, lowest level, highest level] for each series of adjacent levels in a bin, in order."""
         runs: list[list[int]] = []
         for bin_, level in sorted(self.counts):
             if runs and runs[-1][0] == bin_ and runs[-1][2] == level - 1:
@@ -86,7 +88,7 @@ class _Cells:
 
 
 class ClientRequests:
-    """Feed it the ops of clients, in the order of the file."""
+    """Collects the outcomes, latency and throughput of client requests. Feed it client ops in file order."""
 
     def __init__(self) -> None:
         self._outcomes: Counter[tuple[str, str]] = Counter()
@@ -96,6 +98,7 @@ class ClientRequests:
         self._throughput = _Cells()
 
     def feed(self, op: Op) -> None:
+        """Counts one client op, and records the request's latency if the op completes it."""
         self._outcomes[op.f, op.type] += 1
         if op.type == "invoke":
             self._pending[op.process] = op
@@ -103,16 +106,16 @@ class ClientRequests:
         invoke = self._pending.pop(op.process, None)
         if op.error and (len(self._errors) < ERRORS_MAX or op.error in self._errors):
             self._errors[op.error] += 1
-        if op.f in ("read-all", "repeats", "connect"):  # no part of the load
+        if op.f in ("read-all", "repeats", "connect"):  # These are not part of the workload.
             return
-        ok = CUSTOM_OK if is_custom(op) else READ_OK if op.f in ("read", "read-list") else WRITE_OK
-        series = FAILED if op.type == "fail" else UNKNOWN if op.type == "info" else ok
+        series = _series_of(op)
         self._throughput.add(op.time, series)
         if invoke is not None:
             latency_us = max(1, (op.time - invoke.time) / US)
             self._latency[series].add(invoke.time, int(math.log10(latency_us) * BINS_PER_DECADE))
 
     def view(self) -> ClientView:
+        """Returns the table of outcomes for each kind of request, and the most frequent errors."""
         counts, rows = self._outcomes, []
         for f in sorted({f for f, _ in counts}):
             ok, failed, sent = counts[f, "ok"], counts[f, "fail"], counts[f, "invoke"]
@@ -123,15 +126,18 @@ class ClientRequests:
         return ClientView(rows, [(truncate(visible(error), 200), count) for error, count in errors])
 
     def columns(self, without_write: tuple[int, int] | None) -> dict[str, Any] | None:
-        """The data of both plots, with the longest time without a write in ns; None if there is nothing to plot."""
+        """Returns the data for the latency and throughput plots, or None if there is nothing to plot.
+
+        `without_write` is the start and end of the longest period without a successful write, in nanoseconds.
+        """
         cells = sorted(self._throughput.counts.items())
         if not cells:
             return None
-        has_custom = bool(self._latency[CUSTOM_OK].counts)
+        latency = self._latency if self._latency[CUSTOM_OK].counts else self._latency[:CUSTOM_OK]
         return {
             "bins_per_decade": BINS_PER_DECADE,
             "without_write": without_write and [time // US for time in without_write],
-            "latency": [_latency_columns(series) for series in self._latency[: None if has_custom else CUSTOM_OK]],
+            "latency": [_latency_columns(series) for series in latency],
             "throughput": {
                 "bin_us": self._throughput.bin_ns // US,
                 "bins": column(bin_ for (bin_, _), _ in cells),
@@ -141,7 +147,19 @@ class ClientRequests:
         }
 
 
+def _series_of(op: Op) -> int:
+    """Returns the plot series of a completed request, such as `FAILED` or `READ_OK`."""
+    if op.type == "fail":
+        return FAILED
+    if op.type == "info":
+        return UNKNOWN
+    if is_custom(op):
+        return CUSTOM_OK
+    return READ_OK if op.f in ("read", "read-list") else WRITE_OK
+
+
 def _latency_columns(cells: _Cells) -> dict[str, Any]:
+    """Returns one latency series as columns for the page: the time bins, and the low and high levels."""
     runs = cells.runs()
     columns = {name: column(run[n] for run in runs) for n, name in enumerate(("bins", "low", "high"))}
     return {"bin_us": cells.bin_ns // US, **columns}

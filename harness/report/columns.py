@@ -1,16 +1,16 @@
-"""How a hundred thousand transitions fit into a page: as compressed columns of small numbers.
+"""Packs the page's data into compressed columns, so that a hundred thousand state changes fit into one page.
 
-A browser's time to open a page grows with its bytes.  So the page has one array for each field, not one object for each
-transition, and the array holds the differences between neighbors.  If most differences are 0, only the others are
-written, each after its distance from the previous one.  Texts (reasons, votes, evidence) are written once, in a table,
-and referred to by index.  That makes about 25 bytes a transition instead of 400.
+The larger a page is, the longer a browser takes to open it. So the page has one array per field instead of one object
+per state change, and each array is delta-encoded. If most deltas are 0, only the others are written, each after its
+distance from the previous one. Strings (reasons, votes, evidence) are stored once in a table, and referenced by index.
+A state change then takes about 25 bytes instead of 400.
 
     >>> column([5, 4, 9])
     [5, -1, 5]
     >>> column([5, 5, 5, 5, 5, 7, 7])
     {'n': 7, 'd': [0, 5, 5, 2]}
 
-The columns are packed in three parts, each as JSON, deflated, in base64.  The page draws the first part before it reads
+The columns are packed in three parts, each as deflated JSON in base64. The page draws the first part before it reads
 the others (`static/columns.js`):
 
     timeline    what the lanes are drawn from
@@ -35,7 +35,10 @@ _REST = ("texts", "evidence", "ops", "groups")
 
 
 def column(numbers: Iterable[int]) -> list[int] | dict[str, Any]:
-    """The differences of the numbers: all of them, or pairs (distance, difference) of those that are not 0."""
+    """Delta-encodes the numbers, as a plain list or in sparse form, whichever is shorter.
+
+    The sparse form is {"n": length, "d": [distance, delta, distance, delta, ...]}, which omits the deltas that are 0.
+    """
     dense, sparse = [], []
     previous = last_change = 0
     for index, number in enumerate(numbers):
@@ -48,7 +51,7 @@ def column(numbers: Iterable[int]) -> list[int] | dict[str, Any]:
 
 
 class StringTable:
-    """A table of limited size that holds each text once.  Index 0 is the empty text."""
+    """A size-limited table that stores each string once. Index 0 is the empty string."""
 
     def __init__(self, bytes_max: int) -> None:
         self.texts: list[str] = [""]
@@ -57,7 +60,10 @@ class StringTable:
         self._free_bytes = bytes_max
 
     def add(self, text: str) -> int:
-        """The index of `text`, or -1 if the table is full.  The page then refers you to the history."""
+        """Adds `text` if it is new, and returns its index. Returns -1 if it does not fit.
+
+        For -1, the page refers the reader to the history.
+        """
         if text not in self._indexes:
             if len(text) > self._free_bytes:
                 self.full = True
@@ -69,7 +75,10 @@ class StringTable:
 
 
 def pack(data: Mapping[str, Any]) -> dict[str, str]:
-    """The three parts of the page's data by name, in the order in which the page reads them.  Base64 has no markup."""
+    """Splits the page's data into the parts "timeline", "messages" and "rest", and compresses each.
+
+    The parts are in the order in which the page reads them. Base64 needs no escaping in HTML.
+    """
     timeline = {key: value for key, value in data.items() if key not in (*_REST, "messages")}
     timeline["lanes"] = [{key: lane[key] for key in _DRAWN} for lane in data["lanes"]]
     rest = {key: data[key] for key in _REST}
@@ -79,5 +88,5 @@ def pack(data: Mapping[str, Any]) -> dict[str, str]:
 
 
 def deflated(part: Any) -> str:
-    """One part of the page's data: JSON, deflated, in base64."""
+    """Returns the value as zlib-compressed JSON, encoded in base64."""
     return base64.b64encode(zlib.compress(msgspec.json.encode(part))).decode()

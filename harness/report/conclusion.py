@@ -1,4 +1,4 @@
-"""The verdict as a terminal shows it: a few short lines, like the end of pytest's output.
+"""Formats the verdict for the terminal: a few short lines, like the end of pytest's output.
 
     FAILED: pysyncobj lost 35 of 164 acknowledged writes
       Also        Two leaders in term 1.
@@ -24,40 +24,45 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Result, format_duration
 from onethrone.checker.summary import Harm
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.terminal import colored, with_rows
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.inconclusive import group_reasons
-from onethrone.harness.report.next_steps import Briefing, brief, has_given_schedule
+from onethrone.harness.report.next_steps import Briefing, has_given_schedule, make_briefing
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.terminal.printing import colored, with_rows
 
 LISTED_MAX = 2
 """Maximum number of impacts, or of fault types, that the conclusion names."""
 REASON_CHARS_MAX = 300
 
 _MAIN_GUARANTEES = {"convergence": "failover", "durability": "lost writes", "unique-leader": "two {leaders}"}
-"""Those that are worth a word even if the system does not make them."""
+"""The guarantees that are mentioned even if the system does not declare them, with their wording."""
 _UNTESTED_GUARANTEES = {
     "durability": "lost writes (no write was acknowledged during or just before a fault)",
     "gray-failures": "gray failures (a server or link that stays degraded)",
     "stepping-down": "whether an isolated {leader} steps down",
     "availability": "whether writes resume in time after a fault",
 }
-"""The most important first.  Any other promise comes after these, by its name."""
+"""The wording for untested guarantees, the most important first. Any others follow, by name."""
 
 
 def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -> str:
-    """The lines for a run's folder or a bare history, after the story of its worst violation."""
+    """Returns the text that ends a run's terminal output: the headline and its labeled rows.
+
+    `path` is a run's folder or a history file. With `with_explanation`, the text starts with the explanation of the
+    worst violation, and any known bug that it resembles.
+    """
     briefing = Briefing()
     with warn_on_error(f"{path}: cannot explain what happened"):
-        briefing = brief(path, verdict)
+        briefing = make_briefing(path, verdict)
     other_faults = ""
     if verdict.valid is True and has_given_schedule(path):
         other_faults = "faults outside the given schedule"
     harms = _harms(verdict)
     is_harm_in_headline = bool(harms) and verdict.valid != "unknown"
     headline = _headline(verdict, harms).removesuffix(".")
-    impact = [harm.text for harm in (harms[1:] if is_harm_in_headline else harms)]
+    other_harms = harms[1:] if is_harm_in_headline else harms
+    impact = [harm.text for harm in other_harms]
     tested = ", ".join(_tested(verdict))
     if verdict.cluster_under_test not in headline:
         tested = f"{verdict.cluster_under_test} with {tested}"
@@ -77,6 +82,7 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
 
 
 def _headline(verdict: Verdict, harms: list[Harm]) -> str:
+    """Returns the first line of the conclusion, such as "FAILED: pysyncobj lost 35 of 164 acknowledged writes"."""
     if verdict.valid == "unknown":
         return f"INCONCLUSIVE: {group_reasons(verdict)[0].title}"
     if verdict.valid is True and not harms:
@@ -86,7 +92,7 @@ def _headline(verdict: Verdict, harms: list[Harm]) -> str:
 
 
 def _violated(verdict: Verdict) -> str:
-    """The violated guarantees, worst first. Only a passing run lists all of those that are not enforced."""
+    """Lists the violated guarantees, worst first. Only a passing run lists every violated unenforced guarantee."""
     names = list(dict.fromkeys(violation.guarantee for violation in verdict.worst_first))
     if verdict.valid is True:
         unenforced = summary.unenforced_violations({result.name: result for result in verdict.results})
@@ -96,6 +102,7 @@ def _violated(verdict: Verdict) -> str:
 
 
 def _reason(verdict: Verdict) -> str:
+    """Returns the first reason why the run is inconclusive, with a count of the others, or "" for other verdicts."""
     if verdict.valid != "unknown":
         return ""
     first, *others = verdict.reasons
@@ -103,7 +110,7 @@ def _reason(verdict: Verdict) -> str:
 
 
 def _harms(verdict: Verdict) -> list[Harm]:
-    """What went wrong, whether or not it fails the run. The first is for the headline."""
+    """Returns what went wrong, whether or not it fails the run. The first item is for the headline."""
     if verdict.valid is True:
         return summary.harms(verdict.results, verdict.words, verdict.failover_cost, verdict.restart_loops)
     harms = [Harm(impact.text, impact.code) for impact in verdict.impact[:LISTED_MAX]]
@@ -116,7 +123,7 @@ def _harms(verdict: Verdict) -> list[Harm]:
 
 
 def _expected_impact(verdict: Verdict) -> Iterator[str]:
-    """The impact that even a correct system would have had under these faults."""
+    """Yields sentences (possibly empty) on the impact that even a correct system would have suffered."""
     if limit := max(verdict.limits, key=lambda each: each.numbers.get("overlap_s", 0), default=None):
         overlap = fault_impact_of([limit], verdict.results, verdict.words)[0].removesuffix(".")
         yield f"{overlap}, which no lease can prevent."
@@ -125,16 +132,18 @@ def _expected_impact(verdict: Verdict) -> Iterator[str]:
 
 
 def _unenforced_violations(verdict: Verdict) -> list[Result]:
-    """The main promises that were seen broken, and are not judged.  A primary has its `failover_cost` instead."""
-    violated = (
-        []
-        if verdict.failover_cost
-        else summary.unenforced_violations({result.name: result for result in verdict.results})
-    )
+    """Returns the results of the main guarantees that were violated but are not enforced.
+
+    Returns [] for a system with a primary, whose `failover_cost` reports the same information.
+    """
+    if verdict.failover_cost:
+        return []
+    violated = summary.unenforced_violations({result.name: result for result in verdict.results})
     return [result for result in violated if result.name in _MAIN_GUARANTEES and result.violations]
 
 
 def _outage(verdict: Verdict) -> str:
+    """Describes the longest times without a leader and without a write, or returns "" if neither was measured."""
     longest, leader = verdict.longest, "leader" if verdict.election == THROUGH_LEASE else verdict.words.leader
     times_s = {f"without a {leader}": longest.leaderless_s, "without a successful write": longest.without_write_s}
     parts = [f"{format_duration(time_s)} {what}" for what, time_s in times_s.items() if time_s is not None]
@@ -142,6 +151,7 @@ def _outage(verdict: Verdict) -> str:
 
 
 def _tested(verdict: Verdict) -> Iterator[str]:
+    """Yields the phrases of the "Tested" row, such as "12 faults of 7 types" and "4 failovers"."""
     faults = verdict.counts.get("faults_verified", {})
     count = plural(sum(faults.values()), "fault")
     if len(faults) > LISTED_MAX:
@@ -161,15 +171,17 @@ def _tested(verdict: Verdict) -> Iterator[str]:
 
 
 def _is_clean_pass(verdict: Verdict) -> bool:
-    """Whether the run passed without warnings. Its headline then says how many failovers were tested."""
+    """Returns True if the run passed without warnings. Its headline then gives the number of failovers."""
     return verdict.valid is True and not _harms(verdict)
 
 
 def _acknowledged(verdict: Verdict) -> int:
+    """Returns the number of acknowledged writes, or 0 if durability was not checked."""
     return next((result.stats.get("acknowledged", 0) for result in verdict.results if result.name == "durability"), 0)
 
 
 def _kept_all(verdict: Verdict) -> bool:
+    """Returns True if the run showed that no acknowledged write was lost."""
     if cost := verdict.failover_cost:
         return not (cost.is_harmed or verdict.fault_impact or "linearizable" in verdict.violated)
     has_held = any(result.name == "durability" and result.status == "passed" for result in verdict.results)
@@ -177,7 +189,10 @@ def _kept_all(verdict: Verdict) -> bool:
 
 
 def _untested(verdict: Verdict) -> Iterator[str]:
-    """The most important first.  Faults and scenarios that cannot apply to the system are left to the report."""
+    """Yields phrases for what the run did not test, the most important first.
+
+    Faults and scenarios that cannot apply to the system appear only in the HTML report.
+    """
     guarantees = [result.name for result in verdict.results if result.status == "not tested"]
     scenarios = [name for name, reach in verdict.scenarios.items() if not (reach.reached or reach.impossible)]
     # An outage that is reported as a warning already shows what became of the failover.
@@ -187,7 +202,8 @@ def _untested(verdict: Verdict) -> Iterator[str]:
         yield "failover"
     unchecked = {} if verdict.election == THROUGH_LEASE else verdict.untestable.guarantees
     seen = [result.name for result in _unenforced_violations(verdict)]
-    seen += ["durability"] if verdict.failover_cost and verdict.failover_cost.acknowledged else []
+    if verdict.failover_cost and verdict.failover_cost.acknowledged:
+        seen.append("durability")
     for name, text in _MAIN_GUARANTEES.items():
         if name in unchecked and name not in seen:
             yield f"{text.format(leaders=verdict.words.leaders)} ({unchecked[name]})"

@@ -1,6 +1,6 @@
-"""The sentences for a leader's loss and for a server's activities, in the system's own words, and the line to quote.
+"""Describes why a leader was lost and what a server was doing, in the system's own terms, and picks log quotes.
 
-They are made from the fields of `elections` and `outages`, and have no control characters.
+The input comes from `changes.losses` and `outages`. Control characters in the sentences are escaped.
 """
 
 from __future__ import annotations
@@ -10,10 +10,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.common.timeline import InjectedFault
-from onethrone.harness.common.transitions import Transition
-from onethrone.harness.report.changes.losses import Loss
+from onethrone.harness.report.changes.losses import LeadershipLoss
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import Quote
 from onethrone.harness.report.faults import fault_noun
@@ -21,17 +18,20 @@ from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.members import change_name
 from onethrone.harness.report.outages import Activity
 from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
+from onethrone.harness.timeline.leaders import Leadership
+from onethrone.harness.timeline.timeline import InjectedFault
+from onethrone.harness.timeline.transitions import ServerTransition
 from onethrone.nemesis.formatting import join_names
 
 QUOTE_LENGTH_MAX = 300
 FAULTS_MAX = 3
 """Maximum number of faults that a sentence names."""
 EXPLANATION_NS = 500_000_000
-"""How long before a leader reports its loss it may have logged the reason."""
+"""How long before reporting its loss of leadership a leader may have logged the reason."""
 LINES_MAX = 2_000
-"""Maximum number of lines that are searched for that reason."""
+"""Maximum number of log lines that are searched for that reason."""
 REASON_START = 30
-"""Number of characters by which a reason is found in the log, where it may take several lines."""
+"""Number of leading characters of a reason to search for. In the log, a reason may span several lines."""
 
 _PAST = {"was": "was", "had": "had", "lost": "lost", "crashed": "crashed", "stopped": "stopped", "stepped": "stepped"}
 _PRESENT = {"was": "is", "had": "has", "lost": "loses", "crashed": "crashes", "stopped": "stop", "stepped": "steps"}
@@ -42,12 +42,15 @@ _EXPLAINS = re.compile(
 
 
 def describe_leadership(leadership: Leadership, words: Vocabulary) -> str:
-    """Such as `the leader of term 3`."""
+    """Returns a phrase such as `the leader of term 3`."""
     return f"the {words.leader}" + ("" if leadership.epoch is None else f" of {words.epoch} {leadership.epoch}")
 
 
-def describe_loss(loss: Loss, words: Vocabulary, in_explanation: bool = False) -> str:
-    """Such as `n1 was isolated from n2 and n3 (partition f2).`  A story is in the present, and links its faults."""
+def describe_loss(loss: LeadershipLoss, words: Vocabulary, in_explanation: bool = False) -> str:
+    """Returns a sentence on why a leader was lost, such as `n1 was isolated from n2 and n3 (partition f2).`
+
+    With `in_explanation`, the sentence is in the present tense and omits the fault's name, since the line links to it.
+    """
     tense, leadership = _PRESENT if in_explanation else _PAST, loss.leadership
     fields = tense | {
         "old": f"{leadership.host}, {describe_leadership(leadership, words)}," if in_explanation else leadership.host,
@@ -68,7 +71,11 @@ def describe_loss(loss: Loss, words: Vocabulary, in_explanation: bool = False) -
     return visible(f"{CAUSES[loss.cause].in_run.format_map(fields)}{circumstances}.")
 
 
-def _circumstances(loss: Loss) -> str:
+def _circumstances(loss: LeadershipLoss) -> str:
+    """Returns a suffix that relates the loss to a fault or a CPU shortage, such as ", during partition f2".
+
+    Returns "" if there was neither.
+    """
     fault = loss.fault
     if fault is None:
         return f", just after {join_names(list(loss.starved))} ran short of CPU time" if loss.starved else ""
@@ -82,16 +89,25 @@ def _circumstances(loss: Loss) -> str:
 
 
 def _name(fault: InjectedFault) -> str:
+    """Returns the fault's noun and ID, such as "partition f2"."""
     return f"{fault_noun(fault)} {fault.id}"
 
 
 def _names(faults: Sequence[InjectedFault]) -> str:
-    return ", ".join([*map(_name, faults[:FAULTS_MAX]), *(["..."] if len(faults) > FAULTS_MAX else [])])
+    """Returns the nouns and IDs of up to `FAULTS_MAX` faults, followed by "..." if there are more."""
+    names = [_name(fault) for fault in faults[:FAULTS_MAX]]
+    if len(faults) > FAULTS_MAX:
+        names.append("...")
+    return ", ".join(names)
 
 
 def describe_activity(activity: Activity, words: Vocabulary, in_explanation: bool = False) -> str:
-    """What follows a server's name: `requested votes (up to term 9) for 8.70 s, unable to reach n2 (partition f1)`."""
-    leader, (was, ed) = activity.leader or f"a {words.leader}", ("is", "s") if in_explanation else ("was", "ed")
+    """Describes what a server did, as a phrase to follow its name: `was down for 8.70 s (kill f1)`.
+
+    With `in_explanation`, the phrase is in the present tense and names no faults.
+    """
+    leader = activity.leader or f"a {words.leader}"
+    was, ed = ("is", "s") if in_explanation else ("was", "ed")
     action = {
         "down": f"{was} down",
         "paused": f"{was} paused",
@@ -111,7 +127,7 @@ def describe_activity(activity: Activity, words: Vocabulary, in_explanation: boo
 
 
 def _waiting_for(activity: Activity, words: Vocabulary) -> str:
-    """What the server was waiting for."""
+    """Returns a suffix on what held the server up, such as ", unable to reach n2", or "" if nothing did."""
     peers, doing = join_names(list(activity.unreachable)), activity.doing
     if activity.backoff_ns:
         delay = duration(activity.backoff_ns)
@@ -130,26 +146,34 @@ def _waiting_for(activity: Activity, words: Vocabulary) -> str:
 
 
 def describe_activities(host: str, activities: Sequence[Activity], words: Vocabulary) -> str:
-    """One sentence for a server, with its activities in order."""
+    """Returns text that lists a server's activities in order, one sentence each."""
     clauses = [describe_activity(activity, words) for activity in activities] or ["had not reported its state yet"]
     return f"{visible(host)} {'. It '.join(clauses)}."
 
 
-def quote_of(loss: Loss, logs: ServerLogs) -> Quote | None:
-    """The line that says most about a loss; None if no server said anything."""
+def quote_of(loss: LeadershipLoss, logs: ServerLogs) -> Quote | None:
+    """Returns the server message that best explains a loss of leadership, or None if there is none."""
     return quote_reason(loss.report, logs, loss.leadership.since) if loss.report else None
 
 
-def quote_reason(report: Transition, logs: ServerLogs, since: int = 0) -> Quote | None:
-    """Why a server left its role: by its log from `since` on, or else by its report; None if neither says anything."""
+def quote_reason(report: ServerTransition, logs: ServerLogs, since: int = 0) -> Quote | None:
+    """Returns the server's own reason for a state change, or None if it gave none.
+
+    The quote comes from the server's log from `since` on, or else from the state report. A log line that is found is
+    marked as cited, so that the page includes it.
+    """
     reason, line = visible(report.reason), _explanation(report, logs, since)
     text = reason if line is None or (reason and line.message.startswith(reason)) else line.message
     place = "" if line is None else logs.cite(line).place
     return Quote(visible(report.host), truncate(text, QUOTE_LENGTH_MAX), report.op, place) if text else None
 
 
-def _explanation(report: Transition, logs: ServerLogs, since: int) -> LogLine | None:
-    """The first line just before a report that has its reason, or the words of stepping down; or else its own line."""
+def _explanation(report: ServerTransition, logs: ServerLogs, since: int) -> LogLine | None:
+    """Returns the log line that best explains a state report, or None.
+
+    That is the first line shortly before the report that contains its reason or mentions stepping down. If there is no
+    such line, it is the line that the report came from.
+    """
     own = logs.line_of(report.op)
     reason = report.reason[:REASON_START]
     lines = logs.between(

@@ -1,18 +1,18 @@
-"""The story of a violation: what its proof shows, and at most seven events.
+"""Builds the "What happened" explanation of a violation: a summary and at most seven events.
 
-    n1 took over, and writes from n2's time as leader are lost. n2 and n3 had restarted without their term.
+    n1 took over, and writes acknowledged while n2 was the leader were lost.
       26.252 s  n1 is killed (until 34.210 s).
-      26.376 s  n2, the leader, acknowledges a write that will be lost (and more, until 28.101 s).
+      26.376 s  n2, the leader, acknowledges a write that is later lost (more such writes follow until 28.101 s).
       28.239 s  n1, n2 and n3 are killed (until 29.730 s).
       38.771 s  n1 becomes the leader of term 3.
-      63.732 s  The final read on n1 lacks 35 writes.
+      63.732 s  The final read on n1 is missing 35 writes.
 
-`harness.report.causes` finds the events.  The rules of a story:
+`harness.report.causes` finds the events. An explanation follows these rules:
 
 1.  It says only what the history shows.
-2.  Its lines are in true order: a fault stands where it took effect, not where it was verified.
-3.  If there is room, it has the test's last note before the violation.
-4.  It names the change of members that was undecided when the harm was done.
+2.  Its lines are in true time order: a fault is listed when it took effect, not when it was verified.
+3.  If there is room, it includes the test's last note before the violation.
+4.  It names any membership change that was pending when the harm was done.
 """
 
 from __future__ import annotations
@@ -21,21 +21,22 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.roster import Roster
 from onethrone.harness.report.causes import circumstances, leases, servers, waits, writes
 from onethrone.harness.report.causes.lines import LINES_MAX, Diagnosis, ExplanationLine
-from onethrone.harness.report.causes.record import Group, RunRecord
+from onethrone.harness.report.causes.record import Group, RunEvidence
 from onethrone.harness.report.formatting import sentence, timestamp, visible
 from onethrone.harness.report.narrative import describe_note
+from onethrone.harness.timeline.membership import MembershipHistory
 from onethrone.nemesis.formatting import join_names
 
 NEAR_NS = 15_000_000_000
-"""A fault that took effect at most this long before the harm is shown together with it."""
+"""The timeline's opening view includes faults that took effect at most this long before the harm."""
 MARGIN_MIN_NS = 100_000_000
+"""The minimum margin on each side of the timeline's opening view."""
 
-REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] = {
+DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | None]] = {
     **dict.fromkeys(["two-leaders", "epoch-reused"], servers.second_leader),
     "two-primaries": servers.two_primaries,
     **dict.fromkeys(["leader-behind", "no-quorum", "no-evidence"], servers.wrong_leader),
@@ -59,63 +60,63 @@ REASONING: dict[str, Callable[[Group, Violation, list[Op]], Diagnosis | None]] =
     "token-decreased": leases.bad_token,
     "worked-after-expiry": leases.worked_after_expiry,
 }
-"""By code: what reads the proof of a violation.  It returns None if the proof is not as it expects."""
+"""The function that diagnoses each violation code. It returns None if the proof has an unexpected form."""
 
 
 class Explanation(NamedTuple):
-    """Why and how a promise broke.  All of its text is safe to print."""
+    """Why and how a guarantee was violated, or a leader changed. The summary and lines are safe to print."""
 
     why: str
     lines: list[ExplanationLine]
-    """In the order of time."""
+    """The events, in time order."""
     faults: list[str]
-    """The ids of the faults that it names, the likeliest cause first."""
+    """The IDs of the faults that the lines name, the likeliest cause first."""
     servers: list[str]
     """The servers to inspect."""
     focus: tuple[int, int] | None
-    """The span that shows the harm and a fault that is near it, in nanoseconds of the run."""
+    """The period that shows the harm and nearby faults, in nanoseconds since the run began."""
 
     def __str__(self) -> str:
-        """The story as plain text: `why`, and then a line of text for each line."""
+        """Returns the explanation as plain text: the summary, and then one line per event."""
         return "\n".join([self.why, *map(_plain, self.lines)])
 
 
 NO_EXPLANATION = Explanation("", [], [], [], None)
-"""The story of a run that broke no promise."""
+"""The empty explanation, for a run in which there is nothing to explain."""
 
 
 def explanation_of(
     ops: Iterable[Op], verdict: Verdict, guarantee: str | None = None, is_shrunk: bool = False
 ) -> Explanation | None:
-    """The story of the worst violation, or of the worst one of `guarantee`; None if there is none.
+    """Returns the explanation of the worst violation, or None if there is no violation.
 
     Args:
-        ops: The whole history, which may be in the order of the file.
-        verdict: The verdict on it.
-        guarantee: The name of a promise.
-        is_shrunk: Whether `shrink` made the run, so that all of its faults belong to the story.
+        ops: The whole history, which may be in file order.
+        verdict: The verdict on that history.
+        guarantee: If given, only violations of this guarantee count.
+        is_shrunk: True if `shrink` produced the run, in which case all of its faults are relevant.
 
     Raises:
-        HistoryError: `ops` reads a file, and cannot.
+        HistoryError: `ops` reads from a file that cannot be read.
     """
     violations = verdict.worst_first
     violation = next((violation for violation in violations if guarantee in (None, violation.guarantee)), None)
-    return None if violation is None else tell(RunRecord.of(ops, violations, is_shrunk), violation)
+    return None if violation is None else explain_violation(RunEvidence.of(ops, violations, is_shrunk), violation)
 
 
-def tell(record: RunRecord, violation: Violation) -> Explanation:
-    """The story of one of the record's violations."""
-    group, proof, reasoning = record.group_of(violation), record.proof(violation), REASONING.get(violation.code)
-    cause = (reasoning(group, violation, proof) if reasoning and proof else None) or servers.any_proof(
-        group, violation, proof
-    )
-    cause = _with_change(cause, record.timeline.roster)
+def explain_violation(record: RunEvidence, violation: ViolationRecord) -> Explanation:
+    """Returns the explanation of a violation, which must be one that `record` was built for."""
+    group, proof, reasoning = record.group_of(violation), record.proof(violation), DIAGNOSERS.get(violation.code)
+    cause = reasoning(group, violation, proof) if reasoning and proof else None
+    if cause is None:
+        cause = servers.generic_diagnosis(group, violation, proof)
+    cause = _with_change(cause, record.timeline.membership_history)
     if violation.group and not group.has_one_leader:
         cause = cause._replace(
             why=f"In {group.words.group} {violation.group} on {join_names(group.voters)}: {cause.why}"
         )
     if cause.scope:
-        cause = circumstances.add_to(cause, cause.scope, group, violation)
+        cause = circumstances.add_circumstances(cause, cause.scope, group, violation)
     elif record.is_shrunk:
         cause = leases.with_every_fault(cause, record.timeline)
     notes = [note for note in record.timeline.notes if note.time <= violation.time]
@@ -123,8 +124,8 @@ def tell(record: RunRecord, violation: Violation) -> Explanation:
     return explanation_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)
 
 
-def explanation_from(cause: Diagnosis, record: RunRecord) -> Explanation:
-    """Cuts a cause to the size of a story."""
+def explanation_from(cause: Diagnosis, record: RunEvidence) -> Explanation:
+    """Turns a diagnosis into an explanation: keeps its most important lines, and sorts and escapes them."""
     lines = _most_important(cause.lines)
     faults = list(dict.fromkeys([*cause.faults, *(line.fault for line in lines if line.fault is not None)]))
     lines.sort(key=lambda line: (line.time, line.fault is None))
@@ -137,7 +138,8 @@ def explanation_from(cause: Diagnosis, record: RunRecord) -> Explanation:
     )
 
 
-def _with_change(cause: Diagnosis, roster: Roster) -> Diagnosis:
+def _with_change(cause: Diagnosis, roster: MembershipHistory) -> Diagnosis:
+    """Returns the diagnosis with a sentence added if a membership change was pending during the harm."""
     undecided = [change for change in roster.changes.values() if change.is_undecided(*cause.moment)]
     if not undecided:
         return cause
@@ -145,7 +147,7 @@ def _with_change(cause: Diagnosis, roster: Roster) -> Diagnosis:
 
 
 def _most_important(candidates: Iterable[ExplanationLine | None]) -> list[ExplanationLine]:
-    """The first lines that fit.  Each event is told once."""
+    """Returns the first `LINES_MAX` lines, skipping None and duplicates of the same event."""
     lines: dict[tuple[int, str], ExplanationLine] = {}
     for line in filter(None, candidates):
         if len(lines) < LINES_MAX:
@@ -154,17 +156,23 @@ def _most_important(candidates: Iterable[ExplanationLine | None]) -> list[Explan
 
 
 def _focus(moment: tuple[int, int], lines: list[ExplanationLine], end: int) -> tuple[int, int]:
+    """Returns the period for the timeline to show: the harm (`moment`), the faults just before it, and a margin.
+
+    `end` is the end of the run.
+    """
     since, until = moment
     since = min([since, *(line.time for line in lines if line.fault and line.time >= since - NEAR_NS)])
     margin = max(MARGIN_MIN_NS, (until - since) // 8)
     return max(0, since - margin), min(max(end, until), until + margin)
 
 
-def _printable(line: ExplanationLine, record: RunRecord) -> ExplanationLine:
+def _printable(line: ExplanationLine, record: RunEvidence) -> ExplanationLine:
+    """Returns the line with its text as a full sentence, and with control characters escaped."""
     return line._replace(
         text=sentence(line.text, record.timeline.transitions), fault=line.fault and visible(line.fault)
     )
 
 
 def _plain(line: ExplanationLine) -> str:
+    """Formats the line as plain text, after its timestamp."""
     return f"{timestamp(line.time):>10}  {line.text}{' (inferred)' if line.inferred else ''}"

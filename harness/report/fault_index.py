@@ -1,7 +1,7 @@
-"""Which servers and links each fault hit, and a quick way to find the faults of a span of time.
+"""Records which servers and links each fault hit, and quickly finds the faults in a period.
 
-As in the checkers, a fault is known by its effects (docs/history.md, "Nemesis ops").  Here it counts for the whole time
-in which it may have been in force, from the request to start it until its verified end.
+As in the checker, a fault is described by its effects (docs/history.md, "Nemesis ops"). Here it counts for the whole
+time in which it may have been active, from the request to start it until its verified end.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from itertools import accumulate
 from typing import Any, NamedTuple
 
 from onethrone.checker.facts.fact import SLOWING
-from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.timeline.timeline import InjectedFault, Timeline
 from onethrone.nemesis.faults import FAULT_TYPES
 
 Links = frozenset[tuple[str, str]]
@@ -19,7 +19,7 @@ Links = frozenset[tuple[str, str]]
 
 
 class Impact(NamedTuple):
-    """What one fault did from `since` to `until`, in nanoseconds of the run."""
+    """The servers and links that one fault affected from `since` to `until`, in nanoseconds since the run began."""
 
     fault: InjectedFault
     since: int
@@ -27,25 +27,25 @@ class Impact(NamedTuple):
     down: frozenset[str]
     paused: frozenset[str]
     impaired: frozenset[str]
-    """The hosts whose clocks, disks or CPUs it hit."""
+    """The hosts whose clocks, disks or CPUs the fault hit."""
     asked: frozenset[str]
-    """The hosts whose servers it asked to step down."""
-    cut_links: Links
-    """Cut in at least one direction."""
+    """The hosts whose servers the fault asked to step down."""
+    blocked_links: Links
+    """The links that are blocked in at least one direction."""
     degraded: Links
 
     def keeps_from(self, host: str, peer: str) -> bool:
-        """Whether it keeps `peer` from answering `host`."""
-        return peer in self.down or peer in self.paused or (host, peer) in self.cut_links
+        """Returns True if the fault keeps `peer` from responding to `host`: it is down, paused or isolated."""
+        return peer in self.down or peer in self.paused or (host, peer) in self.blocked_links
 
     def touches(self, host: str) -> bool:
-        """Whether it has any effect on the server, or on one of its links."""
+        """Returns True if the fault has any effect on the host, or on one of its links."""
         on_host = host in self.down or host in self.paused or host in self.impaired
-        return on_host or any(host in link for links in (self.cut_links, self.degraded) for link in links)
+        return on_host or any(host in link for links in (self.blocked_links, self.degraded) for link in links)
 
 
 class FaultIndex:
-    """The faults of a timeline that may have happened."""
+    """An index by time of the timeline's faults that may have taken effect."""
 
     def __init__(self, timeline: Timeline) -> None:
         faults = sorted((fault for fault in timeline.faults.values() if fault.happened), key=lambda fault: fault.since)
@@ -53,7 +53,7 @@ class FaultIndex:
         self._latest_end = list(accumulate((impact.until for impact in self._impacts), max))
 
     def during(self, since: int, until: int) -> list[Impact]:
-        """Those that may have been in force at some time from `since` to `until`, by their start."""
+        """Returns the faults that may have been active at any time from `since` to `until`, by start time."""
         last = bisect_right(self._impacts, until, key=lambda impact: impact.since)
         return [
             impact for impact in self._impacts[bisect_left(self._latest_end, since) : last] if impact.until >= since
@@ -61,6 +61,8 @@ class FaultIndex:
 
 
 def _impact(fault: InjectedFault, until: int) -> Impact:
+    """Builds the `Impact` of a fault that ended at `until`, from its recorded effects."""
+
     def hosts(*names: str) -> frozenset[str]:
         return frozenset(host for effect in fault.effects for name in names for host in effect.get(name) or ())
 
@@ -75,9 +77,10 @@ def _impact(fault: InjectedFault, until: int) -> Impact:
 
 
 def is_graceful(fault: InjectedFault) -> bool:
-    """Whether a fault that takes servers down lets them shut down in order."""
+    """Returns True if the fault shuts servers down cleanly instead of killing them."""
     return bool(fault.parameters.get("how", _request(fault).get("how")) == "stop")
 
 
 def _request(fault: InjectedFault) -> dict[str, Any]:
+    """Returns the fixed request that this fault type sends to the injector, or {} if it has none."""
     return getattr(FAULT_TYPES.get(fault.type), "request", {})

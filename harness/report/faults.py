@@ -1,4 +1,4 @@
-"""The faults of a run in the report: as text, as rows of a table, and as data for the timeline."""
+"""Presents a run's faults in the report: as text, as table rows, and as data for the timeline."""
 
 from __future__ import annotations
 
@@ -6,28 +6,31 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.checker.plural import plural
-from onethrone.harness.common.timeline import InjectedFault, Timeline
 from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
+from onethrone.harness.timeline.timeline import InjectedFault, Timeline
 from onethrone.nemesis.fault_types.delay import Delay
 from onethrone.nemesis.fault_types.interface import STYLES, on_port
 from onethrone.nemesis.faults import FAULT_TYPES, describe_changes, describe_measurements, fault_type_noun, is_refusal
 from onethrone.nemesis.formatting import describe_trigger, join_names
 
 LINKS_NAMED_MAX = 5
-"""Maximum number of hosts whose links a description lists.  Above that, it counts the links."""
+"""Maximum number of hosts whose links a description lists. Above that, it counts the links."""
 EVIDENCE_MAX = 400
-"""Maximum length of one host's evidence."""
+"""Maximum length of one host's evidence, in characters."""
 
 
 def style(fault: InjectedFault) -> str:
-    """How the fault is drawn: "partition", "down", "paused", "clock", "poor" or "other"."""
+    """Returns how the timeline draws the fault: "partition", "down", "paused", "clock", "poor" or "other"."""
     if fault.type in FAULT_TYPES:
         return FAULT_TYPES[fault.type].style
     return next((STYLES[name] for effect in fault.effects for name in effect if name in STYLES), "other")
 
 
 def sides(fault: InjectedFault) -> tuple[list[str], list[str]] | None:
-    """Who is cut off, and from whom, if the fault cuts all links between two sides and no others."""
+    """Returns the isolated hosts and the hosts that they are isolated from, for a clean two-sided partition.
+
+    Returns None unless the fault blocks all links between two sides in both directions, and no other links.
+    """
     links = {(host, peer) for host, peers in fault.links.items() for peer in peers}
     if style(fault) != "partition" or not links:
         return None
@@ -40,7 +43,7 @@ def sides(fault: InjectedFault) -> tuple[list[str], list[str]] | None:
 
 
 def describe_isolation(fault: InjectedFault) -> str:
-    """`n3 is isolated from n1 and n2`, if the fault has two sides; else empty."""
+    """Returns a clause such as `n3 is isolated from n1 and n2`, or "" if the fault has no two sides."""
     if (both := sides(fault)) is None:
         return ""
     smaller, larger = both
@@ -52,35 +55,40 @@ def describe_isolation(fault: InjectedFault) -> str:
 
 
 def fault_name(fault: InjectedFault) -> str:
-    """The kind of fault and its targets: `kill of n1`, `clock jump on n2`, `packet loss at n1 and n2`."""
+    """Returns the fault's type and targets, such as `kill of n1` or `packet loss at n1 and n2`."""
     if fault.type in FAULT_TYPES and FAULT_TYPES[fault.type].changes_members and fault.targets:
         return f"{fault_noun(fault)} of {' by '.join(fault.targets)}"
     effect = FAULT_TYPES[fault.type].effect if fault.type in FAULT_TYPES else ""
     preposition = {"degraded": "at", "clock": "on", "disk": "on", "names": "on"}.get(effect, "of")
-    preposition = "on" if fault.parameters.get("corrupts") or fault.parameters.get("process") else preposition
+    if fault.parameters.get("corrupts") or fault.parameters.get("process"):
+        preposition = "on"
     return fault_noun(fault) + (f" {preposition} {join_names(fault.targets)}" if fault.targets else "")
 
 
 def fault_noun(fault: InjectedFault) -> str:
-    """What a sentence calls the kind of fault: `kill`, `clock jump`, `packet loss`."""
+    """Returns the noun for the fault in a sentence, such as `kill`, `clock jump` or `packet loss`."""
     if change := fault.parameters.get("change"):
         return f"{fault.type.replace('-', ' ')} {change}"
     noun = fault_type_noun(fault.type).removesuffix(" of a member")
-    noun += f" of {program}" if (program := fault.parameters.get("process")) else ""
-    return noun + (f" (port {port})" if (port := fault.parameters.get("port")) else "")
+    if program := fault.parameters.get("process"):
+        noun += f" of {program}"
+    if port := fault.parameters.get("port"):
+        noun += f" (port {port})"
+    return noun
 
 
 def summarize_fault(fault: InjectedFault) -> str:
-    """The name of the fault, or else `partition: n3 is isolated from n1 and n2`."""
-    return (
-        f"{fault_type_noun(fault.type)}: {describe_isolation(fault)}"
-        if describe_isolation(fault)
-        else fault_name(fault)
-    )
+    """Returns a short label for the fault: `partition: n3 is isolated from n1 and n2`, or `kill of n1`."""
+    if isolation := describe_isolation(fault):
+        return f"{fault_type_noun(fault.type)}: {isolation}"
+    return fault_name(fault)
 
 
 def describe_fault(fault: InjectedFault) -> str:
-    """The fault in one line: `partition of n4 (shape: isolate, target: leader): n4 is isolated from n1 and n2`."""
+    """Describes the fault in full on one line: its name, how it was aimed, and what it affected.
+
+    For example: `partition of n4 (shape: isolate, target: leader): n4 is isolated from n1 and n2`.
+    """
     name, is_partition = fault_name(fault) + _choices(fault), style(fault) == "partition"
     is_partition = is_partition or any("drops" in effect for effect in fault.effects)
     verb = "receives nothing from" if is_partition else "has a degraded link from"
@@ -96,22 +104,26 @@ def describe_fault(fault: InjectedFault) -> str:
 
 
 def describe_latency(timeline: Timeline) -> str:
-    """The latency of a whole run, and what the hosts measured of it; empty if it had none."""
+    """Describes the network latency that was added for the whole run, as requested and as measured.
+
+    Returns "" if no latency was added.
+    """
     if not (asked := timeline.run and timeline.run.latency):
         return ""
     jitter = f" ± {asked['jitter_ms']:g}" if asked.get("jitter_ms") else ""
     measured = describe_measurements(Delay.name, timeline.end.latency if timeline.end else {})
-    return visible(f"{asked.get('delay_ms', 0):g}{jitter} ms{measured and f'; measured on {measured}'}")
+    measurement = f"; measured on {measured}" if measured else ""
+    return visible(f"{asked.get('delay_ms', 0):g}{jitter} ms{measurement}")
 
 
 def fault_type_descriptions(timeline: Timeline) -> dict[str, str]:
-    """What each kind of fault in the run does, as far as this version knows the kind."""
+    """Maps each fault type in the run to its description. Unknown types are left out."""
     fault_types = {fault.type for fault in timeline.faults.values()}
     return {name: fault_type.doc for name, fault_type in FAULT_TYPES.items() if name in fault_types}
 
 
 def fault_row(fault: InjectedFault) -> dict[str, Any]:
-    """A row of the table of faults."""
+    """Returns the fault's row for the report's fault table."""
     armed = fault.outcome == "armed"
     return {
         "id": visible(fault.id),
@@ -138,7 +150,10 @@ def fault_row(fault: InjectedFault) -> dict[str, Any]:
 
 
 def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, int]) -> dict[str, Any]:
-    """What the timeline draws of a fault.  `t` has its four times in microseconds, and hosts are numbers of lanes."""
+    """Returns the data that the timeline needs to draw a fault. Hosts are given as lane numbers.
+
+    The key `t` has four times in microseconds: start requested, start verified, stop requested, and stop verified.
+    """
     starts = [fault.since if time is None else time for time in (fault.requested, fault.started)]
     stops = [timeline.now if time is None else time for time in (fault.stop_requested, fault.stopped)]
     names = [summarize_fault(fault), fault_name(fault), fault_noun(fault)]  # the longest first
@@ -156,27 +171,29 @@ def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, i
 
 
 def _aim(fault: InjectedFault) -> str:
-    """Targets, shape and trigger: `n4 (shape: isolate, target: leader)`."""
+    """Describes the fault's targets, shape and trigger, such as `n4 (shape: isolate, target: leader)`."""
     if fault.outcome == "armed":
         return f'waits for "{fault.awaits}"'
     return (", ".join(fault.targets) + _choices(fault)).strip()
 
 
 def _choices(fault: InjectedFault) -> str:
-    """Shape and trigger, to follow the fault's targets."""
+    """Returns a suffix with the fault's shape, target role and trigger, or "" if it has none of them."""
     choices = [f"{name}: {value}" for name, value in (("shape", fault.shape), ("target", fault.aimed_at)) if value]
     trigger = f", {describe_trigger(fault.trigger, fault.targets, fault.late_ms)}" if fault.trigger else ""
     return (f" ({', '.join(choices)})" if choices else "") + trigger
 
 
 def _changes(fault: InjectedFault) -> str:
+    """Describes what the fault changed according to its evidence, truncated to `EVIDENCE_MAX` characters."""
     return truncate(describe_changes(fault.type, fault.evidence), EVIDENCE_MAX)
 
 
 def _parameters(fault: InjectedFault) -> str:
+    """Returns the fault's parameters as a comma-separated list, without the internal ones."""
     stated = {name: value for name, value in fault.parameters.items() if value is not None}
-    stated.pop("runs_ordinarily", None)  # it is for the checker, and follows from `change`
-    stated.pop("corrupts", None)  # and these from the kind
+    stated.pop("runs_ordinarily", None)  # This is for the checker, and follows from `change`.
+    stated.pop("corrupts", None)  # This and the next three follow from the fault type.
     stated.pop("cuts_clients", None)
     stated.pop("is_load", None)
     stated.pop("lookups", None)
@@ -184,10 +201,11 @@ def _parameters(fault: InjectedFault) -> str:
 
 
 def _evidence(by_host: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Returns (host, evidence as one line of truncated JSON) for each host, sorted by host."""
     return [(visible(host), truncate(compact(by_host[host]), EVIDENCE_MAX)) for host in sorted(by_host)]
 
 
 def affected_hosts(fault: InjectedFault) -> list[str]:
-    """The hosts that the fault was injected on, and those that its effects name."""
+    """Returns the hosts that the fault was injected on, and the hosts that its effects name."""
     in_effects = [hosts for effect in fault.effects for hosts in effect.values() if isinstance(hosts, list | dict)]
     return list(dict.fromkeys(str(host) for hosts in (fault.hosts, fault.links, *in_effects) for host in hosts))

@@ -1,4 +1,4 @@
-"""Values, times and untrusted text, formatted for people.  `static/formatting.js` does the same in the browser."""
+"""Formats values, times and untrusted text for people. `static/formatting.js` does the same in the browser."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ _CONTROL = {"Cc", "Cf", "Cs", "Zl", "Zp"}
 
 
 def visible(text: str) -> str:
-    """`text` with its control characters escaped, so that a host cannot redraw or reverse the line that it is in.
+    """Escapes the control characters in `text`, except for newlines and tabs.
 
-    Newlines and tabs stay.
+    This keeps text from a host from overwriting or reversing the line that it is printed in.
     """
     if text.isascii() and text.isprintable():
         return text
@@ -30,12 +30,12 @@ def visible(text: str) -> str:
 
 
 def truncate(text: str, length_max: int, ending: str = " ...") -> str:
-    """`text`, or its beginning and `ending` if it is too long."""
+    """Returns `text`, or its first `length_max` characters followed by `ending` if it is longer."""
     return text if len(text) <= length_max else text[:length_max] + ending
 
 
 def sentence(clause: str, hosts: Iterable[str]) -> str:
-    """A clause as a sentence that is safe to print.  If it begins with the name of a host, that keeps its case.
+    """Capitalizes a clause, adds a period, and escapes it. A name in `hosts` at its start keeps its case.
 
     >>> sentence("the partition ends", ["t", "n1"]), sentence("n1's disk is full", ["t", "n1"])
     ('The partition ends.', "n1's disk is full.")
@@ -45,22 +45,22 @@ def sentence(clause: str, hosts: Iterable[str]) -> str:
 
 
 def compact(value: Any) -> str:
-    """`value` as one line of JSON."""
+    """Returns `value` as one line of JSON that is safe to print."""
     return visible(msgspec.json.encode(value).decode())
 
 
 def pretty(value: Any) -> str:
-    """`value` as indented JSON."""
+    """Returns `value` as indented JSON that is safe to print."""
     return visible(msgspec.json.format(msgspec.json.encode(value), indent=2).decode())
 
 
 def as_dict(value: Any) -> dict[str, Any]:
-    """`value` if it is a dict, else an empty one.  The checker does not validate fields that are only for people."""
+    """Returns `value` if it is a dict, or else {}. The checker does not validate fields that are only displayed."""
     return value if isinstance(value, dict) else {}
 
 
 def format_field(name: str, value: Any) -> tuple[str, str]:
-    """A label and a value, with the unit moved from one to the other.
+    """Returns a readable label and value for a field, moving any unit from its name to its value.
 
     >>> format_field("deadline_s", 3.2)
     ('deadline', '3.2 s')
@@ -72,7 +72,7 @@ def format_field(name: str, value: Any) -> tuple[str, str]:
 
 
 def format_value(value: Any) -> str:
-    """`value` as a person writes it: yes and no, lists without brackets, at most three decimals."""
+    """Formats `value` for people: yes and no, lists without brackets, at most three decimals, "" for None."""
     if value is None:
         return ""
     if isinstance(value, bool):
@@ -85,12 +85,12 @@ def format_value(value: Any) -> str:
 
 
 def thousands(number: int) -> str:
-    """A count with its thousands set apart by a thin space."""
+    """Formats a number with a narrow space as the thousands separator."""
     return f"{number:,}".replace(",", "\u202f")
 
 
 def timestamp(ns: int | None) -> str:
-    """A time of the run: `9.350 s`, or `12:09.350` from ten minutes on."""
+    """Formats a time in the run as `9.350 s`, or as `12:09.350` from ten minutes on. None becomes a dash."""
     if ns is None:
         return "–"
     if abs(ns) < 600 * _S:
@@ -102,5 +102,5 @@ def timestamp(ns: int | None) -> str:
 
 
 def duration(ns: int | None) -> str:
-    """A length of time: `412 ms`, `3.21 s`, `2 min 5 s`, `1 h 2 min`, `5 days 3 h`."""
+    """Formats a duration, such as `412 ms`, `3.21 s`, `2 min 5 s` or `5 days 3 h`. None becomes a dash."""
     return "–" if ns is None else format_duration(seconds(ns))

@@ -1,4 +1,4 @@
-"""Why a verdict is unknown, and what to do about it, for each code of `checker.results.Reason`."""
+"""Says why a run is inconclusive and what to do about it, for each code of `checker.results.Reason`."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ EXPLANATIONS = {
     "guarantee-not-loaded": ("A custom guarantee was not checked.", "Pass it to `onethrone check` with --guarantee."),
     "workload-failed": ("None of your workload's operations succeeded.", _WORKLOAD),
 }
-"""For each code: the reason in a few words, and the advice."""
+"""The title and the advice for each reason code."""
 
 _LONG_FAULT = "Run the test for longer, or use a shorter lease."
 _STATE_LEASE = "Set the lease duration with --lease-time, or with `duration_s` under [lease]."
@@ -165,11 +165,11 @@ LEASE_EXPLANATIONS = {
     "no-recovery": ("The run did not show that a candidate works as leader after the last fault.", _LONGER),
     "crashed": ("The lock service crashed, and no fault explains it.", "Read the end of its log, then repeat the run."),
 }
-"""What replaces or adds to `EXPLANATIONS` in a run with a lease."""
+"""The entries that replace or extend `EXPLANATIONS` in a run with a lease."""
 
 
 class ReasonGroup(NamedTuple):
-    """The reasons of one code."""
+    """The messages of all inconclusive reasons that share one code, with the code's title and advice."""
 
     title: str
     messages: list[str]
@@ -177,11 +177,13 @@ class ReasonGroup(NamedTuple):
 
 
 def group_reasons(verdict: Verdict) -> list[ReasonGroup]:
-    """The reasons of an unknown verdict, in their order, with those of one code together.  Empty for other verdicts."""
+    """Returns the reasons why the run is inconclusive, grouped by code. Returns [] for other verdicts."""
+    if verdict.valid != "unknown":
+        return []
     reason_groups: dict[str, ReasonGroup] = {}
     has_lease = verdict.election == THROUGH_LEASE
     explanations = EXPLANATIONS | LEASE_EXPLANATIONS if has_lease else EXPLANATIONS
-    for reason in verdict.inconclusive if verdict.valid == "unknown" else ():
+    for reason in verdict.inconclusive:
         title, advice = explanations.get(reason.code, ("The run tested too little to pass.", ""))
         title = title.format(
             leader=verdict.words.leader, epoch=verdict.words.epoch, cluster=visible(verdict.cluster_under_test)

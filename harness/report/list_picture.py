@@ -1,10 +1,10 @@
-"""The picture of a violation of `linearizable`: a row for each call of its proof.
+"""Builds the diagram for a violation of `linearizable`, with one row for each operation in its proof.
 
     n3   [ append 107 ]                     101  104 (107)
     n2                   [ append 109 ]     101  104 (109)
 
-Times are evenly spaced, because only their order matters, and a call of 2 ms may follow one of 20 s.  The lists are
-aligned by position, and cut to the columns around the values at issue.
+Times are evenly spaced, because only their order matters, and a call of 2 ms may follow a call of 20 s. The lists are
+aligned by position, and show only the columns around the values that the violation is about.
 """
 
 from __future__ import annotations
@@ -13,16 +13,20 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from onethrone.checker.facts import lists
-from onethrone.checker.facts.lists import Call
+from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.history import Op
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.formatting import truncate, visible
 
 COLUMNS_MAX = 9
 
 
 class CallRow(NamedTuple):
-    """One call.  `start` and `end` are positions in `ListPicture.times`; one without an outcome ends beyond them."""
+    """One operation in the diagram.
+
+    `start` and `end` are indexes into `ListPicture.times`. An operation with an unknown outcome ends after the last
+    index.
+    """
 
     server: str
     label: str
@@ -30,24 +34,24 @@ class CallRow(NamedTuple):
     start: int
     end: int
     cells: list[tuple[str, bool]] | None
-    """The list that it returned: each text, and whether it is at issue."""
+    """The list that the operation returned: each cell's text, and whether to highlight it."""
 
 
 class ListPicture(NamedTuple):
-    """The calls, and the times of their ops in ns."""
+    """The diagram's rows, and the times of their ops in nanoseconds."""
 
     rows: list[CallRow]
     times: list[int]
 
 
-def calls_of(proof: Iterable[Op]) -> list[Call]:
-    """The calls on lists among the ops of a proof, in the order of their last ops."""
+def calls_of(proof: Iterable[Op]) -> list[ListCall]:
+    """Returns the list appends and list reads in a proof, sorted by the time of their last op."""
     ops = sorted((op for op in proof if op.f in lists.NAMES), key=lambda op: op.index)
     return sorted((call for calls in lists.by_key(ops).values() for call in calls), key=lambda call: call.last.time)
 
 
-def draw(violation: Violation, proof: list[Op]) -> ListPicture | None:
-    """Returns None for a violation of another promise."""
+def draw(violation: ViolationRecord, proof: list[Op]) -> ListPicture | None:
+    """Builds the diagram for a violation of `linearizable`. Returns None for other violations, or without list ops."""
     if violation.guarantee != "linearizable" or not (calls := calls_of(proof)):
         return None
     ops = [op for op in proof if op.type != "info"]
@@ -68,7 +72,10 @@ def draw(violation: Violation, proof: list[Op]) -> ListPicture | None:
 
 
 def _columns(seen: list[list[int]], marked: set[float | None]) -> list[tuple[int, bool]]:
-    """The positions to show, and whether each stands for a run that is left out."""
+    """Returns the list positions to show, each with True if it is a placeholder for omitted positions.
+
+    `seen` are the lists that were returned, and `marked` are the values to highlight.
+    """
     length = max(map(len, seen), default=0)
     at_issue = {n for values in seen for n, value in enumerate(values) if value in marked}
     shown = {*at_issue, *(n - 1 for n in at_issue), *(len(values) - 1 for values in seen)}

@@ -1,4 +1,4 @@
-"""Changes of membership in the report: as rows of a table, as data for the timeline, and as parts of sentences."""
+"""Presents membership changes in the report: as table rows, as data for the timeline, and as phrases."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from onethrone.checker.plural import plural
-from onethrone.harness.common.roster import RecordedChange, Roster
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.formatting import US, duration, sentence, truncate, visible
+from onethrone.harness.timeline.membership import MembershipHistory, RecordedChange
+from onethrone.harness.timeline.timeline import Timeline
 from onethrone.nemesis.formatting import join_names
 
 ERROR_MAX = 300
-"""Maximum length of a system's answer."""
+"""Maximum length of a quoted error from the system, in characters."""
 
 
 class MemberRow(NamedTuple):
-    """One step of a change.  All of its text is safe to print."""
+    """The table row for one step of a membership change. All of its text is safe to print."""
 
     since: int
     until: int | None
@@ -26,19 +26,19 @@ class MemberRow(NamedTuple):
     change: str
     outcome: str
     voters: str
-    """After it; empty unless it has happened."""
+    """The voters after the step. Empty if the step did not take effect."""
 
 
 class MemberTable(NamedTuple):
-    """The changes of a run."""
+    """The table of a run's membership changes, with its introductory paragraph in `lead`."""
 
     lead: str
     rows: list[MemberRow]
 
 
 def member_table(timeline: Timeline) -> MemberTable | None:
-    """None for a run without changes."""
-    roster = timeline.roster
+    """Builds the table of membership changes, or returns None if the run had none."""
+    roster = timeline.membership_history
     if not (changes := list(roster.changes.values())):
         return None
     shown = most_important(changes, lambda change: change.voters is None, ROWS_MAX)
@@ -52,7 +52,8 @@ def member_table(timeline: Timeline) -> MemberTable | None:
     return MemberTable(visible(lead), [_row(change, roster) for change in shown])
 
 
-def _row(change: RecordedChange, roster: Roster) -> MemberRow:
+def _row(change: RecordedChange, roster: MembershipHistory) -> MemberRow:
+    """Builds the table row of a membership change."""
     answer = f' The system responded "{truncate(change.error, ERROR_MAX)}".' if change.error else ""
     return MemberRow(
         change.requested,
@@ -65,32 +66,40 @@ def _row(change: RecordedChange, roster: Roster) -> MemberRow:
     )
 
 
-def describe_outcome(change: RecordedChange, roster: Roster) -> str:
-    """Such as "Confirmed after 210 ms", or "Pending: n2 and n3 did not report the new membership"."""
+def describe_outcome(change: RecordedChange, roster: MembershipHistory) -> str:
+    """Describes how a membership change ended, such as "Confirmed after 210 ms" or "Pending: ..."."""
     if change.decided is None:
         awaited = roster.membership.not_listing(change.step)
         if awaited:
             return f"Pending: {join_names(awaited)} did not report the new membership"
         return "Pending: the change was never confirmed"
-    outcome = "Confirmed" if change.voters is not None else "Rejected" if change.outcome == "fail" else "Superseded"
+    if change.voters is not None:
+        outcome = "Confirmed"
+    elif change.outcome == "fail":
+        outcome = "Rejected"
+    else:
+        outcome = "Superseded"
     return f"{outcome} after {duration(change.decided - change.requested)}"
 
 
 def change_name(change: RecordedChange) -> str:
-    """Such as "the removal of n1 (f2)"."""
+    """Returns a phrase for a membership change, such as "the removal of n1 (f2)"."""
     return change.noun + (f" ({change.step.fault})" if change.step.fault else "")
 
 
-def roster_data(timeline: Timeline, hosts: Iterable[str]) -> dict[str, Any]:
-    """For each lane, its statuses from `a` to `b`, in microseconds.  Empty if the members are the same all the time."""
-    if not timeline.has_roster:
+def membership_data(timeline: Timeline, hosts: Iterable[str]) -> dict[str, Any]:
+    """Returns each host's membership status over time, for the timeline, or {} if membership is fixed.
+
+    Each status lasts from `a` to `b`, in microseconds.
+    """
+    if not timeline.shows_membership:
         return {}
     return {
         "roster": [
             [
                 {"a": since // US, "b": until // US, "status": entry.status}
                 | {"isUndecided": entry.is_undecided, "why": visible(change_name(entry.change)) if entry.change else ""}
-                for since, until, entry in timeline.roster.spans(host, timeline.now)
+                for since, until, entry in timeline.membership_history.spans(host, timeline.now)
             ]
             for host in hosts
         ]

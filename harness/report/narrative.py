@@ -1,4 +1,4 @@
-"""One op of a history as a clause, for text that has to quote single events."""
+"""Describes a single op of a history in words, for text that has to quote individual events."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Any
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX, is_custom, note_text
 from onethrone.checker.vocabulary import ZAB, Vocabulary
-from onethrone.harness.common.roster import describe_change
-from onethrone.harness.common.timeline import PHASE_NAMES
 from onethrone.harness.report.formatting import as_dict, compact, truncate
+from onethrone.harness.timeline.membership import describe_change
+from onethrone.harness.timeline.timeline import PHASE_NAMES
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.formatting import describe_trigger, join_names
 
@@ -22,7 +22,7 @@ _STEP_OUTCOMES = {"invoke": "requested", "ok": "done", "fail": "rejected", "info
 
 
 def describe_op(op: Op, words: Vocabulary = ZAB) -> str:
-    """One op, as text."""
+    """Describes any op as a present-tense clause, such as "n1 installs a snapshot"."""
     if isinstance(op.process, int):
         return _describe_request(op)
     if (text := note_text(op)) is not None:
@@ -31,21 +31,28 @@ def describe_op(op: Op, words: Vocabulary = ZAB) -> str:
 
 
 def describe_note(text: str) -> str:
-    """A note of a test."""
+    """Returns a clause that quotes a note which a test added to the history."""
     return f'note from the test: "{truncate(text, QUOTE_MAX)}"'
 
 
 def _describe_request(op: Op) -> str:
+    """Describes a client's op, such as "the create 7 on n2 fails (timeout)"."""
     value = "" if op.value is None else f" {truncate(compact(op.value), QUOTE_MAX)}"
-    where = f" on {op.server}" if op.server else f" through {truncate(op.via, QUOTE_MAX)}" if op.via else ""
+    where = ""
+    if op.server:
+        where = f" on {op.server}"
+    elif op.via:
+        where = f" through {truncate(op.via, QUOTE_MAX)}"
     error = f" ({truncate(op.error, QUOTE_MAX)})" if op.error else ""
     name = f"your {op.f.removeprefix(PREFIX)}" if is_custom(op) else f"the {op.f}"
     if op.type == "ok":
-        return f"{name}{where} succeeds{value and f':{value}'}"
+        result = f":{value}" if value else ""
+        return f"{name}{where} succeeds{result}"
     return f"{name}{value}{where} {_REQUEST_OUTCOMES[op.type]}{error}"
 
 
 def _describe_event(op: Op, words: Vocabulary) -> str:
+    """Describes an op of the nemesis, the controller, a server or a candidate."""
     value = as_dict(op.value)
     if op.process == "nemesis":
         if op.type == "ok" and value.get("step") != "arm":
@@ -71,6 +78,7 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
 
 
 def _describe_controller(op: Op, value: Mapping[str, Any]) -> str:
+    """Describes a controller's op: a membership change, a new phase, or an event of a service."""
     if op.f == "reconfigure":
         return f"{describe_change(str(value.get('action')), str(value.get('host')))} is {_STEP_OUTCOMES[op.type]}"
     if op.f == "phase":
@@ -82,6 +90,8 @@ def _describe_controller(op: Op, value: Mapping[str, Any]) -> str:
 
 
 def _describe_state(value: Mapping[str, Any], words: Vocabulary) -> str:
+    """Describes a server's reported state as a phrase that follows "is", with its role and epoch."""
+
     def field(template: str, name: str) -> str:
         return "" if value.get(name) is None else template.format(value[name])
 
@@ -96,7 +106,10 @@ def _describe_state(value: Mapping[str, Any], words: Vocabulary) -> str:
 
 
 def _describe_step(fault_type: str, value: Mapping[str, Any]) -> str:
-    """A completed step of a fault.  Only the kind knows what the fields of its op mean."""
+    """Describes a completed start, change or stop of a fault.
+
+    The wording comes from the fault type, because only the type knows what the fields of its ops mean.
+    """
     hosts, starts = [str(host) for host in value.get("hosts") or ()], value.get("step") == "start"
     if fault_type in FAULT_TYPES and value.get("step") == "change":
         text = FAULT_TYPES[fault_type].describe_change(hosts)

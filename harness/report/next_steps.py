@@ -1,13 +1,13 @@
-"""What to do after a run: the commands that a report offers, the most useful first.
+"""Suggests the commands to run after a run, the most useful first.
 
-    invalid    try a known fix; shrink it, unless it is shrunk; run it again; bisect; send it
-               (no command repeats a test's own operations: if it rests on them, only check it again, or send it)
-    unknown    run it again, for longer or on a quieter machine as its reason suggests; or at the user's own settings
-    valid      try another seed
-    imported   run the guessed schedule; send it
+    failed         try a known fix; shrink the run, unless it is already shrunk; repeat it; bisect; share it
+                   (if the failure depends on a test's own operations, no command can repeat it: only check or share it)
+    inconclusive   repeat the run: for longer, on a less busy machine, or with normal timeouts, depending on the reason
+    passed         try another seed
+    imported       run the inferred schedule; share it
 
-Every command works as it stands, in the working directory: paths below that are relative.  None gives consent to touch
-hosts: the reader adds that.
+Every command works as printed from the working directory, and paths below that directory are relative. No command
+includes the option that permits faults on real hosts. The reader has to add that.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ from typing import NamedTuple
 
 from onethrone.checker.history import read
 from onethrone.checker.history.custom import PREFIX, is_custom
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
-from onethrone.harness.common.rerun import confirm_command, rerun_command
-from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.report.causes.record import RunRecord
-from onethrone.harness.report.explanation import tell
+from onethrone.harness.filesystem import files
+from onethrone.harness.report.causes.record import RunEvidence
+from onethrone.harness.report.explanation import explain_violation
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.results.rerun import confirm_command, rerun_command
 from onethrone.harness.results.run_op import run_of
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.systems import findings, registry
 from onethrone.harness.systems.logs.log_formats import STORES
+from onethrone.harness.timeline.timeline import Timeline
 from onethrone.nemesis import SEED_MAX
 
 TRY_FIX = "Try the release that has the fix"
@@ -54,30 +54,34 @@ class KnownFinding(NamedTuple):
 
     title: str
     fixed_in: str
-    """The nearest release with the fix; empty if we know of none."""
+    """The nearest release with the fix. Empty if no fix is known."""
     url: str
-    """The project's own issue or fix; may be empty."""
+    """The upstream issue or fix. May be empty."""
     page: str
-    """Its section, such as `docs/findings.md#nats-forgets-votes-within-a-term`."""
+    """The finding's section, such as `docs/findings.md#nats-forgets-votes-within-a-term`."""
     has_violation: bool
-    """False if it shows only in the errors that the servers reported."""
+    """False if the bug shows only in the errors that the servers logged."""
     unless: str = ""
     """A mistake in the user's program that has the same symptom."""
     other_guarantee: str = ""
-    """The broken promise that it shows in, if that is not the one whose story is told."""
+    """The violated guarantee that shows the bug, if it is not that of the worst violation."""
 
     @property
     def sentence(self) -> str:
-        """The finding and its fix, for a reader."""
+        """The text that tells the reader about the known bug and its fix."""
         fix = f"Release {self.fixed_in} fixes it." if self.fixed_in else "There is no known fix."
-        subject = "This looks" if self.has_violation else "The errors in the server logs look"
-        subject = f"The {self.other_guarantee} violation looks" if self.other_guarantee else subject
+        if self.other_guarantee:
+            subject = f"The {self.other_guarantee} violation looks"
+        elif self.has_violation:
+            subject = "This looks"
+        else:
+            subject = "The errors in the server logs look"
         caveat = f" You would see the same symptom if {self.unless}." if self.unless else ""
         return f'{subject} like a known bug: "{self.title}". {fix}{caveat}'
 
 
 def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
-    """The finding that a run resembles, if any."""
+    """Returns the known bug from docs/findings.md that the run resembles, or None."""
     match = findings.match(verdict, timeline)
     if match is None:
         return None
@@ -91,7 +95,7 @@ def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
 
 
 def where_to_run(path: Path) -> str:
-    """A sentence on the folder in which the commands about `path` work; empty if they work in any.
+    """Returns a sentence that says in which folder the commands for `path` work, or "" if they work anywhere.
 
     >>> where_to_run(Path("results/etcd/1")), where_to_run(Path("/srv/results"))
     ('Run these commands in the folder that contains results/.', '')
@@ -105,11 +109,11 @@ def where_to_run(path: Path) -> str:
 
 
 def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path | None = None) -> list[NextStep]:
-    """The commands for a run, at least one.
+    """Returns the commands to suggest after a run, the most useful first. There is always at least one.
 
     Args:
-        path: Its folder, or a bare history.
-        failure: A campaign's name for it, which commands accept in place of its folder.
+        path: The run's folder, or a history file.
+        failure: A campaign's name for the failed run, which commands accept instead of its folder.
     """
     path = resolve(path)
     if timeline.run and timeline.run.imported:
@@ -118,7 +122,7 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
     simulated, again = (folder / "simulated.json").exists(), rerun_command(path, str(failure or ""))
     if not simulated and not (folder / "schedule.json").exists():
         return [NextStep("Check the history again", again)]
-    if verdict.violated and needs_its_test(path, verdict.worst_first[0]):
+    if verdict.violated and depends_on_test_ops(path, verdict.worst_first[0]):
         return [
             _step("Check the history again (only your test can reproduce this run)", "check", str(folder)),
             *_to_send(folder),
@@ -127,11 +131,12 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
         return list(_after_failure(folder, verdict, timeline, NextStep("Repeat the run", again), failure or folder))
     if not (simulated or verdict.unconfirmed) and {reason.code for reason in verdict.inconclusive} & _STARVED:
         return [NextStep("Repeat the run on a less busy machine", again)]
-    return [*([] if simulated else _variations(folder, verdict)), NextStep("Repeat the run", again)]
+    variations = [] if simulated else list(_variations(folder, verdict))
+    return [*variations, NextStep("Repeat the run", again)]
 
 
 def steps_after_import(path: Path) -> list[NextStep]:
-    """The commands for imported logs, at least one.  `path` is their folder, or a bare history."""
+    """Returns at least one command to suggest for imported logs, given their folder or history file."""
     path = resolve(path)
     if not path.is_dir():
         return [_step("Write a report", "report", str(path))]
@@ -139,7 +144,9 @@ def steps_after_import(path: Path) -> list[NextStep]:
     store = STORES.get(run.system) if run else None
     if not ((path / "schedule.toml").exists() and (store or (path / "plan.toml").exists())):
         return list(_to_send(path))
-    again = ("run", "--schedule", str(path), *(("--store", store, "--candidate", "./YOUR-PROGRAM") if store else ()))
+    again = ["run", "--schedule", str(path)]
+    if store:
+        again += ["--store", store, "--candidate", "./YOUR-PROGRAM"]
     return [
         _step("Replay the inferred faults on local test hosts", *again),
         _step("Show the inferred faults", *again, "--dry-run"),
@@ -148,6 +155,7 @@ def steps_after_import(path: Path) -> list[NextStep]:
 
 
 def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
+    """Yields commands that vary a run that did not fail: normal timeouts, another seed, or a longer time."""
     plan, seed = folder / "plan.toml", verdict.run.get("seed")
     if verdict.unconfirmed:
         yield NextStep("Repeat the run with your normal timeouts", confirm_command(folder))
@@ -162,7 +170,7 @@ def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
 
 
 def _generates_faults(plan: Path) -> bool:
-    """Whether the plan leaves its faults to the seed."""
+    """Returns True if the plan generates faults from a seed. False if it has a schedule or is unreadable."""
     try:
         return not as_dict(tomllib.loads(files.read(plan).decode()).get("nemesis")).get("schedule")
     except (OSError, ValueError, RecursionError):
@@ -170,7 +178,7 @@ def _generates_faults(plan: Path) -> bool:
 
 
 def has_given_schedule(path: Path) -> bool:
-    """Whether this is the folder of a run on hosts whose faults were not drawn."""
+    """Returns True if `path` is the folder of a run on hosts that followed a given fault schedule."""
     plan = resolve(path) / "plan.toml"
     return plan.exists() and not plan.with_name("simulated.json").exists() and not _generates_faults(plan)
 
@@ -178,6 +186,10 @@ def has_given_schedule(path: Path) -> bool:
 def _after_failure(
     folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep, name: Path
 ) -> Iterator[NextStep]:
+    """Yields the commands for a failed run: try a fix, shrink, repeat (`again`), bisect, and share.
+
+    `name` is how the commands refer to the run.
+    """
     worst = ["--guarantee", verdict.worst_first[0].guarantee] if len(verdict.violated) > 1 else []
     if fix := release_with_fix(verdict, timeline):
         system = f"{verdict.run.get('system', '')}@{fix}"
@@ -192,7 +204,10 @@ def _after_failure(
 
 
 def release_with_fix(verdict: Verdict, timeline: Timeline) -> str:
-    """The release that fixes the known bug which a run resembles; empty if we know of none, or cannot fetch it."""
+    """Returns the release that fixes the known bug that the run resembles.
+
+    Returns "" if no such release is known, or if Onethrone cannot download it.
+    """
     match = findings.match(verdict, timeline) if _has_releases(verdict, timeline) else None
     if match is None or match.finding.version_in(timeline) != timeline.version:
         return ""
@@ -200,23 +215,29 @@ def release_with_fix(verdict: Verdict, timeline: Timeline) -> str:
 
 
 def _has_releases(verdict: Verdict, timeline: Timeline) -> bool:
+    """Returns True if Onethrone can run other releases of the tested system or library."""
     return _is_library(timeline) or (bool(timeline.version) and registry.has_releases(verdict.run.get("system", "")))
 
 
 def _is_library(timeline: Timeline) -> bool:
-    """Whether the run's version is that of its candidates' library."""
+    """Returns True if the run's version is that of a library that its candidates use."""
     return bool(timeline.version) and timeline.run is not None and timeline.version in timeline.run.libraries.values()
 
 
 def _to_send(folder: Path) -> Iterator[NextStep]:
+    """Yields the commands for sharing a run: writing a bug report, and packing the run."""
     yield _step("Write a bug report", "report", str(folder), "--to", "md")
     yield _step("Pack the run to share it", "pack", str(folder))
 
 
-def refuse_if_it_needs_its_test(folder: Path, guarantee: str, command: str) -> None:
-    """Raise UsageError if a command that repeats the run's schedule could never break this promise again."""
+def require_repeatable_violation(folder: Path, guarantee: str, command: str) -> None:
+    """Raises UsageError if repeating the run's schedule cannot violate `guarantee` again.
+
+    That is the case if the violation depends on a test's own operations. `command`, such as "shrink", is for the
+    message.
+    """
     worst = next((violation for violation in recheck(folder).worst_first if violation.guarantee == guarantee), None)
-    if worst and needs_its_test(folder, worst):
+    if worst and depends_on_test_ops(folder, worst):
         raise UsageError(
             f"the {guarantee} violation involves operations that your test performed itself, "
             f"which {command} cannot repeat",
@@ -228,10 +249,11 @@ def refuse_if_it_needs_its_test(folder: Path, guarantee: str, command: str) -> N
         )
 
 
-def needs_its_test(path: Path, violation: Violation) -> bool:
-    """Whether a violation rests on operations that a test made itself, which no schedule repeats.
+def depends_on_test_ops(path: Path, violation: ViolationRecord) -> bool:
+    """Returns True if the violation involves operations that a test performed itself.
 
-    In a run with a workload of the user's, we cannot tell them from the workload's, and assume that it repeats them.
+    No schedule repeats those operations. If the run has a custom workload, they cannot be told from the workload's
+    operations, so this assumes that the workload repeats them and returns False.
 
     Raises:
         HistoryError: The history cannot be read.
@@ -247,7 +269,7 @@ def needs_its_test(path: Path, violation: Violation) -> bool:
 
 
 class Briefing(NamedTuple):
-    """What goes with a verdict: the story of its worst violation, a known bug like it, and what to do next."""
+    """The text that accompanies a verdict: the worst violation explained, a similar known bug, and the next step."""
 
     explanation: str = ""
     finding: str = ""
@@ -258,27 +280,37 @@ class Briefing(NamedTuple):
         return "\n\n".join(filter(None, [self.explanation, self.finding, step]))
 
 
-def brief(path: Path, verdict: Verdict) -> Briefing:
-    """That of a run's folder, or of a bare history.  Only a failed run's history is read.  Raises HistoryError."""
+def make_briefing(path: Path, verdict: Verdict) -> Briefing:
+    """Returns the explanation, known bug and next step for a run's folder or a history file.
+
+    Reads the whole history only if the run has violations. Raises HistoryError if it cannot.
+    """
     if not verdict.violations:
         return Briefing(step=next_steps(path, verdict, Timeline.of(()))[0])
-    record = RunRecord.of(read(path), verdict.worst_first, is_shrunk(path))
+    record = RunEvidence.of(read(path), verdict.worst_first, is_shrunk(path))
     finding, step = known_finding(verdict, record.timeline), next_steps(path, verdict, record.timeline)[0]
-    explanation = str(tell(record, verdict.worst_first[0])).replace("\n", "\n  ")
+    explanation = str(explain_violation(record, verdict.worst_first[0])).replace("\n", "\n  ")
     return Briefing(explanation, finding.sentence if finding else "", step)
 
 
 def explanation_of(folder: Path, guarantee: str = "") -> str:
-    """For a terminal: the story of a run's worst violation, or a promise's; empty if none.  Raises HistoryError."""
+    """Checks a run again, and returns the explanation of its worst violation as text, or "" if it has none.
+
+    If `guarantee` is given, only violations of that guarantee count. Raises HistoryError.
+    """
     worst_first = [violation for violation in recheck(folder).worst_first if guarantee in ("", violation.guarantee)]
-    return str(tell(RunRecord.of(read(folder), worst_first, is_shrunk(folder)), worst_first[0])) if worst_first else ""
+    if not worst_first:
+        return ""
+    record = RunEvidence.of(read(folder), worst_first, is_shrunk(folder))
+    return str(explain_violation(record, worst_first[0]))
 
 
 def is_shrunk(folder: Path) -> bool:
-    """Whether `shrink` made this run: as a simulated case, or in a search on hosts (`OUT/runs/NAME/TIME`)."""
+    """Returns True if `shrink` produced this run, in the simulator or on hosts (in `OUT/runs/NAME/TIME`)."""
     has_explanation = any((folder / name).exists() for name in EXPLANATION_NAMES)
     return has_explanation or (folder / "../../../search.json").exists()
 
 
 def _step(label: str, *arguments: str) -> NextStep:
+    """Returns a step whose command is `onethrone` with these arguments, quoted for the shell."""
     return NextStep(label, shlex.join(["onethrone", *arguments]))

@@ -1,11 +1,11 @@
-"""What each server was doing in a stretch without a leader, and what it was waiting for.
+"""Works out what each server was doing during an outage (a period without a leader), and what it was waiting for.
 
-The checker's account of time says when such a stretch was.  Here it is divided, for each server, wherever the server
-reports another state or a fault begins or ends.  Parts that are alike are added up, and the longest remain:
+The checker's time breakdown says when the outages were. For each server, this module splits an outage wherever the
+server changes state or a fault begins or ends. It adds up similar parts, and keeps the longest:
 
-    n3   follows n1 | campaigns up to term 9, cut off from n1 and n2 | has no leader, while TCP has backed off
+    n3   follows n1 | campaigns up to term 9, isolated from n1 and n2 | has no leader, while TCP has backed off
 
-What a server waits for is inferred from its state and from the faults.  All times are nanoseconds of the run.
+What a server waits for is inferred from its state and from the faults. Times are in nanoseconds since the run began.
 """
 
 from __future__ import annotations
@@ -15,44 +15,47 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Literal, NamedTuple
 
-from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.fault_index import FaultIndex, Impact
 from onethrone.harness.report.formatting import as_dict
+from onethrone.harness.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.timeline.transitions import ServerTransition
 
 ACTIVITIES_MAX = 3
-"""Maximum number of activities of one server."""
+"""Maximum number of activities that are reported for one server."""
 SHARE_MIN = 0.1
-"""Minimum share of a stretch that an activity has to fill, unless it is the server's longest."""
+"""The fraction of an outage that an activity must fill to be reported, unless it is the server's longest."""
 BACKOFF_MAX_NS = 120_000_000_000
-"""The longest time between two of TCP's retries in Linux."""
+"""The longest time between two TCP retransmissions in Linux."""
 
 Doing = Literal["down", "paused", "starting", "looking", "campaigning", "joining", "following", "elected", "leading"]
-"""joining   it has chosen a leader, and waits for its epoch or its data
-elected   it has won the vote, and waits for a quorum to acknowledge it"""
+"""What a server is doing. The less obvious values are:
+
+joining   it has chosen a leader, and waits for the leader's epoch or data
+elected   it has won the vote, and waits for a quorum to acknowledge it
+"""
 
 
 class Activity(NamedTuple):
-    """One thing that a server did, perhaps in several parts."""
+    """One thing that a server did during an outage, possibly added up from several periods."""
 
     doing: Doing
-    state: Transition
-    """Its first state in this activity."""
+    state: ServerTransition
+    """The server's first state in this activity."""
     duration_ns: int
     leader: str | None = None
-    """The server that it follows or joins."""
+    """The host that the server follows or joins."""
     epoch: int | None = None
-    """The highest in which it campaigns or leads."""
+    """The highest epoch in which the server campaigns or leads."""
     unreachable: tuple[str, ...] = ()
-    """Of the servers that it needs, those that were down, paused or cut from it."""
+    """The peers that the server needed, but that were down, paused or partitioned from it."""
     faults: tuple[InjectedFault, ...] = ()
-    """The faults that stopped it, or kept those servers from it; or else those that degraded its links."""
+    """The faults that stopped the server or made its peers unreachable, or else that degraded its links."""
     backoff_ns: int = 0
-    """If TCP had backed off its connections, how far away their last retry was when the fault ended."""
+    """If TCP had backed off, the longest wait for a retransmission when the fault ended. Otherwise 0."""
 
 
-class Stretches:
-    """Explains stretches without a leader in the timeline's group."""
+class OutageAnalyzer:
+    """Works out what each server of the timeline's group was doing while there was no leader."""
 
     def __init__(self, timeline: Timeline) -> None:
         self._timeline = timeline
@@ -62,16 +65,16 @@ class Stretches:
         self.hosts = list(timeline.transitions)
 
     def voters(self, since: int, until: int) -> list[str]:
-        """The hosts that may vote at the start or at the end of a stretch."""
+        """Returns the hosts that may vote at `since` or at `until`."""
         return list(dict.fromkeys(self._timeline.voters_at(since) + self._timeline.voters_at(until)))
 
-    def names_right_at(self, time: int) -> InjectedFault | None:
-        """The fault of names that ended at this time, in ns, if one did."""
+    def dns_fault_ending_at(self, time: int) -> InjectedFault | None:
+        """Returns the DNS fault that ended exactly at `time` (in nanoseconds), or None."""
         ended = (impact.fault for impact in self._faults.during(time, time) if impact.until == time)
         return next((fault for fault in ended if "lookups" in fault.parameters), None)
 
     def activities(self, host: str, since: int, until: int) -> list[Activity]:
-        """What a server mostly did from `since` to `until`, in the order in which it first did so."""
+        """Returns the server's main activities from `since` to `until`, in order of first occurrence."""
         alike: dict[tuple[object, ...], Activity] = {}
         for part in self._parts(host, since, until):
             key = (part.doing, part.leader, part.unreachable, bool(part.backoff_ns))
@@ -80,28 +83,29 @@ class Stretches:
         kept = ranked[:1] + [key for key in ranked[1:] if alike[key].duration_ns >= SHARE_MIN * (until - since)]
         return [activity for key, activity in alike.items() if key in kept]
 
-    def give_ups(self, host: str, since: int, until: int) -> list[Transition]:
-        """The reports from `since` to `until` in which a server that led or followed went back to having no leader."""
+    def give_ups(self, host: str, since: int, until: int) -> list[ServerTransition]:
+        """Returns the state reports in the period in which the host went from leader or follower to LOOKING."""
         return [
             after
             for before, after in pairwise(self._states(host, since - 1, until))
             if after.role == "LOOKING" and before.role in ("FOLLOWING", "LEADING")
         ]
 
-    def _states(self, host: str, since: int, until: int) -> list[Transition]:
-        """Its state at `since`, and its transitions from then until before `until`."""
+    def _states(self, host: str, since: int, until: int) -> list[ServerTransition]:
+        """Returns the host's state at `since`, and its later state changes before `until`."""
         states = self._timeline.transitions.get(host, [])
         first = max(0, bisect_right(states, since, key=lambda state: state.time) - 1)
         return states[first : bisect_left(states, until, key=lambda state: state.time)]
 
     def _parts(self, host: str, since: int, until: int) -> Iterator[Activity]:
+        """Splits the period wherever a state or a fault changes, and yields the host's activity in each part."""
         times = {state.time for state in self._states(host, since, until)}
-        for peer in self._timeline.voters:  # it can answer from its first report until it goes down
+        for peer in self._timeline.voters:  # A peer can respond from its first report until it goes down.
             changes = pairwise(self._states(peer, since, until))
             times |= {after.time for before, after in changes if before.is_report != after.is_report}
         impacts = self._faults.during(since - BACKOFF_MAX_NS, until)
         backoffs = [(impact.until, delay) for impact in impacts if (delay := _backoff_ns(impact.fault, host))]
-        # A connection that the servers did without for most of its silence was not what they waited for.
+        # If the outage ended in the first half of a backoff, the servers were not waiting for that connection.
         backoffs = [(healed, delay) for healed, delay in backoffs if 2 * (until - healed) >= delay]
         times |= {time for impact in impacts for time in (impact.since, impact.until)}
         times |= {healed + delay for healed, delay in backoffs}
@@ -113,7 +117,8 @@ class Stretches:
                     part = part._replace(backoff_ns=max(delays, default=0))
                 yield part
 
-    def _activity(self, state: Transition, time: int, duration_ns: int) -> Activity:
+    def _activity(self, state: ServerTransition, time: int, duration_ns: int) -> Activity:
+        """Returns what a server in this state was doing at `time`, and which faults were in its way."""
         host, impacts = state.host, [impact for impact in self._faults.during(time, time) if impact.until > time]
         if state.role == "down":
             return Activity("down", state, duration_ns, faults=tuple(i.fault for i in impacts if host in i.down))
@@ -132,11 +137,13 @@ class Stretches:
         return Activity(_doing(state), state, duration_ns, leader, epoch, unreachable, tuple(i.fault for i in faults))
 
     def _is_unreachable(self, host: str, peer: str, time: int, impacts: Sequence[Impact]) -> bool:
+        """Returns True if `peer` is not running at `time`, or a fault keeps it from answering `host`."""
         state = self._timeline.state_at(peer, time)
         return state is None or not state.is_report or any(impact.keeps_from(host, peer) for impact in impacts)
 
 
-def _doing(state: Transition) -> Doing:
+def _doing(state: ServerTransition) -> Doing:
+    """Classifies the reported state of a running server, such as "campaigning" or "following"."""
     if state.role == "LOOKING":
         return "looking" if state.candidate_epoch is None else "campaigning"
     if state.role == "LEADING":
@@ -145,6 +152,7 @@ def _doing(state: Transition) -> Doing:
 
 
 def _merged(earlier: Activity, later: Activity) -> Activity:
+    """Combines two periods of the same activity, adding up their durations and their faults."""
     faults = {fault.id: fault for fault in (*earlier.faults, *later.faults)}
     return later._replace(
         state=earlier.state,
@@ -155,6 +163,6 @@ def _merged(earlier: Activity, later: Activity) -> Activity:
 
 
 def _backoff_ns(fault: InjectedFault, host: str) -> int:
-    """How long TCP was to keep a connection of this host silent when the fault ended; 0 if it had not backed off."""
+    """Returns the host's longest wait for a TCP retransmission when the fault ended, or 0 without backoff."""
     delays_ms = as_dict(as_dict(fault.stop_evidence.get(host)).get("silent_ms")).values()
     return 1_000_000 * max((ms for ms in delays_ms if type(ms) is int and ms > 0), default=0)

@@ -1,4 +1,4 @@
-"""What was promised and what broke, as the rows of the report: the violations by their damage, and the promises."""
+"""Builds the report's rows for guarantees, and for violations grouped by their impact."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from onethrone.checker import catalog
-from onethrone.checker.results import Result, Violation
+from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.summary import stat_labels
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
@@ -15,46 +15,49 @@ from onethrone.harness.report.formatting import US, as_dict, format_field, visib
 from onethrone.harness.report.list_picture import ListPicture
 
 FORMULA_0_1 = {"convergence": "3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s"}
-"""The bound of `convergence` in a history that states none.  A test compares it with the checker's."""
+"""The formula for the `convergence` deadline in a history that states none, as in version 0.1.
+
+A test compares it with the checker's formula.
+"""
 
 
 class ViolationRow(NamedTuple):
     """A violation as the page lists it."""
 
     number: int
-    violation: Violation
+    violation: ViolationRecord
     message: str
     explanation: Explanation
     ops: list[tuple[int, bool]]
     """The index of each op of its proof, and whether the page quotes that op."""
     undelivered: dict[str, Any] | None
-    """The messages that were lost during its span, if they are known."""
+    """The messages that were lost during the violation, if they are known."""
     picture: ListPicture | None = None
 
 
 class ImpactCard(NamedTuple):
-    """The violations of one type."""
+    """A card on the page that lists the violations of one type, under a sentence on their impact."""
 
     impact: str
     guarantee: str
     statement: str
     rows: list[ViolationRow]
     unlisted: int
-    """On the last card of a promise, the number of its violations that were only counted."""
+    """The number of violations that were only counted. Only set on a guarantee's last card."""
 
 
 def statement_of(guarantee: str, words: Vocabulary) -> str:
-    """What a promise says, in the system's words; empty for one that this version does not know."""
+    """Returns what a guarantee states, in the system's own terms, or "" if the guarantee is unknown."""
     return words.fill(catalog.guarantees()[guarantee].statement) if guarantee in catalog.guarantees() else ""
 
 
 def in_own_words(name: str, words: Vocabulary) -> str:
-    """The name of a promise or of a count as the page shows it: for Raft, `epochs` is "terms"."""
+    """Returns the name of a guarantee or statistic in the system's own terms: for Raft, `epochs` is "terms"."""
     return f"{words.epoch}s" if name == "epochs" else visible(name)
 
 
-def span_of(violation: Violation) -> tuple[int, int]:
-    """The span of a violation of liveness, or else its instant twice, in nanoseconds."""
+def span_of(violation: ViolationRecord) -> tuple[int, int]:
+    """Returns the violation's start and end in nanoseconds. For an instantaneous violation, both are its time."""
     if violation.since is None or violation.until is None:
         return violation.time, violation.time
     return violation.since, violation.until
@@ -64,7 +67,7 @@ def span_of(violation: Violation) -> tuple[int, int]:
 
 
 def headline(verdict: Verdict) -> dict[str, Any]:
-    """The verdict as the top of the page states it."""
+    """Returns the template fields for the verdict at the top of the page, such as its status and summary."""
     misses = [_impact_row(miss, verdict) for miss in verdict.fast_misses]
     fault_impact = {
         "fault_impact_text": visible(verdict.fault_impact_text),
@@ -82,7 +85,8 @@ def headline(verdict: Verdict) -> dict[str, Any]:
     } | (fault_impact if verdict.fault_impact else {})
 
 
-def _impact_row(impact: Violation, verdict: Verdict) -> dict[str, Any]:
+def _impact_row(impact: ViolationRecord, verdict: Verdict) -> dict[str, Any]:
+    """Returns the template fields for a finding that does not fail the run, such as a data fault's impact."""
     group = "" if impact.group is None else f" ({verdict.group_name(impact.group)})"
     faults = list(dict.fromkeys(fault["fault"] for fault in impact.faults))
     return {
@@ -94,7 +98,10 @@ def _impact_row(impact: Violation, verdict: Verdict) -> dict[str, Any]:
 
 
 def guarantee_row(result: Result, explanations: Mapping[str, str], words: Vocabulary) -> dict[str, Any]:
-    """`explanations` has, for each promise, where its bound comes from or why it is not judged."""
+    """Returns the template fields for one guarantee: its name, status, statistics and reasons.
+
+    `explanations` maps each guarantee to how its deadline is calculated, or to why it is not checked.
+    """
     metrics = dict(result.stats)
     metrics |= {f"{state}_s": length_s for state, length_s in as_dict(metrics.pop("account_s", None)).items()}
     labels, stats = stat_labels(result.name), []
@@ -120,9 +127,9 @@ def guarantee_row(result: Result, explanations: Mapping[str, str], words: Vocabu
 
 
 def violation_data(row: ViolationRow, words: Vocabulary) -> dict[str, Any]:
-    """What the timeline draws of a violation, in microseconds: its instant `t`, and its span from `a` to `b`.
+    """Returns the data for drawing a violation: its time `t`, and its period from `a` to `b`, in microseconds.
 
-    One that was discovered only later, such as a lost write, also has the span of its `cause`.
+    A violation that was only discovered later, such as a lost write, also has the period of its `cause`.
     """
     number, violation, focus = row.number, row.violation, row.explanation.focus
     guarantee = catalog.guarantees().get(violation.guarantee)
@@ -141,7 +148,7 @@ def violation_data(row: ViolationRow, words: Vocabulary) -> dict[str, Any]:
 
 
 def by_impact(rows: Sequence[ViolationRow], verdict: Verdict) -> list[ImpactCard]:
-    """A card for each sentence of the damage.  `rows` are all violations, worst first."""
+    """Groups the violations into one card per sentence of the verdict's impact. `rows` must be worst first."""
     unlisted = {result.name: result.more_violations for result in verdict.results}
     descriptions = {result.name: visible(result.description) for result in verdict.results}
     cards, end = [], len(rows)

@@ -1,1 +1,1 @@
-"""The folder of a run, and what is written into it."""
+"""The results folder of a run, and the files that are written into it."""

@@ -1,7 +1,9 @@
-"""Extras whose failure must never hide a verdict: the report and the narrative.
+"""Error handling for optional output, such as the report, whose failure must never hide a verdict.
 
-with warn_on_error(f"{folder}: the report cannot be written"):
-    write_report(...)                      # whatever this raises is a warning, and the command goes on
+Example:
+
+    with warn_on_error(f"{folder}: the report cannot be written"):
+        write_report(...)  # an exception here becomes a warning, and the command continues
 """
 
 from __future__ import annotations
@@ -13,12 +15,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.common.embedding import notify
+from onethrone.harness.process.embedding import notify
 
 
 @contextlib.contextmanager
 def warn_on_error(failure: str) -> Iterator[None]:
-    """Turns any error of the block into a warning on standard error: `failure`, and the reason.  Ctrl-C passes."""
+    """Catches any exception in the block, except Ctrl-C, and prints `failure` and the reason as a warning."""
     try:
         yield
     except Exception as error:  # noqa: BLE001 - a defect in an extra must not hide a verdict
@@ -28,17 +30,18 @@ def warn_on_error(failure: str) -> Iterator[None]:
 
 
 def warn(text: str) -> None:
-    """Prints a warning on standard error, if that can be written to."""
+    """Prints a warning to standard error, unless that stream cannot be written to."""
     notify(f"warning: {text}")
 
 
 def report_in(folder: Path) -> str | None:
-    """The path of the report in a run's folder; None if it could not be written."""
+    """Returns the path of the HTML report in a run's folder, or None if there is no report."""
     report = folder / "report.html"
     return str(report) if report.is_file() else None
 
 
 def _reason(error: Exception) -> str:
+    """Returns a short description of an error for use in a warning."""
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
     return str(error) if isinstance(error, HarnessError | UsageError) else describe_unexpected(error)

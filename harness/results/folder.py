@@ -1,10 +1,11 @@
-"""A run's folder: `results/<name>/<UTC time>/`, and the links that lead to it.
+"""A run's folder, `results/<name>/<UTC time>/`, and the symbolic links that point to it.
 
     plan.toml  schedule.json  history.jsonl  results.json  report.html  controller.log  log-index.jsonl  <host>/...
 
-`results/<name>/latest` leads to the newest folder of that name, and `results/current` to the one that is in progress.
-`results/latest` leads to the newest run or campaign, so `check` and `report` always accept it.  A link is replaced by
-renaming a new one over it, so a reader never finds it missing.  Anything else of that name is left alone.
+`results/<name>/latest` points to the newest folder with that name, and `results/current` to the run in progress.
+`results/latest` points to the newest run or campaign, so `check` and `report` always accept it. A link is replaced by
+renaming a new link over it, so a reader never finds it missing. If something other than a link to a run has the link's
+name, it is left alone.
 """
 
 from __future__ import annotations
@@ -19,14 +20,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.common import files, provenance
-from onethrone.harness.common.embedding import notify
+from onethrone.harness.filesystem import files, provenance
+from onethrone.harness.process.embedding import notify
 
 STAMP = "%Y%m%dT%H%M%SZ"
-"""The name of a run's folder: when it was made."""
+"""The `strftime` format of a run folder's name, which is its creation time in UTC."""
 
 FAILURES = "failures"
-"""In a campaign's folder: that of the follow-ups of each failure."""
+"""The subfolder of a campaign that holds the follow-up runs for each failure."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _STAMPED = re.compile(r"(?:^|/)\d{8}T\d{6}Z(?:-\d+)?$")
@@ -35,12 +36,12 @@ _MAX_RUNS_PER_SECOND = 1000
 
 @dataclass(frozen=True)
 class RunFolder:
-    """The paths of one run."""
+    """The folder of one run, with the paths of its files."""
 
     path: Path
     results: Path
     linked: bool = True
-    """Whether `results` is a folder of results, in which links may be made."""
+    """Whether `results` is a real results folder, in which the `latest` and `current` links may be created."""
 
     @property
     def plan(self) -> Path:
@@ -56,6 +57,7 @@ class RunFolder:
 
     @property
     def verdict(self) -> Path:
+        """The path of `results.json`, which holds the verdict."""
         return self.path / "results.json"
 
     @property
@@ -64,30 +66,33 @@ class RunFolder:
 
     @property
     def log(self) -> Path:
+        """The path of the controller's own log."""
         return self.path / "controller.log"
 
     def host(self, name: str) -> Path:
+        """Returns the subfolder for a host's logs, creating it if necessary."""
         folder = self.path / name
         folder.mkdir(exist_ok=True)
         return folder
 
     def service(self, name: str) -> Path:
-        """The folder for the logs of a service, which is created."""
+        """Returns the subfolder for a service's logs, creating it if necessary."""
         folder = self.path / "services" / name
         folder.mkdir(parents=True, exist_ok=True)
         return folder
 
     def begin(self) -> None:
-        """Let `current` and both `latest` links lead here."""
+        """Points `results/current` and both `latest` links at this folder."""
         _link(self.results / "current", self.path)
         self.link_as_latest()
         self.link_by_name()
 
     @contextlib.contextmanager
     def in_progress(self, *, has_verdict: bool = True) -> Iterator[None]:
-        """`begin` before the block and `end` after it; an error of the block names this folder.
+        """Marks this folder as the one in progress during the block, and attaches its path to any error.
 
-        A folder that is neither a run nor a campaign (`has_verdict` False) leaves `results/latest` where it is.
+        Args:
+            has_verdict: False for a folder that is neither a run nor a campaign. `results/latest` is then not updated.
         """
         if self.linked and has_verdict:
             self.begin()
@@ -101,22 +106,22 @@ class RunFolder:
             self.end()
 
     def link_by_name(self) -> None:
-        """Let `results/<name>/latest` lead here."""
+        """Points `results/<name>/latest` at this folder."""
         _link(self.path.parent / "latest", self.path)
 
     def link_as_latest(self) -> None:
-        """Let `results/latest` lead here."""
+        """Points `results/latest` at this folder."""
         _link(self.results / "latest", self.path)
 
     def discard(self) -> None:
-        """Leave nothing of a run that was refused before it began; other runs stay."""
+        """Deletes the folder of a run that was refused before it began, and its parent folders if they are empty."""
         shutil.rmtree(self.path, ignore_errors=True)
-        with contextlib.suppress(OSError):  # they hold other runs, or something else
+        with contextlib.suppress(OSError):  # the parent folders are not empty
             self.path.parent.rmdir()
             self.results.rmdir()
 
     def end(self) -> None:
-        """No run is going on any more, unless another has begun since."""
+        """Removes the link `results/current`, unless it points to another run by now."""
         current = self.results / "current"
         if current.is_symlink() and current.resolve() == self.path.resolve():
             current.unlink(missing_ok=True)
@@ -124,7 +129,10 @@ class RunFolder:
 
 @contextlib.contextmanager
 def named_in_errors(path: Path) -> Iterator[None]:
-    """Attach the folder to any error that ends the block: see `folder_of_error`.  The outermost wins."""
+    """Attaches `path` to any exception that leaves the block, for `folder_of_error`.
+
+    If blocks are nested, the outermost path is kept.
+    """
     try:
         yield
     except BaseException as error:
@@ -133,14 +141,14 @@ def named_in_errors(path: Path) -> Iterator[None]:
 
 
 def folder_of_error(error: BaseException) -> Path | None:
-    """The folder that a command had made when this error ended it; None if there is none, or it was removed."""
-    cause = error.__cause__  # click turns Ctrl-C into an error of its own
+    """Returns the folder that a command was writing when it raised `error`, or None if no such folder exists."""
+    cause = error.__cause__  # click wraps KeyboardInterrupt in its own exception
     path: Path | None = vars(error).get("left_folder") or (vars(cause).get("left_folder") if cause else None)
     return path if path is not None and os.path.isdir(path) else None
 
 
 def check_writable(results: Path) -> None:
-    """Refuse a results folder that cannot be written, before hours of work are spent.  Creates nothing."""
+    """Raises UsageError if the results folder cannot be written, so that no work is wasted. Creates nothing."""
     existing = results
     while not os.path.lexists(existing) and existing != existing.parent:
         existing = existing.parent
@@ -156,7 +164,7 @@ def check_writable(results: Path) -> None:
 
 
 def check_name(name: str) -> None:
-    """Refuse a name that a run's folder cannot have."""
+    """Raises UsageError if `name` cannot be used as the folder name of a run."""
     if not _NAME.fullmatch(name) or name in ("latest", "current"):
         raise UsageError(
             f"invalid run name {name!r}: use only letters, digits, '.', '_' and '-', and start with a letter or digit"
@@ -164,7 +172,7 @@ def check_name(name: str) -> None:
 
 
 def create(results: Path, name: str) -> RunFolder:
-    """Make the folder of a run that begins now."""
+    """Creates and returns the folder `results/<name>/<UTC time>` for a new run. Raises UsageError on failure."""
     check_name(name)
     stamp = datetime.now(UTC).strftime(STAMP)
     try:
@@ -187,12 +195,12 @@ def create(results: Path, name: str) -> RunFolder:
 
 
 def is_campaign(path: Path) -> bool:
-    """Whether this is the folder of a campaign."""
+    """Returns True if `path` is the folder of a campaign."""
     return os.path.isfile(path / "campaign.jsonl")
 
 
 def names_failure(path: Path) -> bool:
-    """Whether this is the name of a campaign's failure: `CAMPAIGN/failures/g1`, or `g1` if no file has that name."""
+    """Returns True if `path` names a campaign's failure: `CAMPAIGN/failures/g1`, or `g1` if no such file exists."""
     if not re.fullmatch(r"g\d+[a-z]?", path.name):
         return False
     if path.parent.name == FAILURES and is_campaign(path.parent.parent):
@@ -201,7 +209,7 @@ def names_failure(path: Path) -> bool:
 
 
 def refuse_campaign(path: Path) -> None:
-    """Raise UsageError if this is the folder of a campaign, where that of a run is needed."""
+    """Raises UsageError if `path` is a campaign's folder. For commands that need a single run."""
     if is_campaign(path):
         raise UsageError(
             "this is a campaign folder; specify one of its runs instead",
@@ -211,21 +219,25 @@ def refuse_campaign(path: Path) -> None:
 
 
 def reopen(path: Path) -> RunFolder:
-    """The folder of a campaign or experiment that resumes.  A copy may lie anywhere: nothing is written around it."""
+    """Returns the existing folder of a campaign or experiment that is being resumed.
+
+    The folder may be a copy outside any results folder. Links are therefore only updated if its parent has a `latest`
+    link.
+    """
     return RunFolder(path, path.parent.parent, linked=(path.parent / "latest").is_symlink())
 
 
 def resolve(path: Path) -> Path:
-    """The path with its links resolved now: a link such as `latest` leads elsewhere as soon as the next run begins.
+    """Returns `path` with its symbolic links resolved, and relative to the working directory if it is inside it.
 
-    Below the working directory it is relative to that, as people write it.
+    Resolve a link such as `latest` early, because it points somewhere else as soon as the next run begins.
     """
     real, here = Path(os.path.realpath(path)), Path(os.path.realpath("."))
     return real.relative_to(here) if real.is_relative_to(here) else real
 
 
 def _is_replaceable(link: Path) -> bool:
-    """Whether nothing has this name, or a link of ours: one to a folder that we named, or to a run."""
+    """Returns True if nothing exists at `link`, or it is a symbolic link to a run or a timestamped folder."""
     try:
         return bool(_STAMPED.search(os.readlink(link))) or provenance.is_run(link)
     except OSError as error:
@@ -233,6 +245,7 @@ def _is_replaceable(link: Path) -> bool:
 
 
 def _link(link: Path, target: Path) -> None:
+    """Atomically points the symbolic link `link` at `target`, or prints a notice if `link` is not ours to replace."""
     if not _is_replaceable(link):
         notify(f"{link} was not updated, because it is not a link to a run")
         return

@@ -1,4 +1,4 @@
-"""One group out of a history with many, for readers that follow one leader (docs/checking.md, "Groups")."""
+"""Extracts one group from a multi-group history, for code that follows a single leader (docs/checking.md, "Groups")."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from onethrone.checker.schema import GroupOp, RunOp
 
 
 def of_measured_group(ops: Iterable[Op]) -> Iterable[Op]:
-    """The ops as those of a run that has only the last group that was made before the first phase.
+    """Returns the ops as if the run had only one group: the last one created before the first phase.
 
-    Reads `ops` twice.  Raises msgspec.ValidationError.
+    The ops of a run without groups are returned unchanged. Iterates over `ops` twice. Raises msgspec.ValidationError.
     """
     last = None
     for op in ops:
@@ -25,7 +25,11 @@ def of_measured_group(ops: Iterable[Op]) -> Iterable[Op]:
 
 
 def of_group(ops: Iterable[Op], group: str, members: Collection[str]) -> Iterator[Op]:
-    """The ops as those of a run that has only this group.  Raises msgspec.ValidationError."""
+    """Yields the ops, rewritten as if `group` were the run's only group.
+
+    Reports about other groups are dropped, and servers that are not among `members` become observers. Raises
+    msgspec.ValidationError.
+    """
     for op in ops:
         value = op.value
         if op.process == "controller" and op.f == "run":

@@ -1,11 +1,11 @@
-"""`log-index.jsonl`: when each line of a server's log appeared, and which op came from it.
+"""`log-index.jsonl`: when each line of a server's log appeared, and which op was parsed from it.
 
-A log's own timestamps may be skewed, coarse or absent.  So the run records what it saw, one line for each batch:
+A log's own timestamps may be skewed, coarse or absent. So the run records when it saw each batch of lines:
 
     {"host":"n2","file":"server.log","offset":4096,"count":3,"since":5120000000,"until":5141000000,"ops":[[2,187]]}
 
-These 3 lines begin at byte 4096 of `n2/server.log`.  They appeared between 5.120 s and 5.141 s of the run, and op 187
-came from the last one.  Only the report reads this file.  No verdict depends on it.
+These 3 lines begin at byte 4096 of `n2/server.log`. They appeared between 5.120 s and 5.141 s of the run, and op 187
+was parsed from the last line. Only the report reads this file. No verdict depends on it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.op import Time
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 
 FILE_NAME = "log-index.jsonl"
 LINE_BYTES_MAX = 4 << 20
@@ -28,8 +28,8 @@ LINE_BYTES_MAX = 4 << 20
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 60)]
 
 
-class Batch(msgspec.Struct, omit_defaults=True, gc=False):
-    """Lines that appeared in a log together.  Times are nanoseconds of the run."""
+class LogBatch(msgspec.Struct, omit_defaults=True, gc=False):
+    """Lines that appeared in a log together. Times are in nanoseconds since the start of the run."""
 
     host: str
     file: str
@@ -38,16 +38,16 @@ class Batch(msgspec.Struct, omit_defaults=True, gc=False):
     since: Time
     until: Time
     ops: list[tuple[_Count, _Count]] = []
-    """The position of a line in the batch, from 0, and the index of an op that came from it."""
+    """Pairs of a line's position in the batch (from 0) and the index of an op that was parsed from that line."""
     wall: int | None = None
     """In a file's first batch: the host's wall clock at `until`, in nanoseconds since 1970."""
 
 
 class IndexWriter:
-    """Appends to the index in a run's folder.  Threads may share it.
+    """Appends batches to the log index in a run's folder. Thread-safe.
 
-    Each host adds up to 50 batches a second.  So a batch costs one system call, outside any lock: on a busy machine,
-    threads that take turns at a lock fall many seconds behind their hosts.
+    Each host adds up to 50 batches per second. A batch is therefore written with a single system call, outside any
+    lock. On a busy machine, threads that queue for a lock fall many seconds behind their hosts.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -56,15 +56,16 @@ class IndexWriter:
         self._lock = threading.Lock()
         self._is_closed = False
 
-    def append(self, batch: Batch) -> None:
-        """Adds a batch, unless the writer is closed.  If the disk is full, the history reports that."""
-        with contextlib.suppress(OSError, ValueError):  # ValueError: it was closed meanwhile
+    def append(self, batch: LogBatch) -> None:
+        """Appends a batch, unless the writer is closed. Write errors are left for the recorder to report."""
+        with contextlib.suppress(OSError, ValueError):  # ValueError: another thread has just closed the file
             if self._file is None:
                 self._open()
             if self._file is not None:
                 self._file.write(msgspec.json.encode(batch) + b"\n")
 
     def _open(self) -> None:
+        """Opens the index file for unbuffered appending, unless it is already open or the writer is closed."""
         with self._lock:
             if self._file is None and not self._is_closed:
                 self._file = self._path.open("ab", buffering=0)
@@ -77,11 +78,11 @@ class IndexWriter:
                 self._file.close()
 
 
-def read(folder: Path) -> Iterator[Batch]:
-    """The batches of a run, up to the first damaged one.  Runs of earlier versions have none."""
+def read(folder: Path) -> Iterator[LogBatch]:
+    """Yields the batches in a run's log index, up to the first corrupted one. Yields nothing if there is no index."""
     with contextlib.suppress(OSError, *JSON_ERRORS), files.open_below(folder, FILE_NAME) as file:
         while line := file.readline(LINE_BYTES_MAX):
             yield _decoder.decode(line)
 
 
-_decoder = msgspec.json.Decoder(Batch)
+_decoder = msgspec.json.Decoder(LogBatch)

@@ -1,14 +1,14 @@
-"""The cluster monitor: records what hosts report, and keeps the nemesis's view of the cluster up to date.
+"""The cluster monitor, which records what hosts report and keeps a live view of the cluster for the nemesis.
 
-The model.  Each report is written to the history as it arrives, with its time mapped to the controller's clock.  The
-monitor also feeds it to `harness.common.leaders`, since a fault aimed at "the leader" has to know who that is *now*.
-It adds a lock, and what the controller knows of `members`, `processes` and lost hosts.
+Each report is written to the history as it arrives, with its time converted to the controller's clock. The monitor also
+feeds it to `harness.timeline.leaders`, because a fault that targets "the leader" must know who that is *now*. On top of
+that, the monitor adds a lock, and tracks the `members`, the server `processes` and the lost hosts.
 
-Where candidates compete for a lease, the other servers are its store, and only they lead or follow.  Which candidates
-act is in `harness.results.working_candidates`.
+When candidates compete for a lease, the other servers form the lock service, and only those servers lead or follow.
+`harness.results.working_candidates` tracks which candidates are working as leader.
 
-This view aims faults and tells a person what goes on; no verdict is made from it (the checkers read the history, and
-nothing else).
+This view is used to target faults and to show progress. It never affects the verdict, because the checkers read only
+the history.
 """
 
 from __future__ import annotations
@@ -24,23 +24,26 @@ from onethrone.checker.history import Op, OpType
 from onethrone.checker.leases.watch import OngoingLeadership
 from onethrone.checker.schema import LeaseTerms, Members, Reconfigure
 from onethrone.harness import HarnessError
-from onethrone.harness.common import signals
-from onethrone.harness.common.leaders import Leaders, LeadershipEnd, LeadershipStart
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.common.transitions import Transition, transition_of
-from onethrone.harness.results.log_index import Batch
+from onethrone.harness.process import signals
+from onethrone.harness.results.log_index import LogBatch
 from onethrone.harness.results.members import CurrentMembers
 from onethrone.harness.results.processes import ProcessStates
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.state_text import describe_end, describe_reports, describe_start
 from onethrone.harness.results.working_candidates import WorkingCandidates
+from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.timeline.leaders import Leaders, LeadershipEnd, LeadershipStart
+from onethrone.harness.timeline.transitions import ServerTransition, transition_of
 from onethrone.nemesis.targets import ClusterView
 
 _Answer = TypeVar("_Answer")
 
 
 class ClusterMonitor:
-    """Thread-safe: reports arrive on some threads while others query and wait."""
+    """Records the servers' reports, and answers questions about the current state of the cluster.
+
+    It is thread-safe: reports arrive on some threads while others query and wait.
+    """
 
     def __init__(
         self,
@@ -71,18 +74,25 @@ class ClusterMonitor:
         self._epochs: set[tuple[str | None, int]] = set()
         self._lost: set[str] = set()
         self.faults_in_force = False
-        """Set by the nemesis."""
+        """Whether any fault is active. The nemesis sets this."""
         self.services: tuple[str, ...] = ()
         self.coordinators: tuple[str, ...] = ()
         self.leading_coordinator: str | None = None
-        """Both as in `ClusterView`."""
+        """See `ClusterView` for this attribute and the two above."""
 
     def report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None = None, error_ns: int = 0
     ) -> int | None:
-        """A server's report, or its injector's about it; `host_time` None: it is dated by when it was read.
+        """Records a report from a server or its injector as an op, and updates the view of the cluster.
 
-        Returns the index of its op, if it has one.
+        Args:
+            f: The op's name, such as "state" or "stopped".
+            controller_ns: The time of the event on the controller's monotonic clock.
+            host_time: The time on the host's clock, or None if the report is dated by when it was read.
+            error_ns: The maximum error of `controller_ns`.
+
+        Returns:
+            The index of the op, or None if the report is held back or the run has ended.
         """
         index = self._recorder.append_report(
             host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns
@@ -106,7 +116,7 @@ class ClusterMonitor:
         return index
 
     def note_change(self, type: OpType, change: Reconfigure, error: str | None = None) -> None:
-        """Record an op `reconfigure`.  Raises HarnessError."""
+        """Records a `reconfigure` op for a membership change, and updates the members. Raises HarnessError."""
         self._recorder.note("controller", type, "reconfigure", msgspec.to_builtins(change), error=error)
         with self.lock:
             self.members.on_change(type, change)
@@ -114,7 +124,8 @@ class ClusterMonitor:
             self._changed.notify_all()
 
     def _update_candidate(self, host: str, f: str) -> None:
-        if f in ("started", "stopped", "want") and not self._probed:  # what a probe sees outlives the process
+        """Updates a candidate's leadership after its report `f`, and logs an unexpected exit."""
+        if f in ("started", "stopped", "want") and not self._probed:  # probed state outlives the process
             self._working.saw_wait(host, self._recorder.now())
         elif f == "lead":
             self._working.saw_turn(host, self._recorder.now())
@@ -123,9 +134,9 @@ class ClusterMonitor:
             self._progress.log(f"{host} exited with code {end.get('code')}")
 
     def saw_work(self, host: str) -> None:
-        """Acts of this candidate have just arrived, whether or not they are recorded."""
+        """Notes that work reports from this candidate have just arrived, whether or not they are recorded."""
         with self.lock:
-            if self.processes.has_exited(host) and not self._probed:  # its last lines, late
+            if self.processes.has_exited(host) and not self._probed:  # its last lines arrived after its exit
                 return
             for line in self._working.saw_work(host, self._recorder.now()):
                 self._progress.log(line)
@@ -133,70 +144,73 @@ class ClusterMonitor:
                 self._changed.notify_all()
 
     def leaderships(self) -> list[OngoingLeadership]:
-        """Which candidates act now, and since when; first the one that began last."""
+        """Returns the leaderships of the candidates that are working as leader now, newest first."""
         with self.lock:
             return self._working.leaderships(self._recorder.now()) if self.candidates else []
 
     def working(self) -> tuple[str, ...]:
-        """The candidates that act now, first the one that began last."""
+        """Returns the candidates that are working as leader now, newest leadership first."""
         return tuple(leadership.host for leadership in self.leaderships())
 
     @property
     def last_work_ns(self) -> int:
-        """The run time at which the latest act arrived."""
+        """When the latest work report arrived, in nanoseconds since the start of the run."""
         return self._working.last_work_ns
 
     def _with_somebody_working(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
-        """Whether the servers among these meet the condition, and one of the candidates among them, if any, acts."""
+        """Returns True if the electing servers among `servers` meet `condition`, and a candidate among them is working.
+
+        Either requirement is skipped if `servers` includes no such host.
+        """
         hosts = set(servers)
         stores = [server for server in self.members.electors if server in hosts]
         with self.lock:
             is_working = hosts.isdisjoint(self.candidates) or not hosts.isdisjoint(self.working())
             return is_working and (not stores or condition(stores))
 
-    def report_lines(self, batch: Batch) -> None:
-        """Record when lines of a log appeared, by our monotonic clock."""
+    def report_lines(self, batch: LogBatch) -> None:
+        """Adds a batch of log lines to the log index. Its times are on the controller's monotonic clock."""
         self._recorder.append_lines(batch)
 
     def add_group(self, name: str, members: Sequence[str]) -> None:
-        """Record a new group of these hosts."""
+        """Records that a group with its own leader was created on the hosts in `members`."""
         self._recorder.note("controller", "info", "group", {"group": name, "members": members})
         with self.lock:
             self._leaders.members[name] = members
 
     def label_group(self, name: str, label: str) -> None:
-        """Record what people call a group, unless it has a label."""
+        """Records a human-readable label for a group, unless it already has one."""
         if name not in self.labels:
             self.labels[name] = label
             self._recorder.note("controller", "info", "label", {"group": name, "label": label})
 
     def note_service(self, f: str, **value: str) -> None:
-        """Record an op about a service: `service-exited`, `service-started` or `connected`."""
-        with contextlib.suppress(HarnessError):  # the recorder keeps its failure
+        """Records an op about a service. `f` is `service-exited`, `service-started` or `connected`."""
+        with contextlib.suppress(HarnessError):  # the recorder remembers the failure, which ends the run
             self._recorder.note("controller", "info", f, value)
 
     def retire_service(self, host: str) -> None:
-        """The service on this host has done its job, or never starts, so no fault hits it."""
+        """Stops faults from targeting a service that has finished or never starts, unless it is a coordinator."""
         with self.lock:
             self.services = tuple(other for other in self.services if other != host or host in self.coordinators)
 
     def log(self, message: str) -> None:
-        """Log a step of the run."""
+        """Logs a progress message."""
         self._progress.log(message)
 
     def announce(self, message: str) -> None:
-        """Show a message that the user must see, even without -v."""
+        """Shows a message that the user must see, even without -v."""
         self._progress.announce(message)
 
     def mark_lost(self, host: str) -> None:
-        """Nothing more will arrive from this host.  When all hosts are lost, the run ends."""
+        """Notes that no more reports will arrive from this host. If all hosts are lost, this ends the run."""
         with self.lock:
             self._lost.add(host)
             if self._lost.issuperset(self._hosts):
                 self._recorder.failed.set()
 
     def set_paused(self, fault: str, servers: Collection[str]) -> None:
-        """Record which servers a fault may be pausing from now on."""
+        """Sets the servers that the fault with this ID may be pausing from now on. Pass no servers when it ends."""
         with self.lock:
             self.processes.paused[fault] = servers
             self._working.saw_pause(servers)
@@ -204,20 +218,21 @@ class ClusterMonitor:
                 del self.processes.paused[fault]
 
     def leader(self) -> str | None:
-        """The server that leads now; with a lease, the store's."""
+        """Returns the current leader, or None. In a lease run, this is the leader of the lock service."""
         with self.lock:
             return self._leaders.leader()
 
     def read(self, question: Callable[[Leaders], _Answer]) -> _Answer:
-        """The answer to a question about who leads.  No report arrives meanwhile."""
+        """Calls `question` with the leader tracker while holding the lock, and returns its result."""
         with self.lock:
             return question(self._leaders)
 
-    def _update_leaders(self, transition: Transition) -> None:
+    def _update_leaders(self, transition: ServerTransition) -> None:
+        """Feeds a state transition to the leader tracker, and logs when a leadership starts or ends."""
         if transition.established and transition.epoch is not None:
             self._epochs.add((transition.group, transition.epoch))
         events = self._leaders.feed(transition)
-        if transition.group is not None or not transition.is_report:  # one group of many is no news
+        if transition.group is not None or not transition.is_report:  # too noisy to log for each group
             return
         stores = len(self.members.electors) if self.candidates else None
         for event in events:
@@ -227,7 +242,11 @@ class ClusterMonitor:
                 self._progress.log(f"{transition.host} {describe_end(transition, stores)}")
 
     def view(self, broken: Iterable[str] = ()) -> ClusterView:
-        """What the nemesis may know now; `broken` are the servers that stay broken until full recovery."""
+        """Returns a snapshot of the cluster, from which the nemesis picks its targets.
+
+        Args:
+            broken: The servers that stay broken until the final recovery phase.
+        """
         with self.lock:
             leader, elected = self._leaders.leader(), self._leaders.elected
             view = ClusterView(
@@ -248,6 +267,7 @@ class ClusterMonitor:
             return self._with_candidates(view) if self.candidates else view
 
     def _with_candidates(self, view: ClusterView) -> ClusterView:
+        """Returns `view` with the lease candidates filled in: which are working, have worked, or are waiting."""
         running = [
             host for host in self.candidates if host in self.processes.running and not self.processes.is_paused(host)
         ]
@@ -262,12 +282,14 @@ class ClusterMonitor:
 
     @property
     def epochs(self) -> int:
-        """How many epochs were seen established."""
+        """The number of epochs in which an established leader was seen, over all groups."""
         with self.lock:
             return len(self._epochs)
 
     def wait(self, condition: Callable[[ClusterMonitor], bool], deadline_s: float) -> bool:
-        """Wait until the `condition` holds, checked at each report; False when it did not in time."""
+        """Waits up to `deadline_s` seconds for `condition`, which is checked after each report. Returns False on
+        timeout.
+        """
         with self.lock:
             self._waiting += 1
             try:
@@ -277,32 +299,36 @@ class ClusterMonitor:
                 self._waiting -= 1
 
     def wake(self) -> None:
-        """Let `wait` check its condition again, because something has happened that is no report."""
+        """Makes `wait` check its condition again, after an event that is not a report."""
         with self.lock:
             self._changed.notify_all()
 
     def converged(self, servers: Iterable[str]) -> bool:
-        """Whether all of these follow one leader among them, in each group, as far as their last reports say.
+        """Returns True if, in each group, all of `servers` last reported that they follow one leader among them.
 
-        Of candidates, one has to act.
+        If `servers` includes lease candidates, one of them must also be working as leader.
         """
         return self._with_somebody_working(servers, self._leaders.converged)
 
     def has_leader(self, servers: Iterable[str]) -> bool:
-        """Whether all of these have reported a state, and each group has an established leader, whoever follows it.
+        """Returns True if all of `servers` have reported a state, and each group has an established leader.
 
-        Of candidates, one has to act.
+        Unlike in `converged`, not every server has to follow it. If `servers` includes lease candidates, one of them
+        must also be working as leader.
         """
         return self._with_somebody_working(servers, self._leaders.has_leader)
 
-    def reports(self, server: str) -> dict[str | None, Transition | None]:
-        """The server's last report on each of its groups; None where it has made none since it started."""
+    def reports(self, server: str) -> dict[str | None, ServerTransition | None]:
+        """Returns the server's last report for each of its groups, or None for a group with none since it started."""
         with self.lock:
             groups, reports = self._leaders.groups(self.members.electors), self._leaders.reports(server)
             return {group: reports.get(group) for group, members in groups.items() if server in members}
 
-    def reports_to_confirm(self, server: str) -> dict[str | None, Transition | None]:
-        """Those of its `reports` on which an accusation could rest: under a fault, or without a common leader."""
+    def reports_to_confirm(self, server: str) -> dict[str | None, ServerTransition | None]:
+        """Returns the server's last reports that could lead to a violation, and so are worth cross-checking.
+
+        These are all of its `reports` while a fault is active, and otherwise those for groups without a common leader.
+        """
         with self.lock:
             groups = self._leaders.groups(self.members.electors)
             return {
@@ -312,20 +338,20 @@ class ClusterMonitor:
             }
 
     def silent(self, servers: Iterable[str]) -> list[str]:
-        """Those of these servers that have reported no state since they started.  Candidates have none to report."""
+        """Returns those of `servers` that have reported no state since they started. Lease candidates are skipped."""
         servers = [server for server in servers if server not in self.candidates]
         with self.lock:
             return [server for server in servers if not self._leaders.reports(server) or self._only_implied()]
 
     def _only_implied(self) -> bool:
-        """Whether no server has led, and every state is one that a parser gives a server that has said nothing."""
+        """Returns True if no server has ever led, and all states are defaults that a log parser assumed."""
         states = [state for server in self.members.servers for state in self._leaders.reports(server).values()]
         return not self._leaders.past and all(state.implied for state in states)
 
     def absent(self) -> set[str]:
-        """The servers that are not known to serve: to follow the established leader of each of their groups.
+        """Returns the servers that are down or lost, or not known to serve under the leader of each of their groups.
 
-        A candidate need not say that it competes, so it serves as soon as it runs.
+        A lease candidate does not have to report that it competes, so it counts as present as soon as it runs.
         """
         with self.lock:
             leaders = self._leaders
@@ -344,17 +370,18 @@ class ClusterMonitor:
             return absent
 
     def describe(self, servers: Iterable[str]) -> str:
-        """The last state of each server: "n1 follows server 3, n2 is not running (exit 254)"."""
+        """Describes each server's last state, such as "n1 follows server 3, n2 is not running (exit 254)"."""
         with self.lock:
             return ", ".join(f"{server} {self._describe_server(server)}" for server in servers)
 
     def unknown_leaders(self) -> dict[str, str]:
-        """By host, the leader that it names, if that is no server of the run."""
+        """Maps each host that reports a leader which is not one of the run's servers to that leader's name."""
         with self.lock:
             reports = [report for server in self.members.servers for report in self._leaders.reports(server).values()]
         return {report.host: report.unknown_leader for report in reports if report.unknown_leader is not None}
 
     def _describe_server(self, server: str) -> str:
+        """Returns a phrase about the server's state that can follow its name, such as "was never started"."""
         if self.processes.has_exited(server):
             end = self.processes.last_stop(server)
             return f"is not running ({end.get('how')} {end.get('code')})"

@@ -1,11 +1,11 @@
-"""A run in one file: a zip archive that every command takes in place of the run's folder.
+"""Packs a run into a zip archive, which every command accepts in place of the run's folder.
 
-The archive holds the files of the folder, and `SHA256SUMS` with the checksum of each, as `sha256sum -c` reads it.
-If the run is that of a smallest case on hosts, the case's pytest file comes with it, in `test/`.
-Nothing of the machine or the moment goes into it, so the same files make the same bytes (with the same zlib).
+The archive contains the folder's files, and a `SHA256SUMS` file in the format of `sha256sum -c`. If the run is the
+failing run of a shrunk case on hosts, the case's pytest file is included in `test/`. No timestamps or details of the
+machine are stored, so the same files give the same bytes (with the same zlib).
 
-An archive may come from anybody.  Only plain files with plain names are taken, so nothing leads outside of the folder
-that it is unpacked into.  That folder is hidden at first, and gets its name once every checksum is right.
+An archive may come from anybody. Only regular files with safe names are accepted, so nothing is written outside the
+target folder. That folder is hidden at first, and is renamed once every checksum has been verified.
 """
 
 from __future__ import annotations
@@ -28,36 +28,39 @@ from onethrone.checker.history import HistoryError, locate, read
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
-from onethrone.harness.common.progress import Work, working
-from onethrone.harness.common.timeline import STARTING_OPS, Timeline
+from onethrone.harness.filesystem import files
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.verdict_file import recheck
+from onethrone.harness.terminal.progress import Work, working
+from onethrone.harness.timeline.timeline import STARTING_OPS, Timeline
 
 SUMS = "SHA256SUMS"
 
 FILES_MAX = 20_000
 FOLDERS_MAX = 2_000
 DEPTH_MAX = 16
-"""Maximum number of parts of a file's name."""
+"""Maximum number of path components in a file's name."""
 BLOCK_BYTES = 4096
-"""What a file or a folder takes on disk, however little it holds."""
+"""The disk space that even the smallest file or folder takes."""
 BYTES_MAX = 16 << 30
-"""Maximum of all files together, unpacked."""
+"""Maximum total size of the unpacked files."""
 RATIO_MAX = 200
-"""Maximum ratio of that to the size of the archive.  Histories have a ratio of 10 to 30."""
+"""Maximum ratio of unpacked size to archive size, against zip bombs. Histories have a ratio of 10 to 30."""
 SMALL_BYTES = 64 << 20
-"""Any archive may unpack to this much: a few lines may be alike."""
+"""Any archive may unpack to this size regardless of its ratio, because a small run may be very repetitive."""
 
 _DATE = (1980, 1, 1, 0, 0, 0)
 _CHUNK = 1 << 20
 
 
 def pack(run: Path, out: Path | None = None, paths: Mapping[str, Path] | None = None) -> Path:
-    """Pack a run's folder into `out`, and return that.  Raises UsageError.
+    """Packs a run's folder into a zip archive, and returns the archive's path. Raises UsageError.
 
-    The default is the file `name_of` in the working directory, with a number if something else has that name.
-    `paths` are packed in place of `files_of` the run.  That is how `harness.pack` keeps secrets out.
+    Args:
+        out: Where to write the archive. By default it is named by `name_of` and written to the working directory, with
+            a number appended if the name is taken.
+        paths: The files to pack, by name in the archive, instead of `files_of` the run. `harness.pack` uses this to
+            keep secrets out.
     """
     folder = run_folder(run)
     path = out or Path(name_of(folder))
@@ -68,7 +71,7 @@ def pack(run: Path, out: Path | None = None, paths: Mapping[str, Path] | None = 
             work.total = sum(source.stat().st_size for source in sources.values())
             sums = "".join(f"{_add(archive, source, name, work)}  {name}\n" for name, source in sources.items())
             archive.writestr(_info(SUMS), sums)
-        return partial_path.replace(out or _claim(path, partial_path, sums))
+        return partial_path.replace(out or _reserve_path(path, partial_path, sums))
     except OSError as error:
         raise UsageError(f"cannot pack the run: {error.strerror}", where=str(error.filename or path)) from None
     finally:
@@ -76,21 +79,26 @@ def pack(run: Path, out: Path | None = None, paths: Mapping[str, Path] | None = 
 
 
 def name_of(folder: Path, verdict: Verdict | None = None) -> str:
-    """What the archive of a run is called: its system and release, and its worst violation or else its verdict."""
+    """Returns the file name for a run's archive, from the system, its release, and the worst violation or verdict."""
     try:
         timeline, verdict = Timeline.of(islice(read(folder), STARTING_OPS)), verdict or recheck(folder)
     except (HistoryError, InvalidValue):
         return f"damaged-run{files.PACK_SUFFIX}"
     outcome = "passed" if verdict.valid is True else "inconclusive"
-    for worst in verdict.worst_first[:1]:
+    if violations := verdict.worst_first:
+        worst = violations[0]
         outcome = worst.code if worst.code in catalog.violation_types() else worst.guarantee
     parts = (timeline.run.system if timeline.run else "", timeline.version, outcome)
     words = (re.sub(r"[^A-Za-z0-9.]+", "-", str(part or ""))[:60].strip("-.") for part in parts)
     return f"{'-'.join(filter(None, words)) or 'run'}{files.PACK_SUFFIX}"
 
 
-def _claim(wanted: Path, archive: Path, sums: str) -> Path:
-    """The first of `NAME.zip`, `NAME-2.zip` and so on that is free or is this archive, and that can be unpacked."""
+def _reserve_path(wanted: Path, archive: Path, sums: str) -> Path:
+    """Returns the first usable path out of `NAME.zip`, `NAME-2.zip` and so on, and reserves it with an empty file.
+
+    A path is usable if it is free or already holds an identical archive, and the folder that it would unpack into is
+    missing or has the same checksums (`sums`).
+    """
     for number in range(1, FILES_MAX):
         path = wanted if number == 1 else wanted.with_stem(f"{wanted.stem}-{number}")
         if os.path.lexists(folder_of(path)) and not _has_sums(folder_of(path), sums.encode()):
@@ -107,25 +115,27 @@ def _claim(wanted: Path, archive: Path, sums: str) -> Path:
 
 
 def folder_of(path: Path) -> Path:
-    """Where an archive is unpacked by default: beside it, under its name.
+    """Returns the folder that the archive at `path` unpacks into: next to it, and with the same name.
 
-    A name that a program would pick up, such as `.ssh`, `__pycache__` or that of a Python module, gets a prefix.
+    A name that another program would pick up, such as `.ssh`, `__pycache__` or a Python module's, gets the prefix
+    `run-`.
     """
     name = path.stem
     return path.parent / (f"run-{name}" if name.startswith((".", "_", "-")) or _is_module(name) else name)
 
 
 def _is_module(name: str) -> bool:
+    """Returns True if `name` is the name of an importable top-level Python module."""
     try:
         return name.isidentifier() and getattr(importlib.util.find_spec(name), "origin", None) is not None
-    except ValueError:  # it is loaded, and has no spec
+    except ValueError:  # the module is already imported, but has no spec
         return True
 
 
 def unpack(path: Path) -> Path:
-    """Unpack an archive into `folder_of` it.  Raises UsageError.
+    """Unpacks an archive into the folder given by `folder_of`, and returns that folder. Raises UsageError.
 
-    If it was unpacked there before, that folder is taken.
+    If the same archive was unpacked there before, the existing folder is reused.
     """
     folder = folder_of(path)
     partial_path = files.temporary_path(folder)
@@ -159,14 +169,14 @@ def unpack(path: Path) -> Path:
 
 
 class _InvalidArchive(Exception):
-    """An archive that is not one of ours; the message says why."""
+    """The archive was not created by `onethrone pack`, or is unsafe to unpack. The message says why."""
 
 
 # ---- into the archive ------------------------------------------------------------------------------------------------
 
 
 def run_folder(run: Path) -> Path:
-    """The run's folder, wherever a link such as `latest` leads.  Raises UsageError."""
+    """Returns a run's folder with links such as `latest` resolved. Raises UsageError if it is not a run folder."""
     try:
         locate(run)
     except HistoryError as error:
@@ -177,7 +187,7 @@ def run_folder(run: Path) -> Path:
 
 
 def files_of(folder: Path) -> dict[str, Path]:
-    """The files to pack, by their names in the archive, in order."""
+    """Returns the files to pack for a run, keyed and sorted by their names in the archive."""
     sources = {name: folder / name for name in _names(folder)}
     for test in shrink_file.tests_of(folder):
         sources |= {f"{shrink_file.TEST}/{name}": test / name for name in _names(test) if "__pycache__" not in name}
@@ -185,7 +195,10 @@ def files_of(folder: Path) -> dict[str, Path]:
 
 
 def _names(folder: Path) -> Iterator[str]:
-    """The regular files below a folder, in order.  Links are left out: they mean nothing elsewhere."""
+    """Yields the sorted relative paths of the regular files in a folder. Raises UsageError for an unsafe name.
+
+    Symbolic links are skipped, because they are meaningless on another machine. So is an existing `SHA256SUMS`.
+    """
     paths = [path for path in files.walk(folder) if path.is_file() and not path.is_symlink()]
     for name in sorted(path.relative_to(folder).as_posix() for path in paths):
         if not _is_safe_name(name):
@@ -197,21 +210,22 @@ def _names(folder: Path) -> Iterator[str]:
 
 
 def _is_safe_name(name: str) -> bool:
-    """Whether a name leads to a file not too far below the folder, and is text."""
+    """Returns True if `name` is a printable relative path that stays inside its folder and is not too deep."""
     parts = name.split("/")
     return name.isprintable() and len(parts) <= DEPTH_MAX and not any(part in ("", ".", "..") for part in parts)
 
 
 def _info(name: str) -> zipfile.ZipInfo:
+    """Returns a zip entry with a fixed date and fixed permissions, so that archives are reproducible."""
     info = zipfile.ZipInfo(name, _DATE)
     info.compress_type = zipfile.ZIP_DEFLATED
-    info.create_system = 3
+    info.create_system = 3  # Unix, so that the permissions below apply
     info.external_attr = (stat.S_IFREG | 0o644) << 16
     return info
 
 
 def _add(archive: zipfile.ZipFile, file: Path, name: str, work: Work) -> str:
-    """Add a file; returns its checksum."""
+    """Adds `file` to the archive as `name`, counts its bytes as progress, and returns its SHA-256 checksum."""
     digest = hashlib.sha256()
     with files.open_file(file) as source, archive.open(_info(name), "w", force_zip64=True) as target:
         while chunk := source.read(_CHUNK):
@@ -225,7 +239,10 @@ def _add(archive: zipfile.ZipFile, file: Path, name: str, work: Work) -> str:
 
 
 def _members(archive: zipfile.ZipFile, packed_bytes: int) -> dict[str, zipfile.ZipInfo]:
-    """The files of an archive but for the checksums, by name.  Raises _Refused for what we would not pack."""
+    """Validates the archive's entries, and returns them by name, without `SHA256SUMS`.
+
+    Raises _InvalidArchive for anything that `pack` would not produce, such as links, unsafe names or excessive sizes.
+    """
     infos = archive.infolist()
     if len(infos) > FILES_MAX:
         raise _InvalidArchive(f"the archive contains more than {FILES_MAX} files")
@@ -251,13 +268,13 @@ def _members(archive: zipfile.ZipFile, packed_bytes: int) -> dict[str, zipfile.Z
 
 
 def _sums(archive: zipfile.ZipFile) -> dict[str, str]:
-    """Checksums by name."""
+    """Returns the checksums that the archive's `SHA256SUMS` lists, by file name."""
     lines = archive.read(SUMS).decode().splitlines()
     return {name: digest for digest, _, name in (line.partition("  ") for line in lines)}
 
 
 def _extract(archive: zipfile.ZipFile, info: zipfile.ZipInfo, path: Path, work: Work) -> str:
-    """Unpack a file; returns its checksum.  `zipfile` reads no more of it than its entry says."""
+    """Extracts one entry to `path`, and returns its checksum. `zipfile` never reads past the declared size."""
     digest = hashlib.sha256()
     path.parent.mkdir(parents=True, exist_ok=True)
     with archive.open(info) as source, path.open("xb") as target:
@@ -269,13 +286,14 @@ def _extract(archive: zipfile.ZipFile, info: zipfile.ZipInfo, path: Path, work: 
 
 
 def _existing_copy(folder: Path, archive: zipfile.ZipFile) -> Path:
-    """The folder, if this very archive was unpacked there."""
+    """Returns `folder` if this same archive was unpacked there earlier. Otherwise raises UsageError."""
     if _has_sums(folder, archive.read(SUMS)):
         return folder
     raise UsageError(f"{folder} already exists and has different contents; move it, or rename the archive")
 
 
 def _has_sums(folder: Path, sums: bytes) -> bool:
+    """Returns True if the folder has a `SHA256SUMS` file with exactly this content."""
     try:
         return files.read(folder / SUMS) == sums
     except OSError:

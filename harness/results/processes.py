@@ -1,4 +1,4 @@
-"""Which servers run now, which may be paused, and how the others have ended."""
+"""Tracks which server processes are running, which may be paused, and how the others ended."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ from collections.abc import Collection, Iterable
 from typing import Any
 
 from onethrone.checker.schema import State
-from onethrone.harness.common.transitions import typed
+from onethrone.harness.timeline.transitions import typed
 
 
 class ProcessStates:
-    """A part of `ClusterMonitor`, which updates it while it holds the `lock`."""
+    """The state of each server's process. `ClusterMonitor` owns this object, and updates it while holding `lock`."""
 
     def __init__(self, servers: Iterable[str], lock: threading.RLock) -> None:
         self._lock = lock
         self.running: set[str] = set()
         self.by_age = dict.fromkeys(servers)
-        """First the one that was started or stopped the longest ago."""
+        """The servers as an ordered set, beginning with the one whose last start or stop is the oldest."""
         self.stops: Counter[str] = Counter()
         """How often the process on each host has ended."""
         self._exits: dict[str, dict[str, Any]] = {}
         self.rejoining: set[str] = set()
-        """The servers that have neither led nor followed since we stopped them."""
+        """The servers that have neither led nor followed since Onethrone stopped them."""
         self.paused: dict[str, Collection[str]] = {}
-        """By fault, the servers that it may be pausing."""
+        """Maps each fault's ID to the servers that the fault may be pausing."""
 
     def on_report(self, host: str, f: str, value: Any) -> None:
-        """Follow an op `started` or `stopped`."""
+        """Updates a host's process state from a `started` or `stopped` op, named by `f`."""
         self.by_age.pop(host, None)
         self.by_age[host] = None
         if f == "started":
@@ -41,38 +41,40 @@ class ProcessStates:
                 self.rejoining.add(host)
 
     def on_state(self, host: str, value: Any) -> None:
-        """Follow an op `state` of a server that runs."""
+        """Marks a restarted server as rejoined if its `state` op shows that it leads or follows."""
         if host in self.rejoining and typed(value | {"evidence": None}, State).has_joined:
             self.rejoining.discard(host)
 
     def has_exited(self, server: str) -> bool:
-        """Whether it has run, and does not run now."""
+        """Returns True if the server has stopped, and has not been started again."""
         return server in self._exits and server not in self.running
 
     def restarts(self, server: str) -> int:
-        """How often it has been started again."""
+        """Returns how many times the server has been restarted."""
         with self._lock:
-            return self.stops[server] - self.has_exited(server)
+            stops = self.stops[server]
+            return stops - 1 if self.has_exited(server) else stops
 
     def is_paused(self, server: str) -> bool:
+        """Returns True if some fault may be pausing the server."""
         with self._lock:
             return any(server in servers for servers in self.paused.values())
 
     def all_running(self, servers: Iterable[str]) -> bool:
-        """Whether all of these have said that they started, and run."""
+        """Returns True if all of `servers` have started and are still running."""
         return self.running.issuperset(servers)
 
     def all_exited(self, servers: Iterable[str]) -> bool:
-        """Whether all of these have ended.  Before the first fault nobody starts them again."""
+        """Returns True if all of `servers` have exited. Before the first fault, nothing restarts them."""
         with self._lock:
             return all(map(self.has_exited, servers))
 
     def last_stop(self, server: str) -> dict[str, Any]:
-        """The value of its latest op `stopped`.  Empty if it has none."""
+        """Returns the value of the server's latest `stopped` op, or an empty dict if it has never stopped."""
         return self._exits.get(server, {})
 
     def exit_code(self, server: str) -> int | None:
-        """The code with which a server that is not running has exited; None for any other."""
+        """Returns the exit code of a server that is not running, or None if it runs or did not end by exiting."""
         with self._lock:
             end = {} if server in self.running else self._exits.get(server, {})
         return end.get("code") if end.get("how") == "exit" else None

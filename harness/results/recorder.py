@@ -1,16 +1,16 @@
-"""A run's record: its history, and the clock that its times are read from.
+"""Writes a run's history, and provides the clock for its timestamps.
 
-Run time is nanoseconds since the record was opened, on the controller's monotonic clock.  Whatever is learned is
-written when it is learned; what a host reports carries the host's own time, mapped by whoever knows the mapping.
+*Run time* is the number of nanoseconds since the recorder was created, on the controller's monotonic clock. Ops are
+written as soon as they are known. A host's report carries the host's own time, which the caller converts.
 
-A history that cannot be written (the disk is full) ends the run: nothing may happen that is not recorded.  The first
-failure is kept in `failure`, `failed` wakes whoever waits for it, and every op after it raises.  `failed` without a
-`failure` says that nothing is left to record: every host is lost.
+If the history cannot be written (because the disk is full), the run ends, since nothing may happen without being
+recorded. The first failure is kept in `failure`, the event `failed` is set, and every later op raises. If `failed` is
+set without a `failure`, there is nothing left to record because every host is lost.
 
-So does a suspension of this machine.  Wall clocks then jump and leases expire, with no fault in the history to explain
-it, so whatever followed could accuse a correct system.
+The run also ends if this machine is suspended. Wall clocks then jump and leases expire, with no fault in the history to
+explain it, so a correct system could be blamed for whatever followed.
 
-The op `end` is the last one.  What a host reports after it (that it is no longer starved, for example) is left out.
+The `end` op is always last. Anything that a host reports after it is dropped.
 """
 
 from __future__ import annotations
@@ -29,29 +29,29 @@ import msgspec
 from onethrone.checker.history import Op, OpType, Writer, custom
 from onethrone.checker.history.op import encode
 from onethrone.harness import HarnessError, Message, Option, masking
-from onethrone.harness.common import standstill
+from onethrone.harness.process import standstill
 from onethrone.harness.results import log_index
 
 NOTE_MAX = 2000
-"""Maximum length of a note."""
+"""Maximum length of a user's note, in characters."""
 
 SUSPENDED_MIN_S = 1.0
-"""Seconds of suspension that end a run."""
+"""A run ends if this machine is suspended for longer than this many seconds."""
 
 LEVELS_MAX = 32
-"""Maximum nesting of a value.  Decoders fail at a depth that depends on their caller's stack."""
+"""Maximum nesting depth of an op's value. Decoders fail at a depth that depends on their caller's stack."""
 
 
 def nests_too_deep(value: Any, levels: int = LEVELS_MAX) -> bool:
-    """Whether the value has more than this many levels."""
+    """Returns True if `value` has more than `levels` levels of nested dicts, lists and tuples."""
     if not isinstance(value, dict | list | tuple):
         return False
     items = value.values() if isinstance(value, Mapping) else value
     return levels == 0 or any(nests_too_deep(item, levels - 1) for item in items)
 
 
-class Report(NamedTuple):
-    """The arguments of `Recorder.append_report`."""
+class HeldReport(NamedTuple):
+    """A host's report that is being held back. Its fields are the arguments of `Recorder.append_report`."""
 
     host: str
     f: str
@@ -62,7 +62,7 @@ class Report(NamedTuple):
 
 
 class Recorder(Writer):
-    """Writes ops with run times; safe to use from any thread."""
+    """Writes ops to a run's history, and timestamps them. Thread-safe."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
@@ -72,20 +72,24 @@ class Recorder(Writer):
         self.failure = ""
         self.failed = threading.Event()
         self.listener: Callable[[Op], None] | None = None
-        """Called with each op that was written, in their order.  It must not block."""
+        """Called with each op after it is written, in order. It must not block."""
         self.phase = ""
         """The last phase that was recorded."""
         self._ended = False
-        self._held: list[Report] | None = None
+        self._held: list[HeldReport] | None = None
         self._append_lock = threading.RLock()
         self._log_index = log_index.IndexWriter(path.parent)
 
     def now(self) -> int:
-        """The run time now, in nanoseconds."""
+        """Returns the number of nanoseconds since the start of the run."""
         return time.monotonic_ns() - self.origin_ns
 
     def append(self, process: int | str, type: OpType, f: str, value: Any = None, *, time: int, **fields: Any) -> Op:
-        """One op.  Raises HarnessError when it cannot be written, now or since an earlier one could not."""
+        """Writes an op with its secrets masked, and returns it.
+
+        Raises HarnessError if this or an earlier op could not be written, or if this machine was suspended during the
+        run.
+        """
         value, fields = masking.masked_value(value), masking.masked_value(fields)
         try:
             with self._append_lock:
@@ -103,19 +107,20 @@ class Recorder(Writer):
         raise HarnessError(self.failure, remedy=self._remedy)
 
     def _check_suspension(self) -> None:
+        """Sets `failure` if this machine has been suspended since the run began."""
         if (suspended_s := standstill.suspended_s() - self._suspended_before_s) > SUSPENDED_MIN_S:
             self.failure = self.failure or f"this machine was suspended for {suspended_s:.0f} s"
 
     def note(
         self, process: int | str, kind: OpType, f: str, value: Any, *, error: str | None = None, at: int | None = None
     ) -> Op:
-        """An op of this very moment, or dated back to a run time `at`."""
+        """Writes and returns an op that is dated now, or at the earlier run time `at` (in nanoseconds)."""
         if f == "phase" and process == "controller":
             self.phase = value["phase"]
         return self.append(process, kind, f, value, time=self.now() if at is None else at, error=error)
 
     def append_note(self, text: str) -> None:
-        """Record a note of the user's, unless the run has ended."""
+        """Records a note from the user, truncated to NOTE_MAX characters, unless the run has ended."""
         with self._append_lock:
             if not self._ended:
                 text = text[:NOTE_MAX].encode(errors="backslashreplace").decode()
@@ -132,7 +137,10 @@ class Recorder(Writer):
         age_ns: int,
         via: str | None = None,
     ) -> None:
-        """Record an op of a client (`harness.workloads.operations`), unless the run has ended."""
+        """Records a client's op that happened `age_ns` nanoseconds ago, unless the run has ended.
+
+        See `harness.workloads.operations`.
+        """
         with self._append_lock:
             if not self._ended:
                 at = max(0, self.now() - age_ns)
@@ -141,38 +149,40 @@ class Recorder(Writer):
     def append_report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int
     ) -> int | None:
-        """Record a host's report.  `controller_ns` is its `host_time` on our monotonic clock, within `error_ns`.
+        """Records a host's report. `controller_ns` is `host_time` on our monotonic clock, accurate to `error_ns`.
 
-        Returns the index of the op; None if the run has ended, or if the report is held back.
+        Returns the index of the op, or None if the run has ended or the report is held back.
         """
         error = None if host_time is None and not error_ns else error_ns
         with self._append_lock:
             if self._ended:
                 return None
             if self._held is not None:
-                self._held.append(Report(host, f, value, controller_ns, host_time, error_ns))
+                self._held.append(HeldReport(host, f, value, controller_ns, host_time, error_ns))
                 return None
             at = max(0, controller_ns - self.origin_ns)
             return self.append(host, "info", f, value, time=at, host_time=host_time, time_error=error).index
 
     def hold_reports(self) -> None:
-        """Hold the hosts' reports back, until `release_reports`."""
+        """Buffers the hosts' reports instead of recording them, until `release_reports` is called."""
         self._held = []
 
-    def release_reports(self, edit: Callable[[list[Report]], list[Report]]) -> None:
-        """If reports are held back, record what `edit` makes of them.  Later ones are recorded at once."""
+    def release_reports(self, edit: Callable[[list[HeldReport]], list[HeldReport]]) -> None:
+        """Passes the buffered reports, if any, through `edit`, records the result, and stops buffering."""
         with self._append_lock:
             held, self._held = self._held, None
-            for host, f, value, controller_ns, host_time, error_ns in edit(held) if held else ():
+            if not held:
+                return
+            for host, f, value, controller_ns, host_time, error_ns in edit(held):
                 self.append_report(host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns)
 
-    def append_lines(self, batch: log_index.Batch) -> None:
-        """Record when lines of a log appeared.  The times of `batch` are on our monotonic clock."""
+    def append_lines(self, batch: log_index.LogBatch) -> None:
+        """Adds a batch of log lines to the log index. The times in `batch` are on our monotonic clock."""
         since, until = (max(0, time_ns - self.origin_ns) for time_ns in (batch.since, batch.until))
         self._log_index.append(msgspec.structs.replace(batch, since=since, until=until))
 
     def save_copy(self, path: Path, end: Mapping[str, Any]) -> None:
-        """Copy the history so far, and close the copy with an op `end` of this value.  Raises OSError."""
+        """Copies the history so far to `path`, and appends an `end` op with the value `end`. Raises OSError."""
         with self._append_lock:
             size, last = self._size, Op(self._next, self.now(), "controller", "info", "end", end)
         shutil.copyfile(self.path, path)
@@ -181,8 +191,9 @@ class Recorder(Writer):
             copy.write(encode(last))
 
     def close(self) -> None:
+        """Syncs the history to disk, and closes it and the log index."""
         with contextlib.suppress(OSError):
             self._log_index.close()
-        with contextlib.suppress(OSError):  # what could not be written has been reported
+        with contextlib.suppress(OSError):  # a write failure has already been reported
             self.sync()
         super().close()

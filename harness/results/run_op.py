@@ -1,6 +1,6 @@
-"""The value of the op `run`, the first of every history: what a checker and a reader must know beforehand.
+"""Builds and reads the `run` op, which begins every history and holds what checkers and readers need to know first.
 
-It is made here for runs on hosts and for simulated ones, from what the system under test says of itself.
+Its value is built from the system's profile, both for runs on hosts and for simulated runs.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ from onethrone.checker.replication import Replication
 from onethrone.checker.schema import LIMITS, RecordedReplication, RunOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.common.transitions import typed
 from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Profile, System
+from onethrone.harness.timeline.transitions import typed
 
 SCHEMA = 1
 
 
 def client_guarantees() -> list[str]:
-    """The names of the promises that rest on what clients wrote and read."""
+    """Returns the names of the guarantees that are checked against the clients' reads and writes."""
     return [name for name, guarantee in catalog.guarantees().items() if "clients" in guarantee.needs]
 
 
 def guarantees_with_deadline() -> dict[str, str]:
-    """The promises for which every system states a bound, each with the name of that bound in the op."""
+    """Maps each guarantee for which a system must declare a deadline to that deadline's key in the `run` op."""
     return {name: guarantee.deadline.key for name, guarantee in catalog.guarantees().items() if guarantee.deadline}
 
 
@@ -43,16 +43,23 @@ def run_value(
     simulated: bool = False,
     profile: Profile | None = None,
 ) -> dict[str, Any]:
-    """The value of the op `run`.  `deadlines` (seconds, by name) and `profile` replace those of the system.
+    """Builds the value of the `run` op.
 
-    Raises UsageError for a plug-in that states no bound.
+    Args:
+        deadlines: Deadlines in seconds, by key, that override the system's own.
+        profile: A profile to use instead of the system's own.
+
+    Raises:
+        UsageError: A plug-in does not declare a required deadline, or defines terms that a report cannot use.
     """
     profile = profile or system.profile()
     overrides = {**profile.limits, **(deadlines or {})}
     timed_specs = _specs_by_deadline(profile)
     limited = {guarantee for name, guarantee in LIMITS.items() if name in overrides and profile.replication}
     reported = {
-        one.guarantee: one.why for one in profile.guarantees if one.kind == "reported" and one.guarantee not in limited
+        spec.guarantee: spec.why
+        for spec in profile.guarantees
+        if spec.kind == "reported" and spec.guarantee not in limited
     }
     if (clients := profile.clients) is None:
         for guarantee in client_guarantees():
@@ -61,11 +68,15 @@ def run_value(
         name: reported[whole] for name in catalog.guarantees() if (whole := catalog.declared_as(name)) in reported
     }
     enforced_opt_ins = [
-        c.guarantee for c in profile.guarantees if catalog.is_opt_in(c.guarantee) and c.guarantee not in reported
+        spec.guarantee
+        for spec in profile.guarantees
+        if catalog.is_opt_in(spec.guarantee) and spec.guarantee not in reported
     ]
     timing = {"boot_s": profile.timing.boot_deadline_s, "detection_s": profile.timing.silence_s}
     if profile.timing.availability_s > timed_specs["convergence_s"].deadline_s and "convergence_s" not in overrides:
         timing["availability_s"] = profile.timing.availability_s
+    # These keys are part of the history format, so some keep older words: "bounds" are deadlines, "unjudged" lists the
+    # guarantees that are not enforced, and "claimed" lists the opt-in guarantees that are.
     return {
         "schema": SCHEMA,
         "name": name,
@@ -104,6 +115,7 @@ def run_value(
 
 
 def _specs_by_deadline(profile: Profile) -> dict[str, GuaranteeSpec]:
+    """Maps each required deadline's key to the GuaranteeSpec that declares it. Raises UsageError if one is missing."""
     keys = guarantees_with_deadline()
     timed_specs = {
         keys[spec.guarantee]: spec for spec in profile.guarantees if spec.guarantee in keys and spec.deadline_s
@@ -126,6 +138,7 @@ def _recorded_replication(replication: Replication) -> dict[str, Any]:
 
 
 def _server_entry(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
+    """Returns a host's entry in the `ensemble` field of the `run` op: its server ID, role and address."""
     node = ensemble.nodes[host]
     system = {"system": profile.systems[host]} if host in profile.systems else {}
     name = {"name": node.name} if node.name and node.address else {}
@@ -133,6 +146,7 @@ def _server_entry(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, 
 
 
 def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
+    """Returns the fields of a host's `ensemble` entry that give its role, and the servers that a candidate uses."""
     if host in profile.candidates:
         return {"role": "candidate", "uses": list(profile.candidates[host])}
     if host in ensemble.spares:
@@ -141,6 +155,7 @@ def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
 
 
 def _vocabulary(profile: Profile) -> dict[str, str]:
+    """Returns the system's own terms as a dict. Raises UsageError if they cannot be used in a report."""
     words = msgspec.structs.asdict(profile.words)
     try:
         msgspec.convert(words, Vocabulary)
@@ -153,20 +168,20 @@ def _vocabulary(profile: Profile) -> dict[str, str]:
 
 
 class SystemUnderTest(NamedTuple):
-    """The program that a run tested: the system's name, and its planted bug or ""."""
+    """The program that a run tested: the system's name, and the name of its planted bug ("" if none)."""
 
     system: str
     bug: str
 
 
 def system_under_test(folder: Path) -> SystemUnderTest | None:
-    """What the history in a run's folder says was tested; None without a history that says."""
+    """Returns the system and planted bug that a run tested, or None if its history is missing or does not say."""
     fields = fields_of(folder)
     return SystemUnderTest(str(fields["system"]), str(fields.get("bug") or "")) if fields.get("system") else None
 
 
 def run_of(path: Path) -> RunOp | None:
-    """The first op's value in a history or a run's folder; None if it cannot be read."""
+    """Returns the parsed `run` op of a history file or run folder, or None if it cannot be read."""
     try:
         return typed(fields_of(path), RunOp)
     except msgspec.ValidationError:
@@ -174,7 +189,7 @@ def run_of(path: Path) -> RunOp | None:
 
 
 def fields_of(path: Path) -> dict[str, Any]:
-    """Like `run_of`, with the fields unchecked; empty if there are none."""
+    """Returns the unvalidated value of the `run` op of a history file or run folder, or {} if there is none."""
     try:
         first = next(iter(read(path)), None)
     except HistoryError:
@@ -183,7 +198,7 @@ def fields_of(path: Path) -> dict[str, Any]:
 
 
 def refuse_imported(folder: Path) -> None:
-    """Raise UsageError if this folder was made from logs, where a run with known faults is needed."""
+    """Raises UsageError if the folder was imported from logs. For commands that need to know the exact faults."""
     if (run := run_of(folder)) and run.imported:
         raise UsageError(
             "this folder was imported from logs, so its faults are only a guess",
@@ -197,12 +212,13 @@ def refuse_imported(folder: Path) -> None:
 
 
 def custom_guarantees(path: Path) -> dict[str, str]:
-    """The reference of each promise of the user's that a history names, by name.  Nothing is loaded."""
+    """Maps the name of each custom guarantee in a history to the reference to its code, without loading the code."""
     guarantees = fields_of(path).get("promises")
     return {name: str(reference) for name, reference in guarantees.items()} if isinstance(guarantees, dict) else {}
 
 
 def _quorum(ensemble: Ensemble) -> dict[str, Any]:
+    """Returns the `quorum` field of the `run` op: a simple majority, or hierarchical groups and weights."""
     if not ensemble.groups:
         return {"kind": "majority"}
     return {

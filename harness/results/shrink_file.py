@@ -1,4 +1,4 @@
-"""`search.json`: how far a search on hosts has come.  It is saved after each run, so a kill loses nothing."""
+"""`search.json`: the progress of shrinking a run on hosts. It is saved after each run, so a kill loses nothing."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.plural import plural
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 
 FILE = "search.json"
 EXPLANATION = "explanation.txt"
@@ -16,80 +16,86 @@ EXPLANATION = "explanation.txt"
 EXPLANATION_NAMES = (EXPLANATION, "story.txt")
 """The names of that file, including the one that releases before 0.6 used."""
 TEST = "test"
-"""The folder of the pytest file, in that of a case or in a pack."""
+"""The subfolder that holds the generated pytest file, in a case's folder or in a pack."""
 PACKED_TEST = ".packed-test"
-"""What a pack gets in its place, if that test runs the user's live code.  pytest skips a hidden folder."""
+"""The subfolder that is packed instead of TEST if that test runs the user's live code.
+
+It is hidden so that pytest skips it.
+"""
 CONFIRMATIONS = 3
 """Number of runs that each smallest case gets on hosts, to show how reliably it fails."""
 
 
-class Case(msgspec.Struct, frozen=True):
-    """The smallest known schedule that breaks one promise.  Its paths start at the folder whose file lists it."""
+class ShrunkCase(msgspec.Struct, frozen=True):
+    """The smallest known schedule that violates one guarantee.
+
+    Its paths are relative to the folder of the file that lists it.
+    """
 
     guarantee: str
     impact: str = ""
-    """How `run` broke the promise, as a sentence."""
+    """A sentence that says how `run` violated the guarantee."""
     explanation: list[str] = []
-    """The story of that violation in `run`: first its cause, and then what happened, a sentence for each step."""
+    """The explanation of that violation: first its cause, and then one sentence for each step."""
     faults: list[str] = []
     """A short description of each fault."""
     servers: int = 0
     runs: int = 0
     failures: int = 0
-    """The runs of this schedule, except starved ones, and those of them that broke the promise."""
+    """How many of the `runs` of this schedule violated the guarantee. CPU-starved runs are not counted."""
     folder: str = ""
-    """It has the schedule and the plan."""
+    """The folder with the case's schedule and plan."""
     run: str = ""
     """The folder of a run that failed."""
     test: str = ""
     """The pytest file; empty if it could not be written."""
     fault_types: list[str] = []
-    """The kind of each fault."""
+    """The type of each fault."""
 
     @property
     def is_confirmed(self) -> bool:
-        """Whether it has had enough runs on hosts to give a rate."""
+        """Whether the case has been run on hosts often enough to state a failure rate."""
         return self.runs >= CONFIRMATIONS
 
-    def below(self, parent: Path) -> Case:
-        """The case with paths that start at `parent`."""
+    def below(self, parent: Path) -> ShrunkCase:
+        """Returns a copy of the case with `parent` prepended to its paths."""
         paths = {name: str(parent / path) for name in ("folder", "run", "test") if (path := getattr(self, name))}
         return msgspec.structs.replace(self, **paths)
 
 
 class ShrunkOnHosts(msgspec.Struct, frozen=True):
-    """The result of the search so far."""
+    """The result so far of shrinking a failed run on hosts."""
 
     guarantee: str
-    """The promise that the smallest case breaks."""
+    """The guarantee that the smallest case violates."""
     system: str
     servers: int
     faults: int
     faults_before: int
     fault_types: list[str]
-    """Of the smallest case's faults, in order."""
+    """The types of the smallest case's faults, in order."""
     failing: str
-    """The folder of a failing run of the smallest case, in the search's; empty if no run failed."""
+    """The folder of a failed run of the smallest case, relative to the search's folder. Empty if no run failed."""
     reruns: int
     reproduced: int
-    """Runs of the original schedule, whole or up to the violation, and those of them that broke the promise."""
+    """How many `reruns` of the original schedule (whole, or up to the violation) violated the guarantee."""
     case_runs: int
     case_failures: int
-    """The same for the smallest case."""
+    """How many of the `case_runs` of the smallest case violated the guarantee."""
     runs: int
     """Number of runs, including those of earlier searches in the same folder."""
     took_s: float
     whole: bool
-    """The search finished: neither the budget nor an interruption ended it."""
+    """Whether the search finished, rather than running out of budget or being interrupted."""
     interrupted: bool = False
     impact: str = ""
-    """The worst that happened in the failing run, as a sentence."""
-    cases: list[Case] = []
-    """One for each promise that any run broke, the worst first.  The fields above are about that of `guarantee`."""
+    """A sentence about the worst violation in the failed run."""
+    cases: list[ShrunkCase] = []
+    """One case for each guarantee that any run violated, worst first. The fields above are about `guarantee`."""
 
     @property
     def rates(self) -> str:
-        """How often the failure came back, in one or two sentences."""
+        """One or two sentences about how often the failure was reproduced."""
         again = f"It failed again in {self.reproduced} of {plural(self.reruns, 'rerun')}."
         if not self.failing or (self.faults == self.faults_before and self.reruns >= self.case_runs):
             return again
@@ -99,34 +105,41 @@ class ShrunkOnHosts(msgspec.Struct, frozen=True):
 
 
 def save(result: ShrunkOnHosts, folder: Path) -> None:
-    """Raises OSError."""
+    """Atomically writes the result to `search.json` in `folder`. Raises OSError."""
     files.write_atomically(folder / FILE, msgspec.json.encode(result))
 
 
 def load(folder: Path) -> ShrunkOnHosts | None:
-    """The result in a search's folder; None if it is missing or unreadable."""
+    """Returns the result saved in a search's folder, or None if it is missing or unreadable."""
     return files.read_record(folder / FILE, ShrunkOnHosts)
 
 
 def failing_run(folder: Path) -> Path | None:
-    """The run that stands for the folder of a search, or of one of its cases; None if there is none."""
+    """Returns the folder of the failed run for a search's folder or a case's folder, or None if there is none."""
     if result := load(folder):
-        return files.below(folder, result.failing)
+        return files.subfolder(folder, result.failing)
     search = Path(os.path.realpath(folder)).parent.parent  # `SEARCH/cases/GUARANTEE`
     cases = result.cases if (result := load(search)) else []
-    return next((files.below(search, case.run) for case in cases if _is_same(search, case.folder, folder)), None)
+    return next((files.subfolder(search, case.run) for case in cases if _is_same(search, case.folder, folder)), None)
 
 
 def tests_of(run: Path) -> list[Path]:
-    """The folders with the tests to pack, of those cases whose failing run this is (`SEARCH/runs/NAME/TIME`)."""
+    """Returns the test folders to pack with a run: one for each shrunk case that has it as its failed run.
+
+    The path of such a run is `SEARCH/runs/NAME/TIME`.
+    """
     search = Path(os.path.realpath(run)).parent.parent.parent
     if (result := load(search)) is None:
         return []
     folders = [case.folder for case in result.cases if _is_same(search, case.run, run)]
-    tests = (files.below(search, f"{each}/{PACKED_TEST}") or files.below(search, f"{each}/{TEST}") for each in folders)
+    tests = (
+        files.subfolder(search, f"{name}/{PACKED_TEST}") or files.subfolder(search, f"{name}/{TEST}")
+        for name in folders
+    )
     return list(filter(None, tests))
 
 
 def _is_same(search: Path, name: str, folder: Path) -> bool:
-    path = files.below(search, name)
+    """Returns True if the path `name`, relative to the folder `search`, resolves to `folder`."""
+    path = files.subfolder(search, name)
     return path is not None and os.path.realpath(path) == os.path.realpath(folder)

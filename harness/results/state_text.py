@@ -1,22 +1,30 @@
-"""What a server does, in words that follow its name in progress messages and errors."""
+"""Phrases about a server's state, which follow its name in progress messages and errors."""
 
 from __future__ import annotations
 
 from onethrone.checker.plural import plural
-from onethrone.harness.common.leaders import Leaders, Leadership
-from onethrone.harness.common.transitions import Transition
+from onethrone.harness.timeline.leaders import Leaders, Leadership
+from onethrone.harness.timeline.transitions import ServerTransition
 
 
 def describe_start(leadership: Leadership, epoch_word: str, stores: int | None) -> str:
-    """The start of a leadership.  `stores` is the number of a store's servers, or None without a lease."""
+    """Returns a phrase such as "became leader in term 3".
+
+    Args:
+        stores: The number of servers in the lock service, or None if the run has no lease.
+    """
     epoch = "" if leadership.epoch is None else f" in {epoch_word} {leadership.epoch}"
     if stores is None:
         return f"became leader{epoch}"
     return "is serving as the lock service" if stores == 1 else f"became leader of the lock service{epoch}"
 
 
-def describe_end(state: Transition, stores: int | None) -> str:
-    """What the first state after a leadership says about its end."""
+def describe_end(state: ServerTransition, stores: int | None) -> str:
+    """Returns a phrase such as "stopped leading", given the first state that a server reported after leading.
+
+    Args:
+        stores: The number of servers in the lock service, or None if the run has no lease.
+    """
     if state.role == "LEADING":
         return "no longer reports whether it is the leader"
     what = "leading"
@@ -26,7 +34,7 @@ def describe_end(state: Transition, stores: int | None) -> str:
 
 
 def describe_reports(leaders: Leaders, server: str) -> str:
-    """The state of a running server, in all its groups."""
+    """Returns a phrase about a running server's state, such as "is the leader". Several groups are summarized."""
     states = leaders.reports(server)
     unreported = [group for group, members in leaders.members.items() if server in members and group not in states]
     if states and unreported:
@@ -37,7 +45,8 @@ def describe_reports(leaders: Leaders, server: str) -> str:
     return _describe_state(next(iter(states.values()), None))
 
 
-def _describe_state(state: Transition | None) -> str:
+def _describe_state(state: ServerTransition | None) -> str:
+    """Returns a phrase for one reported state, such as "follows server 3". None means that there is no report."""
     if state is None or state.implied:
         return "has reported no state"
     if not state.may_serve:

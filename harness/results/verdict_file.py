@@ -1,4 +1,4 @@
-"""`results.json`: the verdict on a run, and which Onethrone gave it."""
+"""`results.json`: the verdict on a run, and the version of Onethrone that produced it."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.results import run_op, version
 
 PROGRAM = "onethrone"
-"""The key of the program's version; every other key is the verdict's (`checker.verdict.Verdict.to_dict`)."""
+"""The key for Onethrone's version. All other keys come from `checker.verdict.Verdict.to_dict`."""
 
 
 def text(verdict: Verdict, **more: object) -> str:
-    """The text of the file, or of a command's output that has `more` keys."""
+    """Returns the JSON text of `results.json` for a verdict. `more` adds keys for a command's JSON output."""
     about = {"version": version.number()} | ({"commit": version.commit()} if version.commit() else {})
     return json.dumps({**verdict.to_dict(), **more, PROGRAM: about}, indent=2, ensure_ascii=False) + "\n"
 
 
 def read(file: Path) -> Verdict | None:
-    """The verdict in a file; None if there is none, or it is damaged, or of a format before 0.3."""
+    """Returns the verdict saved in a file, or None if the file is missing, corrupted, or in a format before 0.3."""
     try:
         fields = json.loads(files.read_saved(file, "results.json"))
         results = [result | {"name": name} for name, result in fields["results"].items()]
@@ -35,20 +35,20 @@ def read(file: Path) -> Verdict | None:
 
 
 def recheck(path: Path, on_progress: Callable[[float], None] | None = None) -> Verdict:
-    """Check a history again, but run no code of the user's: those promises keep their results from `results.json`.
+    """Checks a history again without running any user code, and returns the verdict. Raises HistoryError.
 
-    Raises HistoryError.
+    Custom guarantees keep the results that are saved in `results.json`.
     """
     return check(path, on_progress, saved_guarantees(path))
 
 
 def saved_guarantees(path: Path) -> dict[str, Result]:
-    """By name, the results that custom promises got when this run, or history, was judged."""
+    """Returns the results that `results.json` holds for the custom guarantees of a run or history, by name."""
     names = run_op.custom_guarantees(path)
     saved = read((path if path.is_dir() else path.parent) / "results.json") if names else None
     return {result.name: result for result in saved.results if result.name in names} if saved else {}
 
 
 def write(verdict: Verdict, file: Path) -> None:
-    """Write the whole file or none of it.  Raises OSError."""
+    """Atomically writes the verdict to `file` as JSON. Raises OSError."""
     files.write_atomically(file, text(verdict).encode())

@@ -1,7 +1,7 @@
-"""Which Onethrone this is: the version, and the commit where it runs from a checkout.
+"""Onethrone's own version, and its commit if it runs from a git checkout.
 
-Both stand in `results.json`, in reports and in `onethrone --version`.  Histories, schedules and journals, which are
-compared byte for byte, hold neither.
+Both appear in `results.json`, in reports and in `onethrone --version`. They are left out of histories, schedules and
+journals, which are compared byte for byte.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ _GIT_DEADLINE_S = 5.0
 
 @cache
 def number() -> str:
-    """The version of the installed package, such as "0.2.0"."""
-    from importlib import metadata  # it reads mail headers: 40 modules, which no command waits for in vain
+    """Returns the version of the installed package, such as "0.2.0"."""
+    from importlib import metadata  # imported here because it loads 40 modules, which slows down startup
 
     try:
         return metadata.version("onethrone")
@@ -26,7 +26,7 @@ def number() -> str:
 
 @cache
 def commit() -> str:
-    """The commit of the checkout that runs, with "+" where files differ from it; "" outside a checkout."""
+    """Returns the checkout's commit hash, followed by "+" if there are local changes, or "" outside a checkout."""
     if not (_ROOT / ".git").exists():
         return ""
     head = _git("rev-parse", "--short=12", "HEAD")
@@ -34,12 +34,12 @@ def commit() -> str:
 
 
 def full() -> str:
-    """Both, as people read them: "0.2.0 (commit 1a2b3c4d5e6f)"."""
+    """Returns the version and commit for display, such as "0.2.0 (commit 1a2b3c4d5e6f)"."""
     return f"{number()} (commit {commit()})" if commit() else number()
 
 
 def _git(*arguments: str) -> str:
-    """What git answers; "" where it does not (there is none, or the checkout is another user's)."""
+    """Runs git in Onethrone's checkout and returns its output, or "" if git is missing or fails."""
     import subprocess
 
     try:

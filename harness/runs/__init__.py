@@ -1,1 +1,1 @@
-"""A run on hosts, from its plan to its verdict."""
+"""Executes a run on real hosts, from its plan to its verdict."""

@@ -1,7 +1,8 @@
-"""A run on servers that are already running: finds them, follows their logs, and leaves them as they were.
+"""Runs on servers that are already running: finds them, follows their logs, and leaves them as they were.
 
-`attach` finds the servers and reads their configuration, and changes none.  `AttachedDeployment` then stands in for
-a `Deployment`.  Beside each server, the injector runs two helpers: one streams its log, and one polls its status.
+`attach` finds the servers and reads their configuration, without changing anything. `AttachedDeployment` then replaces
+the usual `Deployment`. For each server, the injector runs two helper processes: one streams its log, and one polls its
+status.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ import msgspec
 
 from onethrone.checker.schema import RunOp
 from onethrone.harness import HostError, UnusableHosts, UsageError, masking
-from onethrone.harness.common import signals
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.process import signals
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import find_server_on_host, programs, script_on_host
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems import oldest_releases, registry, running_releases
 from onethrone.harness.systems.attached import WHERE, AttachedSystem, RunningServer, Script, SupportsAttach
@@ -36,17 +37,22 @@ from onethrone.harness.systems.running_releases import OldServer
 from onethrone.nemesis.formatting import join_names
 
 LOG_STREAMER, POLLER = "log", "asker"
-"""The names of the helpers beside a server, as its host's injector knows them."""
+"""The names by which a host's injector knows the two helper processes."""
 
 
-def attach(plan: Plan, cluster: Cluster, directory: str, *, dry_run: bool) -> tuple[AttachedSystem, Ensemble]:
-    """The servers that run on these hosts, and who they are.  Raises UsageError."""
+def attach(plan: Plan, cluster: ConnectedHosts, directory: str, *, dry_run: bool) -> tuple[AttachedSystem, Ensemble]:
+    """Finds the servers that run on these hosts, and reads their configuration. Raises UsageError.
+
+    Returns the system that represents them, and their ensemble. With `dry_run`, no script of the system runs on the
+    hosts.
+    """
     planned = system_of(plan)
     assert isinstance(planned, SupportsAttach)
     servers = find_servers(cluster.remotes, cluster.privilege, plan.attach)
-    for host, server in () if dry_run else servers.items():
-        env = {"ONETHRONE_PORTS": " ".join(map(str, server.listens))}
-        servers[host] = replace(server, run=partial(run_script, cluster, host, plan.hosts.directory, env))
+    if not dry_run:
+        for host, server in servers.items():
+            env = {"ONETHRONE_PORTS": " ".join(map(str, server.listens))}
+            servers[host] = replace(server, run=partial(run_script, cluster, host, plan.hosts.directory, env))
     old = _old_server(plan.system, servers)
     try:
         config = planned.read_configuration(servers)
@@ -64,7 +70,7 @@ def attach(plan: Plan, cluster: Cluster, directory: str, *, dry_run: bool) -> tu
 
 
 def _old_server(system: str, servers: Mapping[str, RunningServer]) -> OldServer | None:
-    """The first server whose recent log shows a release that is older than the system supports."""
+    """Returns the first server whose recent log shows a release older than the system supports, or None."""
     declared = oldest_releases.of_class(registry.load(system))
     if not declared:
         return None
@@ -79,8 +85,8 @@ def _old_server(system: str, servers: Mapping[str, RunningServer]) -> OldServer 
     return None
 
 
-def _address(host: str, configured: str, cluster: Cluster) -> str:
-    """The address by which the other servers know this one.  Raises UsageError if its host does not have it."""
+def _address(host: str, configured: str, cluster: ConnectedHosts) -> str:
+    """Returns the IP address by which peers know this server. Raises UsageError if its host does not have it."""
     own = cluster.addresses[host]
     others = [remote for name, remote in cluster.remotes.items() if name != host] or [cluster.remotes[host]]
     resolved = _resolved(others[0], configured)
@@ -96,7 +102,7 @@ def _address(host: str, configured: str, cluster: Cluster) -> str:
 
 
 def _resolved(remote: Remote, name: str) -> list[str]:
-    """The addresses of a name, as another host knows them."""
+    """Returns the IP addresses that `name` resolves to on the host `remote`. An IP address resolves to itself."""
     try:
         return [str(ipaddress.ip_address(name))]
     except ValueError:
@@ -105,29 +111,35 @@ def _resolved(remote: Remote, name: str) -> list[str]:
 
 
 class AttachedDeployment(Deployment):
-    """See `Deployment`.  The servers run before it, and after it."""
+    """A `Deployment` for servers that were running before the run, and keep running after it."""
 
     def __init__(
-        self, plan: Plan, cluster: Cluster, system: AttachedSystem, directory: str, run: RunOp, monitor: ClusterMonitor
+        self,
+        plan: Plan,
+        cluster: ConnectedHosts,
+        system: AttachedSystem,
+        directory: str,
+        run: RunOp,
+        monitor: ClusterMonitor,
     ) -> None:
         super().__init__(plan, cluster, system, directory, run, monitor)
         self._attached = system
         self.files.backlog = system.backlog
-        self.intake.skewed = set(cluster.remotes)  # nobody knows the time zone of their logs
+        self.intake.skewed = set(cluster.remotes)  # the time zone of their logs is unknown
         for group in system.leader_groups:  # before the time of the first states
             if reason := self.intake.record_group(group):
                 raise UsageError(f"{group.label or group.group} cannot be checked: {reason}", where=WHERE)
         self._discovered_ns = time.monotonic_ns()
-        """Before any injector starts, and so before every time that a line of a log can get."""
+        """The time for the servers' initial states. It precedes every injector's start, and so every log line."""
 
     def set_names(self, deadline_s: float) -> None:
-        """Nothing: the servers' names are their owner's."""
+        """Does nothing, because the DNS names of attached servers belong to their owner."""
 
     def start_servers(self, deadline_s: float) -> None:
-        """Follow the servers' logs, and attach to them.  Raises HostError.
+        """Attaches the injectors to the servers, records their current states, and follows their logs.
 
-        New lines wait on the host until the servers' first states are in the history.  Otherwise `started` would erase
-        what such a line said, and readers do not repeat themselves.
+        New lines wait on the host until the initial states are in the history. Otherwise the `started` op would erase
+        what such a line reported, and log readers do not repeat a report. Raises HostError.
         """
         self._cluster.on_each_host(self.installation.upload_files)
         self._injectors.expect_all(
@@ -161,10 +173,11 @@ class AttachedDeployment(Deployment):
         self._status_poller.start()
 
     def _start_definition(self, name: str) -> dict[str, Any]:
+        """Returns the description from which the injector starts the helper that streams the host's log."""
         return _helper_definition(LOG_STREAMER, self.installation.servers[name], {})
 
     def stop_servers(self, deadline_s: float) -> None:
-        """See that every server runs as before, and stop following their logs."""
+        """Makes sure that every server is running as it was before the run, and stops the helper processes."""
         self._status_poller.stop()
         for host, answer in self._injectors.request_all("stop", deadline_s).items():
             if not answer.ok:
@@ -173,6 +186,7 @@ class AttachedDeployment(Deployment):
             self._injectors.request_all("stop", deadline_s, name=program)
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
+        """Makes the run incomplete if a helper process exits unexpectedly. Handles other events as usual."""
         program = event.get("server")
         if event["event"] != "stopped" or program not in (LOG_STREAMER, POLLER):
             super()._on_event(host, event)
@@ -183,7 +197,7 @@ class AttachedDeployment(Deployment):
 
 
 def _helper_definition(name: str, helper: ServerSpec, environment: dict[str, str]) -> dict[str, Any]:
-    """A helper, as the injector starts it."""
+    """Returns the description from which an injector starts the helper process called `name`."""
     command = helper.command
     return {
         "name": name,
@@ -220,8 +234,11 @@ for address in ("127.0.0.1", "::1", *sys.argv[3:]):
 """
 
 
-def run_script(cluster: Cluster, host: str, directory: str, env: Mapping[str, str], script: Script) -> str:
-    """Implements `RunningServer.run`.  `directory` holds the programs of runs.  Raises UnavailableProgram, too."""
+def run_script(cluster: ConnectedHosts, host: str, directory: str, env: Mapping[str, str], script: Script) -> str:
+    """Runs a system's script on the host as root, and returns its output. Implements `RunningServer.run`.
+
+    `directory` is where the host keeps the programs of runs. Raises HostError and UnavailableProgram.
+    """
     remote, privilege = cluster.remotes[host], cluster.privilege[host]
     with programs.environment_with(remote, privilege, script.programs, directory) as paths:
         request = {
@@ -242,7 +259,7 @@ def run_script(cluster: Cluster, host: str, directory: str, env: Mapping[str, st
 def find_servers(
     remotes: Mapping[str, Remote], privilege: Mapping[str, str], attach: AttachPlan
 ) -> dict[str, RunningServer]:
-    """The server of each host.  Raises UsageError with everything that is wrong, one host a line, or HostError."""
+    """Returns the running server on each host. Raises UsageError that lists each host without one, or HostError."""
 
     def find_one(host: str) -> RunningServer | str:
         return find_server(remotes[host], privilege[host], attach)
@@ -254,7 +271,7 @@ def find_servers(
 
 
 def find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer | str:
-    """The server, or why there is none."""
+    """Returns the server that `attach` describes on the host, or the reason why none was found. Raises HostError."""
     criteria = {key: value.replace("{host}", remote.name) for key, value in msgspec.structs.asdict(attach).items()}
     argv = remote.limited(DEADLINE_S, "python3", "-", json.dumps(criteria))
     source = Path(find_server_on_host.__file__).read_bytes()
@@ -270,11 +287,12 @@ def find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningSe
     pid = facts["pid"]
 
     def output(command: list[str], bytes_max: int) -> bytes:
-        """The last bytes of what a command prints, as root."""
+        """Runs a command as root, and returns the last `bytes_max` bytes of its output."""
         script = f"{remote.limited(20, *command)} 2>/dev/null | tail -c {bytes_max}"
         return remote.run(f"{privilege}sh -c {shlex.quote(script)}", deadline_s=DEADLINE_S, idempotent=True).stdout
 
     def read(path: str) -> bytes:
+        """Returns the start of a file as the server sees it, through its root or working directory."""
         proc_path = f"/proc/{pid}/root{path}" if path.startswith("/") else f"/proc/{pid}/cwd/{path}"
         result = remote.run(
             privilege + remote.limited(10, "head", "-c", str(FILE_MAX), proc_path), check=False, idempotent=True
@@ -284,11 +302,12 @@ def find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningSe
         return result.stdout
 
     def getenv(name: str) -> str:
-        """The other variables stay on the host, because they may hold secrets."""
+        """Returns one of the server's environment variables. The rest stay on the host, as they may hold secrets."""
         entry = output(["grep", "-z", "-m1", f"^{name}=", f"/proc/{pid}/environ"], FILE_MAX)
         return entry.decode("utf-8", "replace").rstrip("\0").partition("=")[2]
 
     def query(port: int, text: str) -> str:
+        """Sends `text` to a TCP port on the host, and returns the reply."""
         own = remote.run("hostname -I", check=False, idempotent=True).text.split()
         query_argv = ["python3", "-c", _QUERY, str(port), text, *own]
         return remote.run(shlex.join(query_argv), check=False, deadline_s=DEADLINE_S, idempotent=True).text

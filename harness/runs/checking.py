@@ -1,4 +1,4 @@
-"""The verdict and the report of a run on hosts.  A test's process uses this too, so it needs no SSH."""
+"""Writes the verdict and report of a run on hosts. A test's process imports this too, so it must not need SSH."""
 
 from __future__ import annotations
 
@@ -9,21 +9,22 @@ import msgspec
 from onethrone.checker.results import Reason
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import HarnessError
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.plan.custom import load_guarantees
 from onethrone.harness.report import report_run
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.terminal.progress import Progress
 
 
 def write_verdict(
     folder: RunFolder, progress: Progress, failure: str = "", guarantees: Iterable[str] = (), *, report: bool = True
 ) -> Verdict:
-    """Check the history of a run's folder, and write results.json and the report.  Raises HarnessError.
+    """Checks a run's history, writes `results.json` and the report, and returns the verdict. Raises HarnessError.
 
     Args:
-        failure: What kept the harness from finishing the run.
-        guarantees: The references of custom promises.
+        failure: What kept Onethrone from finishing the run, if anything. A pass then becomes inconclusive.
+        guarantees: References to the code of custom guarantees.
         report: False leaves the report to the caller, except after a `failure`, which the history may not show.
     """
     progress.log("checking the history")
@@ -47,5 +48,5 @@ def write_verdict(
             remedy=f"Free up disk space, then run `onethrone report {folder.path}` to write the report.",
         ) from None
     if report or failure:
-        report_run(folder.path, verdict)
+        report_run(folder.path, verdict, INCIDENTS)
     return verdict

@@ -1,11 +1,11 @@
-"""The hosts of a run: provisioned or existing, checked, connected, and with the addresses that their peers use.
+"""Creates or connects to the hosts of a run, checks them, and finds the addresses that their peers use.
 
     with open_cluster(plan, progress) as hosts:
         hosts.remotes["n1"].run(["hostname"])
         hosts.addresses["n1"]                  # ('10.42.0.1',)
 
-The first address of a host is the one that goes into the servers' configuration; packets between hosts are told apart
-by all of them (`harness.hosts.reachability`).
+A host's first address goes into the servers' configuration. Network faults match packets by all of its addresses
+(`harness.hosts.reachability`).
 """
 
 from __future__ import annotations
@@ -19,8 +19,6 @@ from pathlib import Path
 
 from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, UnusableHosts, UsageError, joined
-from onethrone.harness.common import signals
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts import clock_permission, container_sysctls, privileges, reachability, static_addresses
 from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.hosts.check import HostReport, check_hosts
@@ -32,54 +30,59 @@ from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE, Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
 from onethrone.harness.plan.schema import Plan, all_hosts, service_hosts, system_of
+from onethrone.harness.process import signals
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.services import containers_by_host, shared_volumes
+from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.fault_types.backends import RESOLVER, Backend
 from onethrone.nemesis.formatting import join_names
 
 
 @dataclass(frozen=True)
-class Cluster:
-    """Hosts that are up and connected.  `capabilities`: by host and capability, "" or the reason why it is not
-    there."""
+class ConnectedHosts:
+    """The hosts of a run, up and connected."""
 
     remotes: dict[str, Remote]
     addresses: Mapping[str, tuple[str, ...]]
-    """Those with which the run begins.  Faults name hosts by these, even after a move."""
+    """Each host's addresses at the start of the run. Faults refer to hosts by these, even after a move."""
     capabilities: Mapping[str, Mapping[str, str]]
+    """For each host and fault back end, the reason why the back end is unavailable, or "" if it is available."""
     privilege: dict[str, str]
-    """What a command on the host begins with to run as root: "" or "sudo -n "."""
+    """The prefix that runs a command as root on each host: "" or "sudo -n "."""
     power_command: PowerCommand | None = None
-    """Who has power over whole hosts."""
+    """The command that can freeze whole hosts and cut their power, if there is one."""
     keep: bool = False
     """Whether the run's files stay on the hosts."""
     programs: Mapping[str, HostPrograms] = field(default_factory=dict)
     """The programs of the system under test by host, once they are installed."""
     book: AddressBook = field(default_factory=AddressBook)
     resolves: bool = False
-    """Whether every host has a resolver of ours.  `capabilities` may hide that, if no fault of the run needs one."""
+    """Whether every host runs our DNS resolver. `capabilities` may hide that if no fault needs it."""
     services: tuple[str, ...] = ()
     """The hosts of `Profile.services`, in its order."""
 
     @property
     def servers(self) -> list[str]:
-        """The plan's own hosts, spare ones too."""
+        """The hosts for servers, including spares, but not the hosts of services."""
         return [host for host in self.remotes if host not in self.services]
 
     @property
     def current_addresses(self) -> Mapping[str, tuple[str, ...]]:
-        """Like `addresses`, as a view that follows every move."""
+        """A live view of `addresses` that reflects the address changes made by faults."""
         return ChainMap(self.book.moved, dict(self.addresses))
 
     def hosts_with(self, backend: Backend) -> list[str]:
-        """The hosts that have this back end."""
+        """Returns the hosts on which this fault back end is available."""
         return [host for host, of_host in self.capabilities.items() if of_host.get(backend.name) == ""]
 
     def on_each_host(self, action: Callable[[str], object], *, raises: bool = True) -> dict[str, str]:
-        """Call `action` for all hosts at once.  Raises the first failure, or else returns the failures by host."""
+        """Calls `action` for all hosts concurrently.
+
+        If a host is unreachable, this raises the error or, if `raises` is False, returns the error messages by host.
+        """
         problems: dict[str, str] = {}
 
         def attempt(host: str) -> None:
@@ -95,11 +98,11 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[Cluster]:
-    """The plan's hosts for as long as the block lasts, to run servers and faults on them.
+def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[ConnectedHosts]:
+    """Creates or connects to the plan's hosts, checks them, and yields them for the duration of the block.
 
-    UsageError with every reason, one a line, when they cannot be used: nobody allowed it, a host is unusable,
-    two do not reach each other, a port is taken.
+    Raises UsageError, with one reason per line, if the hosts cannot be used: consent is missing, a host is unusable,
+    two hosts cannot reach each other, or a port is taken.
     """
     consent.check(plan.hosts)
     own, spec = host_spec(plan.hosts), spec_with_services(plan)
@@ -115,7 +118,9 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         reports = check_hosts(checked, hosts.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory)
         _refuse_unusable(reports)
         remotes, privilege = stack.enter_context(connected(hosts.names, hosts.ssh_config, plan.hosts.ssh))
-        ports = () if plan.attach.enabled else system_of(plan).profile().ports  # of servers that run, they are in use
+        ports = (
+            () if plan.attach.enabled else system_of(plan).profile().ports
+        )  # attached servers already use their ports
         reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
         reachable.refuse()
         containers = {} if plan.attach.enabled else containers_by_host(system_of(plan), hosts.names, services)
@@ -137,7 +142,7 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         }
         capabilities |= dict.fromkeys(hosts.names[len(checked) :], capabilities[checked[0]])
         resolves = all(of_host.get(RESOLVER.name) == "" for of_host in capabilities.values())
-        yield Cluster(
+        yield ConnectedHosts(
             remotes,
             {host: (*static.get(host, ()), *own) for host, own in reachable.addresses.items()},
             capabilities,
@@ -150,7 +155,10 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
 
 
 def spec_with_services(plan: Plan) -> HostSpec:
-    """The plan's hosts, its spares, and then one for each service.  Raises UsageError if that needs a lab."""
+    """Returns the spec of all hosts: the plan's, its spares, and one for each service.
+
+    Raises UsageError if the system needs something that only a lab provides, and the hosts are not a lab.
+    """
     spec = spec_with_spares(plan.hosts)
     if plan.attach.enabled:
         return spec
@@ -160,8 +168,10 @@ def spec_with_services(plan: Plan) -> HostSpec:
         names = (*all_hosts(plan), *service_hosts(plan, system).values())
         return replace(registry.parse(f"{spec.scheme}:{len(names)}"), names=names)
     needs = [f"a host for the service {service.startup.name}" for service in services]
-    needs += [f"the shared volume {one.target}" for host in spec.names for one in shared_volumes(system.server(host))]
-    needs += [f"the address {one}" for own in containers_by_host(system, spec.names).values() for one in own.addresses]
+    for host in spec.names:
+        needs += [f"the shared volume {volume.target}" for volume in shared_volumes(system.server(host))]
+    for container in containers_by_host(system, spec.names).values():
+        needs += [f"the address {address}" for address in container.addresses]
     if needs:
         raise UsageError(
             f"only a lab created for this run can provide {join_names(list(dict.fromkeys(needs)))}",
@@ -172,7 +182,7 @@ def spec_with_services(plan: Plan) -> HostSpec:
 
 
 def check_together(hosts: Hosts, plan: HostsPlan, ports: Sequence[ServerPort]) -> tuple[list[HostReport], Reachability]:
-    """What `open_cluster` finds out about hosts, each for itself and between those that can be used."""
+    """Runs the checks of `open_cluster`. Returns each host's report, and the reachability among the usable ones."""
     reports = check_hosts(hosts.names, hosts.ssh_config, plan.ssh, directory=plan.directory)
     usable = [report.host for report in reports if report.usable]
     with connected(usable, hosts.ssh_config, plan.ssh) as (remotes, privilege):
@@ -183,7 +193,7 @@ def check_together(hosts: Hosts, plan: HostsPlan, ports: Sequence[ServerPort]) -
 def connected(
     names: Sequence[str], ssh_config: Path | None, ssh: SshTransport
 ) -> Iterator[tuple[dict[str, Remote], dict[str, str]]]:
-    """A connection to each host, and what makes its user root."""
+    """Connects to the hosts. Yields the connections, and the command prefixes for running as root, both by host."""
     with contextlib.ExitStack() as stack:
         remotes = {name: Remote(name, ssh_config, ssh=ssh) for name in names}
         for remote in remotes.values():
@@ -200,13 +210,14 @@ def _reach(
     ports: Sequence[ServerPort],
     privilege: Mapping[str, str],
 ) -> Reachability:
+    """Probes whether the hosts can reach each other, at which addresses, and whether the servers' ports are free."""
     return reachability.probe(remotes, hosts, ports, privilege, network=plan.network, addresses=plan.addresses)
 
 
 def _set_sysctls(
     remotes: Mapping[str, Remote], containers: Mapping[str, Container], progress: Progress, *, is_lab: bool
 ) -> None:
-    """Give each host the sysctls that its container would have in Docker.  We change only hosts that we made."""
+    """Applies each container's sysctls to its host in a lab. Elsewhere, warns that they are ignored."""
     sysctls = {host: container.sysctls for host, container in containers.items()}
     if is_lab:
         for warning in container_sysctls.apply(remotes, sysctls):
@@ -216,7 +227,10 @@ def _set_sysctls(
 
 
 def _refuse_unusable(reports: Sequence[HostReport]) -> None:
-    unusable = [(r.host, f) for r in reports for f in r.findings if f.level == "unusable"]
+    """Raises UnusableHosts, with every problem and its advice, if any host report has a blocking finding."""
+    unusable = [
+        (report.host, finding) for report in reports for finding in report.findings if finding.level == "unusable"
+    ]
     if unusable:
         remedies = dict.fromkeys(finding.remedy for _, finding in unusable if finding.remedy)
         raise UnusableHosts(

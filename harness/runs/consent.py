@@ -1,13 +1,11 @@
-"""Consent: no fault hits a host whose owner has not agreed.
+"""Ensures that no fault is injected on a host whose owner has not agreed to it.
 
-The rules:
-
-1.  Hosts that Onethrone made are its own: for one run, or with `onethrone hosts up`.
-2.  Any other host has to stand in `[hosts] allowed` of the plan.  The option --yes-i-own-these-hosts puts all hosts of
-    a command there, so a run that is repeated from its folder has the consent of the first.  A copy of that folder has
-    none (`harness.plan.trust`).
-3.  Whatever runs servers or faults on hosts gets them from `harness.runs.cluster`, which asks here.  Checking hosts
-    and healing them need no consent.
+1.  Hosts that Onethrone created, for one run or with `onethrone hosts up`, need no consent.
+2.  Any other host must be listed in the plan's `[hosts] allowed`. The option --yes-i-own-these-hosts adds all of a
+    command's hosts there, so a run that is repeated from its folder inherits the consent. A copy of that folder does
+    not (`harness.plan.trust`).
+3.  All code that runs servers or faults gets its hosts from `harness.runs.cluster`, which checks consent here. Checking
+    hosts and healing them need no consent.
 """
 
 from __future__ import annotations
@@ -27,7 +25,7 @@ OPTION = Option("yes_i_own_these_hosts", True)
 
 
 def with_consent(hosts: HostsPlan, confirmed: bool) -> HostsPlan:
-    """The plan's hosts, all of them allowed if their owner says so with the command.  Raises UsageError without."""
+    """Returns the hosts, all marked as allowed if `confirmed`. Raises UsageError if consent is missing for any."""
     if confirmed:
         hosts = msgspec.structs.replace(hosts, allowed=() if (spec := host_spec(hosts)).provisioned else spec.names)
     check(hosts)
@@ -35,12 +33,12 @@ def with_consent(hosts: HostsPlan, confirmed: bool) -> HostsPlan:
 
 
 def check(hosts: HostsPlan) -> None:
-    """Raises UsageError, naming each host that nobody allowed."""
+    """Raises UsageError that names each host for which consent is missing."""
     check_all([hosts])
 
 
 def check_all(ensembles: Iterable[HostsPlan]) -> None:
-    """The same for the hosts of many runs, in one error."""
+    """Like `check`, but reports the hosts of several runs in one error."""
     forbidden = list(dict.fromkeys(name for hosts in ensembles for name in _forbidden(hosts)))
     if forbidden:
         names = ", ".join(f'"{name}"' for name in forbidden)
@@ -55,14 +53,14 @@ def check_all(ensembles: Iterable[HostsPlan]) -> None:
 
 
 def _forbidden(hosts: HostsPlan) -> list[str]:
-    """The hosts that nobody allowed faults on."""
+    """Returns the hosts that Onethrone did not create, and on which nobody has allowed faults."""
     spec = host_spec(hosts)
     forbidden = [name for name in spec.names if name not in hosts.allowed]
     return [] if spec.provisioned or not forbidden or _made_here(spec) else forbidden
 
 
 def _made_here(spec: HostSpec) -> bool:
-    """Whether these are hosts that `onethrone hosts up` made, or another process of ours that still runs."""
+    """Returns True if `onethrone hosts up`, or another Onethrone process that is still running, created these hosts."""
     if spec.ssh_config is None:
         return False
     config = spec.ssh_config.resolve()

@@ -1,15 +1,15 @@
-"""Deployment: starts and stops a run's injectors and servers, and cleans up their hosts.
+"""Starts and stops a run's injectors and servers, and cleans up their hosts.
 
-Each host has an injector, which starts and stops the server, streams its log and applies faults.  What the hosts send
-back goes to the `intake`.  The `installation` knows what is on each host, `faults` sends the requests of faults, and
-`files` reads what the servers wrote.
+Each host has an injector, which starts and stops the server, streams its log and applies faults. What the hosts send
+back goes to the `intake`. The `installation` knows what is on each host, `faults` sends fault requests, and `files`
+reads what the servers wrote.
 
     with Deployment(plan, cluster, system, directory, run, monitor) as deployment:   # the injectors are up
         deployment.start_servers(60)
         deployment.faults.send_all({"n2": {"do": "pause", "fault": "f1"}}, 20)
-        deployment.join("n4", Members(("n1", "n2", "n3", "n4")), 20)                 # a spare host waits until now
+        deployment.join("n4", Members(("n1", "n2", "n3", "n4")), 20)                 # starts a server on a spare host
         deployment.stop_servers(60)
-                                                    # every fault is undone, and the run's files on the hosts are gone
+    # Now every fault is undone, and the run's files on the hosts are gone.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.faults.fault_router import FaultRouter
 from onethrone.harness.runs.servers import boot_timeout, dns_names
 from onethrone.harness.runs.servers.installation import Installation
@@ -55,25 +55,26 @@ LOG = logging.getLogger(__name__)
 LAST_STOP_S = 2.0
 """Seconds that the leader has to exit at the end of a run, once its followers are gone."""
 FAST_WAIT_MIN_S = 1.0
-"""The least time that a server of a fast run has to step down, or to stop at the end.
+"""The minimum seconds that a server with shortened timeouts gets to step down, or to stop at the end.
 
-A fault's graceful stop keeps its usual time: saving data gets no faster, and a kill could lose what a stop never would.
+A fault's graceful stop keeps its usual timeout, because saving data gets no faster, and a kill could lose data that a
+clean stop would keep.
 """
 
 INIT_GRACE_S = 10.0
-"""Seconds that a command of `ServerSpec.init` has to say why it failed, beyond the time that it may retry."""
+"""Extra seconds that a `ServerSpec.init` command gets to report a failure, after its time for retries."""
 
 QUOTED_BYTES = 2000
 """How much of the end of a command's standard error is quoted."""
 
 
 class Deployment:
-    """The injectors and servers of one run, as a context manager that leaves nothing behind."""
+    """The injectors and servers of one run. As a context manager, it starts the injectors, and cleans up on exit."""
 
     def __init__(
         self,
         plan: Plan,
-        cluster: Cluster,
+        cluster: ConnectedHosts,
         system: System,
         directory: str,
         run: RunOp,
@@ -91,11 +92,11 @@ class Deployment:
         self.installation = installation = Installation(cluster, system, directory, plan.seed, step_down_s)
         installation.unstarted.update(self._candidates)
         self._resting = set(monitor.view().spares)
-        """The spares, and the hosts whose servers have left.  Not even a reboot starts them."""
+        """The spare hosts, and the hosts whose servers have left. Not even a reboot starts their servers."""
         self.still_broken: list[str] = []
-        """After the block: what could not be undone, in sentences that name the host."""
+        """After exit: a message, naming the host, for everything that could not be undone."""
         self.unhealed: set[str] = set()
-        """After the block: the hosts that did not confirm that they have undone everything, nor say what is left."""
+        """After exit: the hosts whose state is unknown, because they did not answer the cleanup."""
         self._injectors = Injectors(
             cluster.remotes,
             f"{directory}/injector",
@@ -137,6 +138,7 @@ class Deployment:
         self._remove()
 
     def _remove(self) -> None:
+        """Undoes all faults, stops the injectors, and deletes the run's folder on the hosts unless it is kept."""
         self._status_poller.stop()
         self.faults.rejoin_checks.stop()
         self.still_broken += self.faults.power.close()
@@ -160,9 +162,9 @@ class Deployment:
             )
 
     def _heal(self, host: str) -> bool:
-        """Undo what an unresponsive injector left, with a separate command: its watchdog may be dead, too.
+        """Cleans up after an unresponsive injector with a separate command, since its watchdog may be dead too.
 
-        Returns False if the run's folder has to stay, because something is still broken or the host did not answer.
+        Returns False if the run's folder must stay, because something is still broken or the host did not answer.
         """
         remote, privilege = self._cluster.remotes[host], self._cluster.privilege[host]
         folder = SharedFolder(remote, privilege, self.installation.directory, deadline_s=leftovers.DEADLINE_S)
@@ -176,7 +178,7 @@ class Deployment:
                 "`onethrone heal` to stop the server"
             )
             self.unhealed.add(host)
-            return not isinstance(error, ConnectionLost | DeadlinePassed)  # else `heal` may get further later
+            return not isinstance(error, ConnectionLost | DeadlinePassed)  # `onethrone heal` can retry later
         if pids := ", ".join(map(str, outcome.get("ended", ()))):
             self._monitor.announce(f"{host}: stopped the server that the fault injector left running (process {pids})")
         self.still_broken += [f"{host}: {problem}" for problem in outcome.get("stuck", ())]
@@ -185,16 +187,16 @@ class Deployment:
     # ---- servers -----------------------------------------------------------------------------------------------------
 
     def set_names(self, deadline_s: float) -> None:
-        """Make the servers' names resolve on all hosts, if they have resolvers.  Raises HostError, UsageError."""
+        """Makes the servers' DNS names resolve on all hosts, if they have resolvers. Raises HostError, UsageError."""
         if dns_names.has_resolvers(self._cluster):
             specs = self.installation.specs
             requests = {host: dns_names.records(self._cluster, specs, host) for host in specs}
             self._injectors.expect_all(requests, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
-        """Put all files on the hosts, and start servers and services in their order.  Candidates and spares wait.
+        """Uploads all files, and starts the servers and services in dependency order, but no candidates or spares.
 
-        `deadline_s` is for each request to a host.  Raises HostError and SetupFailed.
+        `deadline_s` is the timeout for each request to a host. Raises HostError and SetupFailed.
         """
         self.installation.unstarted.update(self.installation.specs)
         self._cluster.on_each_host(self.installation.upload_files)
@@ -205,13 +207,15 @@ class Deployment:
         self._status_poller.start()
 
     def start_candidates(self, deadline_s: float) -> None:
-        """Start the candidates for a lease, all at once.  Raises HostError."""
+        """Starts all lease candidates at once. Raises HostError."""
         self._start(self._candidates, deadline_s)
 
     def _start_definition(self, host: str) -> dict[str, Any]:
+        """Returns the description from which the injector starts the host's server in its current release."""
         return self.installation.definition(host, self.installation.release_on[host])
 
     def _start(self, hosts: Sequence[str], deadline_s: float) -> None:
+        """Starts the servers or services on these hosts at once. Raises HostError if one does not start."""
         self.installation.unstarted.difference_update(hosts)
         requests = {host: {"do": "start", "server": self._start_definition(host)} for host in hosts}
         for host, answer in self._injectors.send_all(requests, deadline_s).items():
@@ -219,10 +223,11 @@ class Deployment:
                 answer.expect()
 
     def join(self, host: str, members: Members, deadline_s: float) -> None:
-        """Start a new server, with empty data, that is configured to join these members.  It is one of them.
+        """Starts a new server with empty data on `host`, configured to join `members`, which include it.
 
-        A server that still runs on the host is stopped first.  Unless that host was upgraded, the new server runs
-        the release of most members.  If a fault holds it down, it starts when that fault ends.  Raises HostError.
+        A server that still runs on the host is stopped first. Unless the host was upgraded, the new server runs the
+        release of most members. If a fault keeps the host's server down, it starts when that fault ends. Raises
+        HostError.
         """
         is_used = host not in self.installation.unstarted
         self.leave(host, deadline_s)
@@ -244,19 +249,22 @@ class Deployment:
             self._monitor.log(f"the new server on {host} will start after the end of {', '.join(faults)}")
 
     def leave(self, host: str, deadline_s: float) -> None:
-        """Stop a host's server, if it runs.  Only `join` starts one there again.  Raises HostError."""
+        """Stops the host's server, if it is running. Only `join` starts a server there again. Raises HostError."""
         self._resting.add(host)
         how = "kill" if self._monitor.processes.is_paused(host) else "stop"
         self._injectors.expect_all({host: Request(do="stop", how=how)}, deadline_s)
 
     def _define(self, hosts: Collection[str], deadline_s: float, *, empty: bool = False) -> None:
-        """Describe servers that do not run to their injectors, so that faults can hold them all the same."""
+        """Describes servers to their injectors without starting them, so that faults can already apply to them.
+
+        With `empty`, the injector also clears the server's data.
+        """
         requests = {host: Request(do="define", server=self._start_definition(host), empty=empty) for host in hosts}
         self._injectors.expect_all(requests, deadline_s)
 
     @contextlib.contextmanager
     def access(self, host: str, deadline_s: float) -> Iterator[ServerAccess]:
-        """How the functions of `ServerSpec.membership` reach the host's server, during the block."""
+        """Yields the object through which `ServerSpec.membership` connects to, and runs commands on, the host."""
 
         def run(argv: Sequence[str]) -> str:
             remote, argv = self._cluster.remotes[host], self.faults.moves.with_current_addresses(host, argv)
@@ -275,6 +283,7 @@ class Deployment:
             yield ServerAccess(host, connect, run, deadline_s)
 
     def _stream_logs(self) -> None:
+        """Tells the injectors to start streaming the servers' logs, candidates' heartbeats and DCS logs."""
         for host, server in self.installation.servers.items():
             self._injectors[host].tail(EVENTS, self.intake.log_path(host))
             if heartbeat := server.heartbeat:
@@ -284,7 +293,7 @@ class Deployment:
             self._injectors[host].tail(STORE_LOG, f"{self.installation.directory}/{path}")
 
     def init(self) -> None:
-        """Make a cluster of servers that need that (`ServerSpec.init`).  Raises HarnessError."""
+        """Runs the `ServerSpec.init` commands that form the cluster, if the system has any. Raises HarnessError."""
         members = {
             host: server for host, server in self.installation.servers.items() if self._monitor.members.is_member(host)
         }
@@ -300,6 +309,7 @@ class Deployment:
                     self._init_output = self._run_init_command(host, argv, self._init_output, within_s)
 
     def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, within_s: float) -> bytes:
+        """Runs one initialization command on the host as root, and returns its output. Raises HarnessError."""
         remote, deadline_s = self._cluster.remotes[host], within_s + INIT_GRACE_S
         command = self._cluster.privilege[host] + remote.limited(
             deadline_s, *self.installation.with_programs(host, argv)
@@ -308,7 +318,7 @@ class Deployment:
         if result.status != 0:
             why = " ".join(result.stderr[-QUOTED_BYTES:].decode(errors="replace").split())
             why = why or f"a command that initializes the cluster failed with exit code {result.status}"
-            advice = "" if self.order.is_gone(host) else Message(" ", boot_timeout.more_time(within_s))
+            advice = "" if self.order.is_gone(host) else Message(" ", boot_timeout.more_time_advice(within_s))
             raise HarnessError(
                 "\n  ".join([f"{host}: {why}", *self.order.quote_errors(self.installation.servers)]),
                 remedy=Message("No fault was injected. Check the command and the servers' logs.", advice),
@@ -316,7 +326,7 @@ class Deployment:
         return result.stdout
 
     def prepare(self, deadline_s: float) -> bool:
-        """Give the servers what they need before the run begins; False if they need nothing.  Raises HostError."""
+        """Runs the system's `prepare` command on the first host. Returns False if it has none. Raises HostError."""
         host, remote = next(iter(self._cluster.remotes.items()))
         command = self.installation.servers[host].prepare
         if command:
@@ -324,7 +334,10 @@ class Deployment:
         return bool(command)
 
     def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
-        """Like `Intake.drain`, while the servers run.  Candidates first record the acts that they hold back."""
+        """Fetches all pending lines while the servers keep running, and returns line counts like `Intake.drain`.
+
+        Candidates first flush the work reports that they have buffered.
+        """
 
         def catch_up(host: str) -> None:
             if heartbeat := self.installation.specs[host].heartbeat:
@@ -336,10 +349,10 @@ class Deployment:
         return {host: {"sent": None if host in failed else n, "received": n} for host, n in received.items()}
 
     def stop_servers(self, deadline_s: float) -> None:
-        """Stop every server gracefully; one that does not exit is killed by its injector.
+        """Stops every server gracefully, and then the services. An injector kills a server that does not exit.
 
-        Candidates go first, and the leader goes last.  Otherwise it might hand over its leadership, which is no
-        election under test, or wait for a successor that has exited: etcd does for 7 s.
+        Candidates stop first, and the leader is the last server to stop. Otherwise it might hand over its leadership,
+        which is not an election under test, or wait for a successor that has exited, as etcd does for 7 s.
         """
         self._status_poller.stop()
         self.faults.rejoin_checks.stop()
@@ -363,7 +376,7 @@ class Deployment:
     # ---- news from hosts ---------------------------------------------------------------------------------------------
 
     def _reboot(self, host: str, log_tails: str) -> None:
-        """The host has power again: wait for it to boot, and restart its injector and server.  Raises HostError."""
+        """Waits for a host to boot after a power cut, and restarts its injector and server. Raises HostError."""
         folder, path = self.installation.folders[host], self.intake.log_path(host)
         offsets = {EVENTS: reboots.await_boot(self._cluster.remotes[host], folder, path, log_tails)}
         if heartbeat := self.installation.servers[host].heartbeat:
@@ -380,6 +393,7 @@ class Deployment:
         ).expect()
 
     def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
+        """Routes new lines from a host by their stream: to the monitor, the DCS leader tracker, or the intake."""
         if stream == HEARTBEATS:
             self._monitor.saw_work(host)
         elif stream == STORE_LOG:
@@ -390,6 +404,7 @@ class Deployment:
             self.intake.on_lines(host, [masking.masked(line) if isinstance(line, str) else line for line in lines])
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
+        """Handles an injector's event about an upgrade or a connection, and passes others to `intake` and `order`."""
         if event["event"] == "upgraded":  # after the last line of the old release, and before the first of the new one
             release = self.installation.release_on[host] = self.installation.releases[event["version"]]
             self.intake.parsers[host] = release.system.server(host).parser()
@@ -404,7 +419,7 @@ class Deployment:
                 self._retry_if_rejoining(host)
 
     def _on_peer(self, host: str, event: dict[str, Any]) -> None:
-        """Record that one host has connected to another, unless that was our own client on a server's host."""
+        """Records that one host has connected to another, unless it may be our own client connecting to the proxy."""
         installation = self.installation
         for peer, addresses in self._cluster.current_addresses.items():
             if event["address"] not in addresses:
@@ -415,7 +430,11 @@ class Deployment:
                 self.order.on_connection(source, target)
 
     def _retry_if_rejoining(self, host: str) -> None:
-        """Only we know whether it had rejoined.  Waiting for the answer would hold up the host's other events."""
+        """Tells the injector to start a server again if it exited before it rejoined after a restart.
+
+        Only the controller knows whether it had rejoined. The answer is not awaited, as that would block the host's
+        events.
+        """
         if host in self._monitor.processes.rejoining and not self._monitor.members.may_be_removed(host):
             injector = self._injectors[host]
             injector.send(injector.prepare(Request(do="retry")))

@@ -1,7 +1,7 @@
-"""Describes what a run would do: `onethrone run --dry-run`.  Nothing is created, and nothing on a host is changed.
+"""Describes what a run would do, for `onethrone run --dry-run`. Nothing is created, and no host is changed.
 
-Hosts are only connected to if servers that run there have to be found (`[attach]`), and then only read.
-Nothing in a foreign plan (`harness.plan.trust`) is executed, trusted or not, so its hosts are never connected to.
+Hosts are contacted only to find the servers that already run there (`[attach]`), and are then only read. Nothing in an
+untrusted plan (`harness.plan.trust`) is executed, even with --trust, so its hosts are never contacted.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, roles_of, system_of
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.attach import attach
-from onethrone.harness.runs.cluster import Cluster, connected, spec_with_services
+from onethrone.harness.runs.cluster import ConnectedHosts, connected, spec_with_services
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems import registry
@@ -34,12 +34,12 @@ from onethrone.harness.systems.interface import (
     System,
 )
 from onethrone.nemesis import grudges
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, Fault
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 
 RUN = "RUN"
-"""Stands for the name of the run's folder."""
+"""The placeholder for the name of the run's folder."""
 UNTRUSTED_NOTICE = (
     "This run is untrusted, because you did not create it on this machine. Nothing listed above was executed, and a "
     f"real run requires {trust.OPTION}."
@@ -47,18 +47,21 @@ UNTRUSTED_NOTICE = (
 
 
 class DryRun(NamedTuple):
-    """What would be done."""
+    """The result of a dry run: the schedule that would be executed, and a description for the user."""
 
     schedule: Schedule
     text: str
 
 
 def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) -> DryRun:
-    """`foreign`: the plan contains more than data, and is not this user's.
+    """Returns the schedule that a run of this plan would execute, and a description of everything it would do.
 
-    Throwaway hosts and drawn faults are only summed up, unless it is `foreign` or `verbose`.
+    Args:
+        is_untrusted: The plan executes commands, and this user did not create it. This implies `verbose`.
+        verbose: List throwaway hosts and generated faults in full, instead of summarizing them.
 
-    Raises UsageError where a run would be refused for what is known by now.
+    Raises:
+        UsageError: A real run would be refused, as far as can be told without starting it.
     """
     fixed_schedule, left_out = run_schedule.load_schedule(plan)
     spec_with_services(plan)
@@ -76,7 +79,8 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, assumed), system, plan)
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
     unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), is_untrusted)
-    unsafe = [] if registry.is_compose(plan.system) and not is_untrusted else unsafe  # it would list a file of our own
+    if registry.is_compose(plan.system) and not is_untrusted:
+        unsafe = []  # it would only list the system file that Onethrone generated
     is_whole = verbose or is_untrusted
     lines = [*unsafe, *_describe_hosts(plan, system, ensemble, is_whole)]
     if is_whole or not host_spec(plan.hosts).provisioned:
@@ -98,33 +102,38 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
             "If the hosts do not support one of these faults, the run generates a different schedule. To run exactly",
         ]
         lines.append("this schedule, save it with --dry-run --json, and pass the file to --schedule.")
-    lines += [] if is_whole else ["This was a dry run, so nothing was changed. Add -v for details."]
+    if not is_whole:
+        lines.append("This was a dry run, so nothing was changed. Add -v for details.")
     return DryRun(schedule, "\n".join(lines))
 
 
 def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | None, str]:
-    """The given schedule, if any, and all that can be said of a foreign plan without making its system."""
+    """Describes an untrusted plan without loading its system. Returns its schedule, if any, and the description."""
     nemesis = NemesisPlan(schedule=plan.nemesis.schedule)
     hosts = msgspec.structs.replace(plan.hosts, systems={})  # these may be plug-ins, too
     schedule, _ = run_schedule.load_schedule(Plan(seed=plan.seed, hosts=hosts, nemesis=nemesis))
     lines = _describe_unsafe(untrusted.unsafe, untrusted.path.resolve().parent, is_untrusted=True)
     lines.append("The system was not loaded. It could run any code, as you on this machine and as root on each host.")
-    return schedule, "\n".join([*lines, *(["", *_describe_schedule(schedule)] if schedule else [])])
+    if schedule:
+        lines += ["", *_describe_schedule(schedule)]
+    return schedule, "\n".join(lines)
 
 
 def _describe_unsafe(unsafe: list[trust.UnsafeValue], folder: Path, is_untrusted: bool) -> list[str]:
+    """Returns the lines that list a plan's commands and other side effects, or [] if it has none."""
     if not unsafe:
         return []
-    return [
-        "This plan executes commands or has other side effects:",
-        *trust.listing(unsafe, folder),
-        *([UNTRUSTED_NOTICE] if is_untrusted else []),
-        "",
-    ]
+    lines = ["This plan executes commands or has other side effects:", *trust.listing(unsafe, folder)]
+    if is_untrusted:
+        lines.append(UNTRUSTED_NOTICE)
+    return [*lines, ""]
 
 
 def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[System, Ensemble]:
-    """The system under test, and who takes part.  Servers that run already are looked for on their hosts."""
+    """Returns the system under test and its ensemble, without starting anything.
+
+    If the plan attaches to running servers and `connect` is True, this connects to their hosts to find them.
+    """
     spec = host_spec(plan.hosts)
     if not (plan.attach.enabled and connect):
         has_names = spec.scheme == PROVISIONER.scheme
@@ -136,15 +145,18 @@ def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[
         return system_of(plan, ensemble), ensemble
     with connected(spec.names, spec.ssh_config, plan.hosts.ssh) as (remotes, privilege):
         addresses = {name: reachability.own_addresses(remote) for name, remote in remotes.items()}
-        return attach(plan, Cluster(remotes, addresses, {}, privilege), directory, dry_run=True)
+        return attach(plan, ConnectedHosts(remotes, addresses, {}, privilege), directory, dry_run=True)
 
 
 def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_commands: bool) -> Iterator[str]:
+    """Yields lines about the hosts that the run would create, including those for services."""
     spec = host_spec(plan.hosts)
     if spec.provisioned:
         spares = f", with {plural(len(ensemble.spares), 'spare host')}" if ensemble.spares else ""
         yield f"Creates {spec.text} on this machine{spares}, and removes the hosts at the end."
-    for service in () if plan.attach.enabled else system.profile().services:
+    if plan.attach.enabled:
+        return
+    for service in system.profile().services:
         command = " ".join(service.shell_commands.get("start", "").replace("\\\n", "").split())
         command = f": {command or _one_line(service.argv)}" if with_commands or not spec.provisioned else "."
         what = f": the image {service.container.image}" if service.container else command
@@ -152,6 +164,7 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_command
 
 
 def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:
+    """Yields, for each server host, a heading and lines about what the run would do there."""
     for name in ensemble.nodes:
         yield f"{name}:"
         yield f"  creates the folder {directory}, and removes it at the end"
@@ -174,6 +187,7 @@ def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, director
 
 
 def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]:
+    """Yields lines with the commands that would run the server on host `name`. `first` is the first host."""
     server, ports = system.server(name), [str(port.number) for port in system.profile().ports]
     listens = f", which listens on {join_names(ports)}" if ports else ""
     if commands := server.shell_commands:
@@ -191,10 +205,12 @@ def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]
 
 
 def _one_line(argv: Sequence[str]) -> str:
+    """Formats a command as one shell line, with its newlines escaped."""
     return shlex.join(argv).replace("\n", "\\n")
 
 
 def _describe_attached(system: AttachedSystem, name: str) -> Iterator[str]:
+    """Yields lines about how the run would follow, stop and restart a server that is already running."""
     server, spec = system.injector_spec(name), system.server(name)
     known_as = f", which its peers know as {spec.hostname}" if spec.hostname else ""
     yield f"  follows the log of {server['what']}{known_as}: {' '.join(spec.command.argv)}"
@@ -207,17 +223,19 @@ def _describe_attached(system: AttachedSystem, name: str) -> Iterator[str]:
 
 
 def _as_typed(command: Sequence[str]) -> str:
-    """The command as somebody would type it."""
+    """Formats a command as a person would type it, without an `sh -c` wrapper."""
     return command[2] if command[:2] == ["sh", "-c"] else " ".join(command)
 
 
 def _unsupported_faults(system: System, name: str) -> Iterator[tuple[list[str], str]]:
+    """Yields the fault types that the host's server does not support, grouped as (fault types, reason)."""
     unsupported = system.server(name).unsupported_faults
     for why in dict.fromkeys(unsupported.values()):
         yield [fault_type for fault_type, reason in unsupported.items() if reason == why], why
 
 
 def _extent(schedule: Schedule) -> str:
+    """Returns a phrase with the schedule's size, such as "12 faults in 60 s"."""
     faults = plural(len(schedule.faults), "fault")
     if schedule.limit_s:
         return f"Up to {faults} in {schedule.limit_s:g} s"
@@ -225,10 +243,12 @@ def _extent(schedule: Schedule) -> str:
 
 
 def _sum_up(schedule: Schedule) -> str:
+    """Returns a one-line summary of the schedule: its number of faults, its duration, and its fault types."""
     return f"{_extent(schedule)}: {', '.join(dict.fromkeys(fault.type for fault in schedule.faults)) or 'none'}."
 
 
 def _describe_schedule(schedule: Schedule) -> Iterator[str]:
+    """Yields one line per fault with its start time, and then explanations of the fault types and shapes."""
     yield f"{_extent(schedule)}, timed from the election of the first leader:"
     for fault in schedule.faults:
         yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {describe_fault(schedule, fault)}"
@@ -241,6 +261,7 @@ def _describe_schedule(schedule: Schedule) -> Iterator[str]:
 
 
 def _describe_conditions(schedule: Schedule) -> Iterator[str]:
+    """Yields lines that explain how waits for convergence shift the times, if the schedule has any."""
     if not schedule.conditional:
         return
     yield "These are the earliest start times. Some faults stay active until the cluster converges and stays stable,"
@@ -252,8 +273,8 @@ def _describe_conditions(schedule: Schedule) -> Iterator[str]:
     yield ""
 
 
-def describe_fault(schedule: Schedule, fault: Fault) -> str:
-    """What a fault does and for how long, in a few words."""
+def describe_fault(schedule: Schedule, fault: FaultSpec) -> str:
+    """Returns a short phrase about what a fault does and for how long, such as "kill (leader) for 3.0 s"."""
     targets = f" ({fault.targets})" if fault.targets else ""
     params = "".join(f", {name} {value}" for name, value in fault.params.items())
     waits = "" if fault.when is None else f', when the server reports "{fault.when.event}"'

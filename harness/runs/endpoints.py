@@ -1,22 +1,22 @@
-"""The endpoints of a run's servers (`harness.workloads.endpoints`).
+"""Local endpoints that forward to a run's servers (`harness.workloads.endpoints`).
 
-They use SSH connections of their own, so no amount of client traffic can delay a fault or a heartbeat.
+They use separate SSH connections, so that client traffic can never delay a fault or a heartbeat.
 """
 
 from __future__ import annotations
 
 from onethrone.harness import ConnectionRefused, UsageError
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.interface import System
 from onethrone.harness.workloads.endpoints import LOOPBACK, Endpoint, Forwarder
 from onethrone.harness.workloads.interface import SocketLike
 
 
 class Endpoints:
-    """A context manager that closes all endpoints at its end.  Safe to use from any thread."""
+    """Opens local endpoints for servers' ports. As a context manager, it closes them all on exit. Thread-safe."""
 
-    def __init__(self, cluster: Cluster, system: System) -> None:
+    def __init__(self, cluster: ConnectedHosts, system: System) -> None:
         self._system = system
         self._profile = system.profile()
         self._addresses = cluster.current_addresses
@@ -32,7 +32,7 @@ class Endpoints:
             remote.close()
 
     def endpoint(self, host: str, port: int | None = None) -> Endpoint:
-        """The endpoint of a port of this host, by default the port for clients.  Raises UsageError."""
+        """Returns a local endpoint that forwards to a host's port (default: its client port). Raises UsageError."""
         if port is None:
             port = self._default_port(host)
         elif type(port) is not int or not 0 < port < 1 << 16:
@@ -40,6 +40,7 @@ class Endpoints:
         return self._forwarder.endpoint(host, port)
 
     def _default_port(self, host: str) -> int:
+        """Returns the client port of the host's server. Raises UsageError if it has none."""
         if host in self._profile.candidates:
             raise UsageError(
                 f"{host} runs a candidate, not the lock service",
@@ -50,7 +51,7 @@ class Endpoints:
         return port
 
     def _connect(self, host: str, port: int) -> SocketLike:
-        """A server may listen on loopback alone, or on its host's address alone."""
+        """Connects to a port on the host through SSH, trying loopback first and then the host's own address."""
         try:
             return self._remotes[host].forward(LOOPBACK, port)
         except ConnectionRefused:

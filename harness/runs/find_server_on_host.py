@@ -1,10 +1,10 @@
-"""Runs on a host: finds a server that runs there already.  Standard library only, Python 3.9.  It changes nothing.
+"""Runs on a host, and finds a server that is already running there. Changes nothing. Standard library, Python 3.9.
 
-    python3 - '{"unit": "zookeeper.service"}' < running_on_host.py
+    python3 - '{"unit": "zookeeper.service"}' < find_server_on_host.py
 
-The request names one of `unit`, `container` and `pid_file`, and may have `start` (a command) and `log` (a file).  With
-only `log`, it finds the server in a container that a run has started.  The answer is an object with what was found, or
-`error`: one sentence.
+The request names one of `unit`, `container` and `pid_file`, and may have `start` (a command) and `log` (a file). With
+only `log`, it finds the server in a container that a run has started. The answer is a JSON object that describes the
+server, or has a sentence in `error`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Any
 
 DEADLINE_S = 10.0
 STEADY_S = 1.0
-"""Seconds in which a server may not be replaced by another process."""
+"""A server must keep the same process for this many seconds to count as running."""
 PATH = os.environ.get("PATH", "") + ":/usr/local/bin:/usr/sbin:/sbin"
 FOLLOW = """
 import datetime, subprocess, sys, time
@@ -38,16 +38,18 @@ while True:
                 sys.stdout.buffer.flush()
     time.sleep(0.2)
 """
-"""Prints the log of a container from now on: `python3 -c FOLLOW ENGINE logs NAME`.  An engine follows a log only for as
-long as the container runs, so after each end it is asked for what came after the last line."""
+"""A script that prints a container's log from now on: `python3 -c FOLLOW ENGINE logs NAME`.
+
+An engine follows a log only while the container runs, so after each exit the script resumes from the last line.
+"""
 
 
-class NotFound(Exception):
-    """The message is a sentence for people."""
+class ServerNotFound(Exception):
+    """The server cannot be found or used. The message is shown to the user."""
 
 
 def run(*command: str) -> str | None:
-    """What a command prints; None where it fails."""
+    """Runs a command and returns its stripped output, or None if it fails or times out."""
     try:
         done = subprocess.run(
             command, env={**os.environ, "PATH": PATH, "LC_ALL": "C"}, stdin=subprocess.DEVNULL,
@@ -61,20 +63,21 @@ def run(*command: str) -> str | None:
 # ---- who runs it -----------------------------------------------------------------------------------------------------
 
 
-def unit(name: str) -> dict[str, Any]:
+def describe_unit(name: str) -> dict[str, Any]:
+    """Returns a systemd unit's PID, and the commands that control it and read its log. Raises NotFound."""
     properties = (
         "LoadState,ActiveState,SubState,MainPID,NRestarts,CanStart,RefuseManualStart,RefuseManualStop,Transient"
     )
     output = run("systemctl", "show", name, "--property=" + properties)
     if output is None:
-        raise NotFound(f"cannot find {name}, because systemd does not respond")
+        raise ServerNotFound(f"cannot find {name}, because systemd does not respond")
     facts = dict(line.split("=", 1) for line in output.splitlines() if "=" in line)
     if facts["LoadState"] != "loaded":
-        raise NotFound("systemd has no unit {} ({})".format(name, facts["LoadState"]))
+        raise ServerNotFound("systemd has no unit {} ({})".format(name, facts["LoadState"]))
     if facts["ActiveState"] != "active" or facts["MainPID"] == "0":
         times = int(facts.get("NRestarts") or 0)
         again = f", and was restarted {times} {'time' if times == 1 else 'times'}" if times else ""
-        raise NotFound(f"{name} is not running: it is {facts['ActiveState']} ({facts['SubState']}){again}")
+        raise ServerNotFound(f"{name} is not running: it is {facts['ActiveState']} ({facts['SubState']}){again}")
     why = ""
     if facts.get("Transient") == "yes":
         why = f"{name} is a transient unit, which disappears when it stops"
@@ -85,7 +88,7 @@ def unit(name: str) -> dict[str, Any]:
         "what": name,
         "pid": int(facts["MainPID"]),
         "find": ["systemctl", "show", name, "--property=MainPID", "--value"],
-        # A unit that was killed often may not be started any more, until that is forgotten.
+        # systemd refuses to start a unit that has failed too often, until its failed state is reset.
         "start": ["sh", "-c", f"systemctl reset-failed {quoted}; systemctl start {quoted}"],
         "hold": ["systemctl", "stop", name],
         "no_start": why,
@@ -94,16 +97,17 @@ def unit(name: str) -> dict[str, Any]:
     }
 
 
-def container(name: str) -> dict[str, Any]:
+def describe_container(name: str) -> dict[str, Any]:
+    """Returns a container's PID, and the commands that control it and read its log. Raises ServerNotFound."""
     for engine in ("docker", "podman"):
         output = run(engine, "inspect", "--format", "{{.State.Pid}} {{.HostConfig.AutoRemove}}", name)
         if output and output.split()[0].isdigit():
             break
     else:
-        raise NotFound(f"neither docker nor podman has a container named {name}")
+        raise ServerNotFound(f"neither docker nor podman has a container named {name}")
     pid, removed = output.split()
     if pid == "0":
-        raise NotFound(f"the container {name} is not running")
+        raise ServerNotFound(f"the container {name} is not running")
     return {
         "what": f"the container {name}",
         "pid": int(pid),
@@ -116,18 +120,19 @@ def container(name: str) -> dict[str, Any]:
     }
 
 
-def pid_file(path: str, start: str) -> dict[str, Any]:
+def describe_pid_file(path: str, start: str) -> dict[str, Any]:
+    """Returns the PID in a PID file, and the commands that find and `start` that server. Raises NotFound."""
     try:
         with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-                raise NotFound(f"{path} is not a file")
+                raise ServerNotFound(f"{path} is not a file")
             text = file.read(100).decode("utf-8", "replace").strip()
     except OSError as error:
-        raise NotFound(f"cannot read {path}: {error.strerror}") from None
+        raise ServerNotFound(f"cannot read {path}: {error.strerror}") from None
     if not text.isdigit() or int(text) < 2:
-        raise NotFound(f"{path} contains {text[:20]!r}, which is not a valid process ID")
+        raise ServerNotFound(f"{path} contains {text[:20]!r}, which is not a valid process ID")
     if not os.path.isdir("/proc/" + text):
-        raise NotFound(f"{path} refers to process {text}, which is not running")
+        raise ServerNotFound(f"{path} refers to process {text}, which is not running")
     return {
         "what": f"the server of {path}",
         "pid": int(text),
@@ -145,8 +150,8 @@ def pid_file(path: str, start: str) -> dict[str, Any]:
 # ---- its process -----------------------------------------------------------------------------------------------------
 
 
-def family(pid: int) -> list[int]:
-    """The process and all that descend from it."""
+def process_tree(pid: int) -> list[int]:
+    """Returns the PID and the PIDs of all its descendants."""
     children: dict[int, list[int]] = {}
     for name in filter(str.isdigit, os.listdir("/proc")):
         try:
@@ -154,16 +159,17 @@ def family(pid: int) -> list[int]:
                 children.setdefault(int(file.read().rpartition(")")[2].split()[1]), []).append(int(name))
         except OSError:
             continue
-    facts = [pid]
-    for parent in facts:
-        facts += children.get(parent, [])
-    return facts
+    pids = [pid]
+    for parent in pids:  # also visits the children that are appended below
+        pids += children.get(parent, [])
+    return pids
 
 
-def listens(pid: int, *, alone: bool = False) -> list[int]:
-    """The TCP ports at which the process listens.  Unless it counts `alone`, also those of the processes below it."""
+def listening_ports(pid: int, *, alone: bool = False) -> list[int]:
+    """Returns the TCP ports on which the process or its descendants listen. `alone` excludes the descendants."""
     sockets = set()
-    for member in [pid] if alone else family(pid):
+    members = [pid] if alone else process_tree(pid)
+    for member in members:
         try:
             for name in os.listdir(f"/proc/{member}/fd"):
                 with contextlib.suppress(OSError):  # closed meanwhile; the others still count
@@ -177,38 +183,45 @@ def listens(pid: int, *, alone: bool = False) -> list[int]:
                 rows = [line.split() for line in file.readlines()[1:]]
         except OSError:
             continue
+        # Column 1 is the local address, column 3 the state (0A means LISTEN), and column 9 the socket's inode.
         ports |= {
             int(row[1].rpartition(":")[2], 16) for row in rows if row[3] == "0A" and f"socket:[{row[9]}]" in sockets
         }
     return sorted(ports)
 
 
-def contained() -> dict[str, Any]:
-    """The process that listens on the most ports, of those in our network that have another root than ours."""
+def describe_contained_server() -> dict[str, Any]:
+    """Describes the containerized process in this network namespace that listens on the most ports. Raises NotFound."""
     ports = {}
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
         with contextlib.suppress(OSError):
             is_here = os.path.samefile(f"/proc/{pid}/ns/net", "/proc/self/ns/net")
             if is_here and not os.path.samefile(f"/proc/{pid}/root", "/"):
-                ports[pid] = len(listens(pid, alone=True))
+                ports[pid] = len(listening_ports(pid, alone=True))
     if not any(ports.values()):
-        raise NotFound("no process in the container listens on a TCP port")
+        raise ServerNotFound("no process in the container listens on a TCP port")
     pid = max(ports, key=ports.__getitem__)
     return {"what": "its container", "pid": pid, "find": [], "start": [], "hold": None, "no_start": ""}
 
 
 def find(request: dict[str, str]) -> dict[str, Any]:
+    """Finds the server that the request names, and returns its PID, command line, ports and log. Raises NotFound."""
+
     def probe() -> dict[str, Any]:
         if request.get("unit"):
-            return unit(request["unit"])
+            return describe_unit(request["unit"])
         if request.get("container"):
-            return container(request["container"])
-        return pid_file(request["pid_file"], request.get("start", "")) if request.get("pid_file") else contained()
+            return describe_container(request["container"])
+        return (
+            describe_pid_file(request["pid_file"], request.get("start", ""))
+            if request.get("pid_file")
+            else describe_contained_server()
+        )
 
     facts = probe()
     time.sleep(STEADY_S)
     if probe()["pid"] != facts["pid"]:
-        raise NotFound("{} is unstable: it has just restarted".format(facts["what"]))
+        raise ServerNotFound("{} is unstable: it has just restarted".format(facts["what"]))
     pid, log = facts["pid"], request.get("log")
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
@@ -217,22 +230,23 @@ def find(request: dict[str, str]) -> dict[str, Any]:
         if os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"):
             facts["no_network"] = f"{facts['what']} does not use the host's network namespace"
     except OSError:
-        raise NotFound(
+        raise ServerNotFound(
             f"{facts['what']} is process {pid}, which root is not allowed to inspect (it needs CAP_SYS_PTRACE)"
         ) from None
     if log:
         if not os.path.isfile(log):
-            raise NotFound(f"the log file {log} does not exist")
+            raise ServerNotFound(f"the log file {log} does not exist")
         facts["log"], facts["backlog"] = ["tail", "-n", "0", "-F", log], ["tail", "-c", "1000000", log]
     if not facts["log"]:
-        raise NotFound("the location of the server's log is unknown (set `log` under [attach])")
-    return {**facts, "argv": argv, "listens": listens(pid)}
+        raise ServerNotFound("the location of the server's log is unknown (set `log` under [attach])")
+    return {**facts, "argv": argv, "listens": listening_ports(pid)}
 
 
 def main(request: str) -> None:
+    """Prints the JSON answer to a JSON request: the server's description, or an object with `error`."""
     try:
         answer = find(json.loads(request))
-    except NotFound as error:
+    except ServerNotFound as error:
         answer = {"error": str(error)}
     print(json.dumps(answer))
 

@@ -1,22 +1,23 @@
-"""Adds, removes and replaces members: the procedures behind the kinds of `nemesis.fault_types.members`.
+"""Adds, removes and replaces cluster members, for the fault types in `nemesis.fault_types.members`.
 
-The model.  A system offers single steps (`harness.systems.members`), and a procedure is what an operator makes of them:
+A system offers single steps (`harness.systems.members`). A *procedure* combines them as an operator would:
 
     add        start the server and add it, in the system's order; wait until it has joined; promote it if it learns
-    remove     have a leader step down if the system asks for that; remove the server; stop it
+    remove     make a leader step down if the system requires that; remove the server; stop it
     replace    both, in the system's order; on the same host, the removal comes first
 
-Each step is an op `reconfigure`.  The rules:
+Each step is recorded as a `reconfigure` op:
 
-1.  Its `invoke` is recorded before a joining server starts, and before any server is asked.
-2.  The leader is asked, or the voters in turn if none comes.  The step is repeated until its deadline.  Only a
-    procedure's first try goes to its `via`: a change that a deposed leader has dropped would stay undecided for ever.
-3.  It is `ok` when a majority of the voters lists it (`harness.runs.member_polls`).  One server's list would not do:
-    a deposed leader may list a change that never commits.
-4.  It is `fail` if every try was certainly refused, and otherwise `info`.  Either ends the procedure.  Nothing is
-    undone, and a server that may be a member is left running.
-5.  Other faults may keep a step from succeeding, so time under them counts less towards its deadline (`UNDER_FAULTS`).
-6.  Removals may overlap.  One begins only if enough voters are left when all that may still commit have done so.
+1.  Its `invoke` is recorded before a joining server starts, and before the request is sent to any server.
+2.  The request goes to the leader or, if none is elected, to the voters in turn. It is retried until the step's
+    deadline. Only a procedure's first attempt goes to its `via` server, because a change that a deposed leader has
+    dropped would stay undecided forever.
+3.  The step is `ok` once a majority of the voters list it (`harness.runs.member_polls`). One server's list is not
+    enough, because a deposed leader may list a change that never commits.
+4.  The step is `fail` if every attempt was certainly refused, and otherwise `info`. Either ends the procedure. Nothing
+    is undone, and a server that may be a member is left running.
+5.  Other faults may block a step, so time during them counts less towards its deadline (`UNDER_FAULTS`).
+6.  Removals may overlap. A removal begins only if enough voters would be left after all pending removals commit.
 
 Example: etcd replaces n2 with n4 in three steps, `f1.1` remove n2, `f1.2` add-learner n4 and `f1.3` promote n4.
 """
@@ -36,7 +37,7 @@ from msgspec.structs import replace
 from onethrone.checker.membership import LEARNER, NONE, ROLE_AFTER, VOTER, Membership, role_in
 from onethrone.checker.schema import ChangeAction, Members, Reconfigure
 from onethrone.harness import HostError
-from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.member_polls import MemberPolls
@@ -49,15 +50,15 @@ from onethrone.nemesis.fault_types.load import WORKLOAD
 from onethrone.nemesis.fault_types.members import MIN_VOTERS, PROCEDURE, RETURNS, STOPPED, VIA
 
 POLL_S, RETRY_S = 0.05, 0.5
-"""Seconds between two looks at the servers' lists, and after a try that was not accepted."""
+"""Seconds between checks of the servers' member lists, and before retrying a request that was not accepted."""
 LIST_S, CHANGE_MIN_S = 5.0, 10.0
-"""Seconds that a server has to list the members, and the least that it has to answer a step."""
+"""The timeout for listing the members, and the minimum timeout for a change request, in seconds."""
 ELECTIONS = 4
 """A step's deadline is the system's time to boot and to settle, plus this multiple of its `detect_s`."""
 UNDER_FAULTS = 0.25
-"""The share of the time under other faults that counts towards a deadline."""
+"""The fraction of the time during other faults that counts towards a step's deadline."""
 LOGGED_MAX = 5
-"""Maximum number of different errors of one step in the progress lines."""
+"""Maximum number of distinct errors that are logged for one step."""
 
 _DONE = {
     "add-voter": "added as a voter",
@@ -68,12 +69,12 @@ _DONE = {
 
 
 class _Abandoned(Exception):
-    """A procedure cannot go on.  The message says why."""
+    """A procedure cannot continue. The message says why."""
 
 
 @dataclass
 class _Procedure:
-    """One fault's start, and what it has done so far."""
+    """The parameters and progress of one membership fault. `leaves` and `joins` are hosts, or "" if unused."""
 
     fault: str
     leaves: str
@@ -81,30 +82,32 @@ class _Procedure:
     join: str
     removed: str
     deadline_s: float
-    """For each request to an injector."""
+    """The timeout for each request to an injector."""
     via: str = ""
-    """The server that gets the next try, whoever leads."""
+    """The server that gets the next attempt instead of the leader, if any."""
     steps: list[str] = field(default_factory=list)
     """The actions that took effect."""
-    has_acted: bool = False
-    """Whether anything may have changed."""
+    may_have_changed: bool = False
+    """Whether the procedure may have changed anything."""
 
 
 @dataclass
 class _Step:
+    """The progress of one step of a procedure, such as adding a learner, over all its attempts."""
+
     change: Reconfigure
     is_accepted: bool = False
     may_have_happened: bool = False
     error: str = "no server was available to receive the request"
     led_at: float = field(default_factory=time.monotonic)
-    """When it began, or last found a leader."""
+    """The `time.monotonic` at which the step began, or last found a leader."""
     logged: set[str] = field(default_factory=set)
 
 
 class MemberChanges:
-    """Runs the procedures of one run, and passes all other requests to the deployment.  Thread-safe.
+    """Carries out a run's membership changes, and passes all other fault requests to the deployment. Thread-safe.
 
-    A new server gets at least `boot_s` to boot, whatever its profile says.
+    A new server gets at least `boot_s` seconds to boot, whatever its profile says.
     """
 
     def __init__(
@@ -120,37 +123,44 @@ class MemberChanges:
         self._monitor = monitor
         self._polls = MemberPolls(hosts, self._list, monitor)
         self._leaving: dict[str, str] = {}
-        """By procedure that runs, the host that it removes.  The monitor's lock guards it."""
+        """Maps the fault ID of each running procedure to the host that it removes. Guarded by the monitor's lock."""
         self._confirmed: set[str] = set()
         """The steps that were `ok`."""
         self._away: dict[str, str] = {}
-        """By fault, the host whose server returns at its end."""
+        """Maps a fault ID to the host whose server is restarted when that fault ends."""
         self._other_faults: set[str] = set()
-        """The other faults that may be in force."""
+        """The IDs of the other faults that may be active."""
 
     def stop(self) -> None:
-        """End the procedure, if one runs, and the polls."""
+        """Cancels any running procedure, and stops polling the servers' member lists."""
         self.cancelled.set()
         self._polls.stop()
 
-    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
-        """Like `FaultRouter.send_all`.  A procedure has deadlines of its own."""
+    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
+        """Runs or ends a membership fault, or forwards any other request to `FaultRouter.send_all`.
+
+        Returns the answers by host. A procedure's steps have their own deadlines, so it may take longer than
+        `deadline_s`.
+        """
         host, request = next(iter(requests.items()), ("", Request()))
         if request.get("by") != PROCEDURE:
             answers = self._deployment.faults.send_all(requests, deadline_s)
             is_fault = request.get("do") != "undo" and request.get("by") != WORKLOAD
-            holds = is_fault and any(answer.ok for answer in answers.values())
-            (self._other_faults.add if holds else self._other_faults.discard)(request.get("fault", ""))
+            if is_fault and any(answer.ok for answer in answers.values()):
+                self._other_faults.add(request.get("fault", ""))
+            else:
+                self._other_faults.discard(request.get("fault", ""))
             return answers
         if request["do"] != "undo":
             return {host: self._run(host, request, deadline_s)}
         if request["fault"] in self._away:
             return self._deployment.faults.send_all({host: Request(do="undo", fault=request["fault"])}, deadline_s)
-        return {host: Answer(True, began_ns=time.monotonic_ns(), done_ns=time.monotonic_ns(), host=host)}
+        return {host: InjectorAnswer(True, began_ns=time.monotonic_ns(), done_ns=time.monotonic_ns(), host=host)}
 
     # ---- procedures --------------------------------------------------------------------------------------------------
 
-    def _run(self, host: str, request: Request, deadline_s: float) -> Answer:
+    def _run(self, host: str, request: Request, deadline_s: float) -> InjectorAnswer:
+        """Runs the procedure that the request describes, and returns its outcome as an injector's answer."""
         join, removed = request.get("join", self._rules.joins_as[0]), request.get("removed", STOPPED)
         procedure = _Procedure(request["fault"], request["leaves"], request["joins"], join, removed, deadline_s)
         procedure.via = request.get(VIA, "")
@@ -163,19 +173,20 @@ class MemberChanges:
         except _Abandoned as abandoned:
             error = str(abandoned)
         except HostError as failure:
-            error, procedure.has_acted = f"{failure.host}: {failure.message}", True
+            error, procedure.may_have_changed = f"{failure.host}: {failure.message}", True
         finally:
             with self._monitor.lock:
                 self._leaving.pop(procedure.fault, None)
         evidence: dict[str, Any] = {"steps": procedure.steps, "voters": list(self._members().voters)}
-        unknown = bool(error) and procedure.has_acted
-        return Answer(not error, evidence, error, unknown, began_ns, time.monotonic_ns(), host=host)
+        unknown = bool(error) and procedure.may_have_changed
+        return InjectorAnswer(not error, evidence, error, unknown, began_ns, time.monotonic_ns(), host=host)
 
     def _follow(self, procedure: _Procedure) -> None:
+        """Performs a procedure's removal and addition in the system's order. Raises _Abandoned or HostError."""
         leaves, joins = procedure.leaves, procedure.joins
         removes_first = leaves == joins or self._rules.replacement == "remove-first"
         if procedure.removed == RETURNS:
-            self._away[procedure.fault], procedure.has_acted = leaves, True
+            self._away[procedure.fault], procedure.may_have_changed = leaves, True
             self._request(procedure, leaves, do="kill", how="stop")
         if leaves and removes_first:
             self._remove(procedure)
@@ -185,6 +196,7 @@ class MemberChanges:
             self._remove(procedure)
 
     def _check(self, procedure: _Procedure, min_voters: int) -> None:
+        """Raises _Abandoned if the procedure is impossible with the current members, or could leave too few voters."""
         leaves, joins, members = procedure.leaves, procedure.joins, self._members()
         if leaves and not self._monitor.members.is_member(leaves):
             raise _Abandoned(f"{leaves} is not a member")
@@ -194,7 +206,8 @@ class MemberChanges:
         staying -= {leaves, *self._leaving.values()}
         if leaves and not staying:
             raise _Abandoned(f"{leaves} is the last voter")
-        if len(staying) + bool(joins) < min_voters:
+        voters_after = len(staying) + 1 if joins else len(staying)
+        if voters_after < min_voters:
             raise _Abandoned(f"fewer than {min_voters} voters might be left")
         if joins != leaves and self._monitor.members.is_member(joins):
             raise _Abandoned(
@@ -204,6 +217,7 @@ class MemberChanges:
             raise _Abandoned(f"{joins} has run a server before, and this system cannot reuse a host")
 
     def _add(self, procedure: _Procedure) -> None:
+        """Starts and adds the joining server, waits until it has joined, and promotes it if it joined as a learner."""
         host, before = procedure.joins, self._members()
         joined = Members(before.voters, (*before.learners, host))
         if procedure.join == VOTER:
@@ -218,35 +232,41 @@ class MemberChanges:
             raise
         if not any(self._has_joined(host) for _ in self._until_deadline()):
             raise _Abandoned(f"{host} was added, but has not joined: {self._monitor.describe([host])}")
-        self._deployment.faults.sync_data(
-            [host], procedure.deadline_s
-        )  # like the first servers, once they had a leader
+        # The original servers' data was likewise marked as synced once they had a leader.
+        self._deployment.faults.sync_data([host], procedure.deadline_s)
         if procedure.join == LEARNER:
             self._step(procedure, "promote", host)
 
     def _has_joined(self, host: str) -> bool:
-        """Some systems' learners list nothing, and some systems' followers report nothing."""
+        """Returns True if the server lists itself as a member, or is known to follow the leader.
+
+        Either is enough, because some systems' learners list no members, and some systems' followers report no state.
+        """
         listed = self._polls.lists().get(host)
         return (listed is not None and role_in(listed, host) != NONE) or host not in self._monitor.absent()
 
     def _remove(self, procedure: _Procedure) -> None:
+        """Removes the leaving server from the cluster, and then stops it if the fault asks for that."""
         host = procedure.leaves
         self._step(procedure, "remove", host)
         if procedure.removed == STOPPED:
             self._deployment.leave(host, procedure.deadline_s)
 
     def _request(self, procedure: _Procedure, host: str, **request: str) -> None:
-        """Raises HostError."""
-        self._deployment.faults.send_all({host: Request(request, fault=procedure.fault)}, procedure.deadline_s)[
-            host
-        ].expect()
+        """Sends a request to the host's injector on behalf of the procedure's fault. Raises HostError if it fails."""
+        requests = {host: Request(request, fault=procedure.fault)}
+        answers = self._deployment.faults.send_all(requests, procedure.deadline_s)
+        answers[host].expect()
 
     # ---- one step ----------------------------------------------------------------------------------------------------
 
     def _step(
         self, procedure: _Procedure, action: ChangeAction, host: str, start: Callable[[], object] | None = None
     ) -> None:
-        """`start` starts the server that joins, the first time that it is called.  Raises _Abandoned and HostError."""
+        """Performs one membership change on `host`, and records it in the history. Raises _Abandoned or HostError.
+
+        `start` starts the joining server, if there is one. It may be called repeatedly, so later calls must do nothing.
+        """
         name = f"{procedure.fault}.{len(procedure.steps) + 1}"
         step = _Step(Reconfigure(name, action, host, procedure.fault, procedure.via, empty=start is not None))
         self._polls.on_invoke(lambda: self._monitor.note_change("invoke", step.change))
@@ -258,7 +278,7 @@ class MemberChanges:
         finally:
             if outcome != "ok" and not (step.is_accepted or step.may_have_happened):
                 outcome = "fail"
-            procedure.has_acted |= outcome != "fail"
+            procedure.may_have_changed |= outcome != "fail"
             self._monitor.note_change(outcome, step.change, None if outcome == "ok" else step.error)
         if outcome != "ok":
             raise _Abandoned(
@@ -269,7 +289,7 @@ class MemberChanges:
         self._monitor.log(f"{name} {host} was {_DONE[action]}")
 
     def _repeat(self, procedure: _Procedure, step: _Step, start: Callable[[], object]) -> bool:
-        """Try the step until a majority lists it.  Returns False at its deadline."""
+        """Retries the step until a majority of the voters list its result. Returns False on timeout."""
         next_try, tries = 0.0, itertools.count()
         for _ in self._until_deadline():
             listing = self._listing(step)
@@ -286,7 +306,10 @@ class MemberChanges:
         return False
 
     def _try(self, procedure: _Procedure, step: _Step, via: str) -> bool:
-        """Returns whether the server has accepted the step."""
+        """Asks the server `via` to make the step's change once, and returns True if it accepted.
+
+        If the step removes the leader and the system does not allow that, it asks the leader to step down instead.
+        """
         change = step.change = replace(step.change, via=via)
         removes_leader = change.action == "remove" and change.host == via == self._monitor.leader()
         if removes_leader and not self._rules.removes_leader:
@@ -309,16 +332,17 @@ class MemberChanges:
                     f"{change.change} {change.host} has not been {_DONE[change.action]} yet: {step.error}"
                 )
             return False
-        step.is_accepted, step.error = (
-            True,
-            f"{via} accepted the change, but it does not appear on a majority of the servers",
-        )
+        step.is_accepted = True
+        step.error = f"{via} accepted the change, but it does not appear on a majority of the servers"
         if why := self._polls.problems.get(via):
             step.error += f" ({via} did not list its members: {printable(why)})"
         return True
 
-    def _via(self, step: _Step, number: int) -> str:
-        """The server to ask in the try with this number; empty if none is worth asking yet."""
+    def _via(self, step: _Step, number: int) -> str | None:
+        """Returns the server to ask in attempt `number`: the leader or, if none is elected, each voter in turn.
+
+        Returns None if no server is worth asking yet.
+        """
         voters = [host for host in self._members().voters if self._monitor.processes.all_running([host])]
         voters = [host for host in voters if not self._monitor.processes.is_paused(host)]
         if (leader := self._monitor.leader()) in voters:
@@ -326,15 +350,18 @@ class MemberChanges:
             return str(leader)
         # A server without a leader may hold the request until its deadline, long after the election.
         may_elect = time.monotonic() - step.led_at < ELECTIONS * self._timing.detect_s
-        return voters[number % len(voters)] if voters and not may_elect else ""
+        return voters[number % len(voters)] if voters and not may_elect else None
 
     def _listing(self, step: _Step) -> set[str]:
-        """The servers that list the step."""
+        """Returns the servers whose member lists already show the result of the step."""
         host, role = step.change.host, ROLE_AFTER[step.change.action]
         return {server for server, members in self._polls.lists().items() if role_in(members, host) == role}
 
     def _is_committed(self, step: _Step, listing: set[str]) -> bool:
-        """Whether these servers are a majority of the voters after the step.  A server that joins does not count."""
+        """Returns True if the step is decided, or the servers in `listing` are a majority of the voters.
+
+        The server that the step adds or removes does not count as a voter.
+        """
         voters = set(self._members().voters) - {step.change.host}
         voters -= {host for host in voters - listing if self._has_left(host, voters & listing)}
         with self._monitor.lock:
@@ -342,9 +369,9 @@ class MemberChanges:
         return is_decided or 2 * len(voters & listing) > len(voters)
 
     def _has_left(self, host: str, witnesses: set[str]) -> bool:
-        """Whether another removal has taken this voter away before it could list a step.
+        """Returns True if another removal took this voter away: it is silent, and none of `witnesses` lists it.
 
-        One that still answers does count: it may be part of a majority that knows of neither removal.
+        A voter that still answers has not left, because it may be part of a majority that knows of neither removal.
         """
         lists = self._polls.lists()
         is_silent = host in self._polls.problems or not self._monitor.processes.all_running([host])
@@ -352,7 +379,7 @@ class MemberChanges:
         return is_silent and is_unlisted and self._monitor.members.may_be_removed(host)
 
     def _until_deadline(self) -> Iterator[None]:
-        """Yields at once, and then every POLL_S until a step's deadline."""
+        """Yields at once, and then every POLL_S seconds until a step's deadline passes or the run is canceled."""
         left_s = self._boot_s + self._rules.settle_s + ELECTIONS * self._timing.detect_s
         while left_s > 0 and not self.cancelled.is_set():
             began = time.monotonic()
@@ -363,14 +390,17 @@ class MemberChanges:
     # ---- what is known -----------------------------------------------------------------------------------------------
 
     def _members(self) -> Members:
-        """The members after the changes that are decided, or were `ok`."""
+        """Returns the membership after all changes that are decided, or whose step ended `ok`."""
         with self._monitor.lock:
             roles, undecided = dict(self._monitor.members.membership.roles), self._monitor.members.membership.undecided
         roles |= {change.host: ROLE_AFTER[change.action] for change in undecided if change.change in self._confirmed}
         return Membership(roles).members
 
     def _members_before(self, procedure: _Procedure) -> Members:
-        """Without those that earlier procedures are removing: a request that lists all members would add them again."""
+        """Returns the current members, without the hosts that earlier procedures are still removing.
+
+        Otherwise a request that lists all members would add those hosts again.
+        """
         with self._monitor.lock:
             gone = list(self._leaving.values())[: list(self._leaving).index(procedure.fault)]
         members = self._members()
@@ -379,13 +409,16 @@ class MemberChanges:
 
     @functools.cached_property
     def _rules(self) -> Reconfiguration:
+        """The system's rules for membership changes, such as whether a new server starts before it is added."""
         return self._interface(self._first_host)
 
     def _interface(self, host: str) -> Reconfiguration:
+        """Returns the system's interface for listing and changing members on this host."""
         interface = self._system.server(host).membership
         assert interface is not None  # or the schedule would have been refused
         return interface
 
     def _list(self, host: str) -> Members:
+        """Asks the server on `host` for its member list. May raise any exception from the system's plug-in."""
         with self._deployment.access(host, LIST_S) as server:
             return self._interface(host).members(server)

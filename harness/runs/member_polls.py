@@ -1,14 +1,12 @@
-"""Reads the members back from every server, so that the history can show when a change is decided.
+"""Polls every server for its member list, so that the history shows when a membership change is decided.
 
-The rules:
-
-1.  While a change is undecided, each running server that is or may be a member is polled every PERIOD_S.
-2.  After the first change, a member is also polled until it has listed the decided members since it last started.  The
-    checker dates starts by the hosts' clocks, so it may wait for a server that the controller took to be down.
-    After that it is polled every RECHECK_S, since a system may lose a change, or drop a member by itself.
-3.  A list becomes an op `members` if it differs from that server's last one, or is its first since the latest step's
-    `invoke` or its own start.  An answer that was under way at such a moment is dropped.
-4.  A server that does not answer lists nothing.
+1.  While a change is undecided, each running server that may be a member is polled every PERIOD_S.
+2.  After the first change, a member is also polled until it has listed the decided members since its last start. The
+    checker dates starts by the hosts' clocks, so it may wait for a server that the controller considered down. After
+    that, the member is polled every RECHECK_S, because a system may lose a change or drop a member by itself.
+3.  A list is recorded as a `members` op if it differs from the server's previous list, or is the first since the latest
+    step's `invoke` or the server's start. An answer that was in flight at such a moment is dropped.
+4.  Nothing is recorded for a server that does not answer.
 """
 
 from __future__ import annotations
@@ -30,26 +28,26 @@ LOG = logging.getLogger(__name__)
 PERIOD_S = 0.25
 """Seconds between an answer and the next request to the same server."""
 SLOW_PERIOD_S = 1.0
-"""After a slower answer, the pause is as long as that took, up to this many seconds: commands cost CPU time."""
+"""After a slow answer, the pause is as long as the answer took, up to this many seconds, to save CPU time."""
 RECHECK_S = 5.0
 """Seconds between two requests to a server that has listed the decided members."""
 JOIN_S = 8.0
-"""Maximum seconds to wait at the end for the requests that are under way."""
+"""Maximum seconds to wait at shutdown for requests that are in flight."""
 
 
 class _Round(NamedTuple):
-    """A list is current while neither of these counts changes."""
+    """The number of membership steps and of a server's stops so far. A list is outdated once either changes."""
 
     steps: int
     stops: int
 
 
 class MemberPolls:
-    """Polls each server from a thread of its own, from the first `on_invoke` until `stop`.
+    """Polls each server for its member list in a separate thread, from the first `on_invoke` until `stop`.
 
     Args:
         hosts: All hosts of the run, in order.
-        query: Returns what the server on a host lists, or raises.
+        query: Returns the member list of the server on a host, or raises.
     """
 
     def __init__(self, hosts: Iterable[str], query: Callable[[str], Members], monitor: ClusterMonitor) -> None:
@@ -58,7 +56,7 @@ class MemberPolls:
         self._monitor = monitor
         self._lock = threading.Lock()
         self.problems: dict[str, str] = {}
-        """By host, why its last poll got no list."""
+        """For each host whose last poll failed, the error."""
         self._steps = 0
         self._last: dict[str, tuple[_Round, Members]] = {}
         self._stopped = threading.Event()
@@ -68,35 +66,39 @@ class MemberPolls:
         ]
 
     def on_invoke(self, record: Callable[[], object]) -> None:
-        """Call `record`, which records the `invoke` of a step, and forget every list."""
+        """Calls `record` to record a step's `invoke`, and discards all known lists. The first call starts polling."""
         with self._lock:
             record()
             self._steps += 1
-            for thread in self._threads if self._steps == 1 else ():
-                thread.start()
+            if self._steps == 1:
+                for thread in self._threads:
+                    thread.start()
 
     def lists(self) -> dict[str, Members]:
-        """By host, what its server has listed last, if that was since the latest `invoke` and its own start."""
+        """Returns each server's latest member list, if it is newer than the last step and the server's start."""
         with self._lock:
             return {host: members for host, (round_, members) in self._last.items() if round_ == self._round(host)}
 
     def stop(self) -> None:
-        """Stop polling."""
+        """Stops polling, and waits up to JOIN_S seconds for requests in flight."""
         self._stopped.set()
         until = time.monotonic() + JOIN_S
         for thread in filter(threading.Thread.is_alive, self._threads):
             thread.join(max(0.0, until - time.monotonic()))
 
     def _round(self, host: str) -> _Round:
+        """Returns the current counts of membership steps and of this server's stops, to detect outdated lists."""
         return _Round(self._steps, self._monitor.processes.stops[host])
 
     def _is_due(self, host: str, idle_s: float) -> bool:
+        """Returns True if the server should be polled now. `idle_s` is the time since its last poll."""
         listed, membership = self.lists().get(host), self._monitor.members.membership
         with self._monitor.lock:
             may_be_member = self._monitor.processes.all_running([host]) and membership.possible_roles(host) != {NONE}
             return may_be_member and (membership.has_undecided or listed != membership.members or idle_s >= RECHECK_S)
 
     def _watch(self, host: str) -> None:
+        """Polls one server whenever that is due, until `stop`. Errors are stored in `problems`."""
         took_s = polled = 0.0
         while not self._stopped.wait(max(PERIOD_S, min(took_s, SLOW_PERIOD_S))):
             began = time.monotonic()
@@ -111,6 +113,7 @@ class MemberPolls:
             took_s = time.monotonic() - began
 
     def _poll(self, host: str) -> None:
+        """Asks the server for its member list once, and records the list as a `members` op if it is new."""
         round_ = self._round(host)
         members = self._in_order(self._query(host))
         self.problems.pop(host, None)
@@ -120,7 +123,7 @@ class MemberPolls:
                 self._last[host] = round_, members
 
     def _in_order(self, members: Members) -> Members:
-        """Raises ValueError for a list that the checker would refuse."""
+        """Returns the members sorted in host order. Raises ValueError for a list that the checker would reject."""
         listed = [*members.voters, *members.learners]
         if not members.voters or len(set(listed).intersection(self._hosts)) < len(listed):
             raise ValueError(

@@ -1,15 +1,13 @@
-"""From options to a plan: one implementation for `onethrone run`, `onethrone.run`, `Cluster` and the pytest marker.
+"""Turns options into a plan, in the same way for `onethrone run`, `onethrone.run`, `Cluster` and the pytest marker.
 
     with ExitStack() as resources:
         plan, notices = plan_of({"system": "etcd", "seed": 7}, resources)
         execute(plan, ...)
 
-The rules:
-
-1.  Options (`harness.plan.options`) override a plan: the one that is given, or else that of the schedule's run.
+1.  Options (`harness.plan.options`) override a base plan: the one that is given, or else that of the schedule's run.
     Limits can only be tightened.
-2.  Trust and consent are the same for every caller, and nobody is prompted.
-3.  Errors and notices hold options as fields (`harness.Option`).  Each caller spells them in its own way.
+2.  Trust and consent work the same for every caller, and nobody is prompted.
+3.  Errors and notices refer to options as objects (`harness.Option`), so each caller can show them in its own syntax.
 """
 
 from __future__ import annotations
@@ -27,9 +25,7 @@ import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError
-from onethrone.harness.common import files, provenance
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.common.progress import current as current_progress
+from onethrone.harness.filesystem import files, provenance
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.provision.registry import is_lab
@@ -38,7 +34,7 @@ from onethrone.harness.plan import (
     checks,
     custom,
     guessed_release,
-    originals,
+    original_system,
     run_length,
     speedup,
     supplies,
@@ -49,7 +45,7 @@ from onethrone.harness.plan import (
 )
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load, read
-from onethrone.harness.plan.hosts import HostsPlan, on_hosts, spec_with_spares
+from onethrone.harness.plan.hosts import HostsPlan, spec_with_spares, with_host_spec
 from onethrone.harness.plan.options import OPTIONS, EnsemblePlan, Options, StrPath, TimePlan
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
@@ -58,6 +54,8 @@ from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import mixed, notation, registry
 from onethrone.harness.systems.lease.file import default_hosts
+from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.terminal.progress import current as current_progress
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.fault_types.backends import RELEASES
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
@@ -65,25 +63,26 @@ from onethrone.nemesis.generator import MIN_DURATION_S
 from onethrone.nemesis.limits import Limits
 
 LAB_SIZE = 3
-"""Number of hosts for a system without a lease, if neither the options nor a plan or a schedule say."""
+"""The default number of hosts for a system without a lease, if no option, plan or schedule sets it."""
 
 
 def plan_of(
     options: Options, resources: ExitStack, *, dry_run: bool = False, default_lab: bool = True
 ) -> tuple[plans.Plan, list[Text]]:
-    """The checked plan that the options stand for, and notices of what the user may not expect.
+    """Builds and validates the plan for these options. Returns it with notices about anything unexpected.
 
     Args:
-        resources: Holds the files of `candidate` and of a schedule that is data.  Keep it open until the run is over.
+        resources: Holds the temporary files for `candidate` and for an inline schedule. Keep it open until the run
+            ends.
         dry_run: Nothing will be run, so neither trust nor consent is needed.
-        default_lab: Make a lab if nothing says on which hosts.  Without this, only a lease has default hosts.
+        default_lab: Whether to use a lab if no hosts are specified. If False, only a lease has default hosts.
 
     Raises:
-        UsageError: The options are wrong, or lack trust or consent.
+        UsageError: The options are invalid, or trust or consent is missing.
     """
     system, notices = candidate_options.system_for(options, resources)
-    changes = _changes(options.get("settings") or ())
-    system = described(system, options, resources, dry_run=dry_run)
+    changes = _setting_assignments(options.get("settings") or ())
+    system = boot_compose_once(system, options, resources, dry_run=dry_run)
     source = _Source.of(options, system)
     hosts = source.hosts
     if not (hosts or source.plan_file):
@@ -99,37 +98,38 @@ def plan_of(
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = _checked(with_settings(_with_service_names(plan), changes), source.plan or "")
     if source.plan_file and plan.time.speedup != saved_speedup:
-        plan = _from_speed(saved_speedup, plan, options, resources)
+        plan = _rescale_to_speedup(saved_speedup, plan, options, resources)
     plan = _with_spares(plan, source.plan or "")
     unloaded: list[Text] = []
     if not dry_run:
         if "@" not in system and not any(change.startswith("version=") for change in changes):
-            plan, substitution = guessed_release.available(plan, source.plan_file)
+            plan, substitution = guessed_release.with_available_release(plan, source.plan_file)
             notices += substitution
         unloaded = list(_load_custom_code(plan, source.plan))
         plan = with_consent(plan, options)
         if source.plan_file and provenance.in_run(source.plan_file):
-            notices += originals.notices(plan)
+            notices += original_system.notices(plan)
     return plan, [*notices, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 
 
-def described(
+def boot_compose_once(
     system: str, options: Options, resources: ExitStack, progress: Progress | None = None, *, dry_run: bool = False
 ) -> str:
-    """A text for `--system`, with a complete system file in place of each Compose file (`first_boot`).
+    """Returns the `--system` value with each Compose file replaced by a complete, temporary system file.
 
-    The command's `options` are checked before anything boots.  Raises UsageError, and HarnessError if a first boot
-    cannot be made.
+    Unless the result is cached or this is a dry run, this boots the Compose file's services once in a lab
+    (`first_boot`). The command's `options` are validated before anything boots. Raises UsageError, and HarnessError if
+    the boot fails.
     """
     display = progress or current_progress()
 
-    def complete(one: notation.SystemSpec) -> str:
-        if not registry.is_compose(one.name):
-            return one.name
-        from onethrone.harness.runs import first_boot  # it loads paramiko, which a shell's completion cannot wait for
+    def complete(spec: notation.SystemSpec) -> str:
+        if not registry.is_compose(spec.name):
+            return spec.name
+        from onethrone.harness.runs import first_boot  # loads paramiko, which is too slow for shell completion
 
-        path = Path(registry.absolute(one.name, Path()))
-        settings = [*one.settings, *_changes(options.get("settings") or ())]
+        path = Path(registry.absolute(spec.name, Path()))
+        settings = [*spec.settings, *_setting_assignments(options.get("settings") or ())]
 
         def check_options(guessed: Path) -> first_boot.BootOptions:
             plan = _checked_before_boot(guessed, options)
@@ -143,20 +143,22 @@ def described(
 
 
 def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
-    """A provisional plan for a Compose file.  Raises UsageError for options that no first boot could make right.
+    """Returns a provisional plan for a Compose file. Raises UsageError for options that are wrong in any case.
 
-    The members and their timeouts are still a guess, so whatever depends on them is checked only after the boot.
+    The members and their timeouts are still a guess, so whatever depends on them is checked only after the first boot.
     """
     source = _Source.of(options, _text(options.get("system")))
-    if not options.get("trust") and (error := untrusted(options)):
+    if not options.get("trust") and (error := untrusted_error(options)):
         raise error
     folders.check_writable(results_of(options))
     plan = read(source.plan_file) if source.plan_file else plans.Plan()
-    lab = on_hosts(msgspec.structs.replace(plan.hosts, systems={}), provisioners.parse(default_hosts(str(guessed))))
+    lab = with_host_spec(
+        msgspec.structs.replace(plan.hosts, systems={}), provisioners.parse(default_hosts(str(guessed)))
+    )
     plan = plan.replace(system=str(guessed), system_settings=None, hosts=lab, ensemble=EnsemblePlan())
     has_schedule = options.get("schedule") is not None or bool(plan.nemesis.schedule)
     if has_schedule:
-        plan = plan.with_key("nemesis.faults", ())  # a plan's own kinds are only for drawing
+        plan = plan.with_key("nemesis.faults", ())  # the plan's fault types apply only to generated schedules
     plan = overridden(plan, cast(Options, {**options, "schedule": source.schedule}))
     unknown_yet = {"never": (), "latency_s": None, "jitter_s": None}
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, **unknown_yet))
@@ -165,7 +167,7 @@ def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
     possible_members = set(services.values())
     spec = provisioners.parse(source.hosts or lab.make)
     if not is_lab(spec) or len(spec.names) > len(possible_members):
-        checks.check(plan.replace(hosts=on_hosts(plan.hosts, spec)), "")
+        checks.check(plan.replace(hosts=with_host_spec(plan.hosts, spec)), "")
     list(_load_custom_code(plan, source.plan_file))
     if plan.nemesis.schedule:
         written_schedule.load(Path(plan.nemesis.schedule), possible_members, plan.seed, services)
@@ -175,7 +177,7 @@ def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
 
 
 def _check_schedule_can_be_generated(plan: plans.Plan, options: Options) -> None:
-    """Raise UsageError if no schedule could be drawn, however short the servers' timeouts are."""
+    """Raises UsageError if no schedule could be generated, however short the servers' timeouts turn out to be."""
     if options.get("repeat"):
         raise _nothing_to_repeat()
     if plan.time.limit_s and plan.time.limit_s < MIN_DURATION_S:
@@ -189,17 +191,22 @@ def _check_schedule_can_be_generated(plan: plans.Plan, options: Options) -> None
     for fault_type in (FAULT_TYPES[name] for name in plan.nemesis.faults):
         why = checks.why_fixed_members(plan, system) if fault_type.changes_members else ""
         if RELEASES in fault_type.backends:
-            why = mixed.why_no_upgrade(system, plans.host_names(plan)[0])
+            why = mixed.why_no_upgrade(system, plans.host_names(plan)[0]) or ""
         if why:
             raise UsageError(f"{fault_type.name}: {why}", remedy=Message("Remove it from ", Option("faults"), "."))
 
 
-def _time_limit_warning(plan: plans.Plan) -> str:
-    """A warning if the time limit is too short for the default timeouts of a system that the Compose file mentions."""
+def _time_limit_warning(plan: plans.Plan) -> str | None:
+    """Returns a warning if the time limit is too short for a system that the Compose file mentions, or else None.
+
+    The system's default timeouts are assumed, because the real ones are not known before the first boot.
+    """
     from onethrone.harness.runs.scheduling import run_schedule
     from onethrone.harness.systems.compose.system import mentioned_systems
 
-    for name in mentioned_systems(Path(plan.system)) if plan.time.limit_s and not plan.nemesis.schedule else ():
+    if not plan.time.limit_s or plan.nemesis.schedule:
+        return None
+    for name in mentioned_systems(Path(plan.system)):
         usual = plans.Plan(system=name, hosts=HostsPlan(make=f"lab:{LAB_SIZE}"), time=TimePlan(plan.time.limit_s))
         try:
             run_schedule.generate(usual, plans.system_of(usual), set(BACKENDS))
@@ -208,51 +215,55 @@ def _time_limit_warning(plan: plans.Plan) -> str:
                 f"warning: with the default timeouts of {name}, {error.message}. Your actual timeouts are not known "
                 "until the first boot"
             )
-    return ""
+    return None
 
 
 def _nothing_to_repeat() -> UsageError:
+    """Returns the error for using `repeat` without a schedule."""
     remedy = Message("Specify the run to repeat with ", Option("schedule"), ".")
     return UsageError("there is no schedule to repeat", where=Option("repeat"), remedy=remedy)
 
 
 def _with_compose_file(plan: plans.Plan, options: Options, resources: ExitStack, dry_run: bool) -> plans.Plan:
-    """A plan may name a Compose file, too, and then needs no hosts."""
+    """If the plan's system is a Compose file, returns the plan with a full system file and default hosts.
+
+    This may boot the file's services once. Any other plan is returned unchanged.
+    """
     if not registry.is_compose(plan.system):
         return plan
-    system = described(plan.system, options, resources, dry_run=dry_run)
+    system = boot_compose_once(plan.system, options, resources, dry_run=dry_run)
     plan = plan.replace(system=system, system_settings=registry.convert_settings(plan.system_settings, system))
     has_hosts = plan.hosts.make or plan.hosts.names or plan.hosts.simulated
     return plan if has_hosts else plan.with_key("hosts.make", default_hosts(system))
 
 
 def _with_service_names(plan: plans.Plan) -> plans.Plan:
-    """`never` may name a member of a Compose file by an alias, or by its position as earlier versions did."""
+    """Returns the plan with the Compose aliases and positional names in `never` replaced by host names."""
     hosts = plans.hosts_of_services(plan) if plan.nemesis.never else {}
     return plan.with_key("nemesis.never", tuple(dict.fromkeys(hosts.get(name, name) for name in plan.nemesis.never)))
 
 
 def overridden(plan: plans.Plan, options: Options) -> plans.Plan:
-    """The plan with the keys that the options replace, and with their limits on top of its own.  Raises UsageError."""
-    for keyword, value in _with_keys(options).items():
+    """Returns the plan with the options applied to its keys, and their limits added to its own. Raises UsageError."""
+    for keyword, value in _plan_overrides(options).items():
         plan = plan.with_key(OPTIONS[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
     return plan.limited(limits_of(options))
 
 
 def with_start_timeout(plan: plans.Plan, options: Options) -> plans.Plan:
-    """A saved plan, with the options' timeout for a boot if they have one."""
+    """Returns the plan with the start timeout from the options, if they set one."""
     return plan.with_key("time.start_timeout_s", options.get("start_timeout_s") or plan.time.start_timeout_s)
 
 
 def limits_of(options: Options) -> Limits:
-    """What the options let faults hit."""
+    """Returns the limits on faults that the options `max_down` and `never` set."""
     return Limits(options.get("max_down"), tuple(options.get("never") or ()))
 
 
 def within_limits(plan: plans.Plan, options: Options) -> plans.Plan:
-    """The plan of a written schedule, with the limits of the options.  Raises UsageError if it exceeds them."""
+    """Returns the plan with the options' limits applied. Raises UsageError if its schedule exceeds them."""
     from onethrone.harness.runs.scheduling import (
-        run_schedule,  # it loads paramiko, which a shell's completion cannot wait for
+        run_schedule,  # loads paramiko, which is too slow for shell completion
     )
 
     plan = checks.check(plan.limited(limits_of(options)), "")
@@ -261,17 +272,17 @@ def within_limits(plan: plans.Plan, options: Options) -> plans.Plan:
 
 
 def with_consent(plan: plans.Plan, options: Options) -> plans.Plan:
-    """The plan with faults allowed on its hosts.  Raises UsageError unless it or the options say that they are."""
+    """Returns the plan with the options' consent recorded. Raises UsageError if consent for a host is missing."""
     return plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
 
 
 def results_of(options: Options) -> Path:
-    """The folder that holds all runs."""
+    """Returns the folder in which runs are saved: the `results` option, or `results` by default."""
     return Path(options.get("results") or "results")
 
 
-def untrusted(options: Options) -> trust.Untrusted | None:
-    """Why a real run would be refused without --trust; None if it would not."""
+def untrusted_error(options: Options) -> trust.Untrusted | None:
+    """Returns the error that a real run would raise without --trust, or None if it needs no trust."""
     source = _Source.of(options, _text(options.get("system")))
     try:
         if file := source.plan_file:
@@ -284,7 +295,7 @@ def untrusted(options: Options) -> trust.Untrusted | None:
 
 
 class _Source(NamedTuple):
-    """The options that say which plan the others override."""
+    """The options that select the base plan, which the other options then override."""
 
     plan: Path | None
     schedule: Path | None
@@ -293,17 +304,19 @@ class _Source(NamedTuple):
 
     @classmethod
     def of(cls, options: Options, system: str) -> _Source:
+        """Extracts these options. If the schedule is a pack, this unpacks it."""
         given = options.get("schedule")
         schedule = run_path(Path(given)) if isinstance(given, str | PathLike) else None
         return cls(_path(options.get("plan")), schedule, _hosts(options), trust_of(options | {"system": system}))
 
     @property
     def plan_file(self) -> Path | None:
+        """The base plan's file: the given plan, or else the `plan.toml` next to the schedule, or None."""
         return self.plan or (self.schedule and _saved_plan(self.schedule, needed=False))
 
 
 def run_path(path: Path) -> Path:
-    """The path of a run, or of a file in one, with `latest` resolved and a pack unpacked.  Raises UsageError."""
+    """Returns the path of a run, or of a file in one, with `latest` resolved and a pack unpacked. Raises UsageError."""
     folders.refuse_campaign(path)
     if path.suffix == files.PACK_SUFFIX and path.is_file():
         from onethrone.harness.results import packed_run
@@ -313,26 +326,30 @@ def run_path(path: Path) -> Path:
 
 
 def _path(path: StrPath | None) -> Path | None:
+    """Converts an optional path to a Path, keeping None."""
     return None if path is None else Path(path)
 
 
 def _text(path: StrPath | None) -> str:
+    """Converts an optional path to a string, with "" for None."""
     return "" if path is None else os.fspath(path)
 
 
 def _hosts(options: Options) -> str:
+    """Returns the `hosts` option as a comma-separated string, or "" if it is not set."""
     names = options.get("hosts") or ""
     return names if isinstance(names, str) else ",".join(names)
 
 
-def _changes(settings: Mapping[str, Any] | Sequence[str]) -> list[str]:
-    """Settings as `--set` takes them."""
+def _setting_assignments(settings: Mapping[str, Any] | Sequence[str]) -> list[str]:
+    """Returns the settings as a list of `KEY=VALUE` strings, as `--set` takes them."""
     if not isinstance(settings, Mapping):
         return list(settings)
     return [f"{key}={_toml_value(value)}" for key, value in settings.items()]
 
 
 def _toml_value(value: object) -> str:
+    """Formats a Python value as an inline TOML value."""
     if isinstance(value, Mapping):
         return f"{{{', '.join(f'{_toml_value(key)} = {_toml_value(part)}' for key, part in value.items())}}}"
     if isinstance(value, list | tuple):
@@ -341,6 +358,7 @@ def _toml_value(value: object) -> str:
 
 
 def _lab_size(options: Options, source: _Source) -> int:
+    """Returns the number of hosts for a default lab: the schedule's number of servers, or else LAB_SIZE."""
     file, data = source.schedule and schedule_file(source.schedule), options.get("schedule")
     try:
         if file:
@@ -351,7 +369,7 @@ def _lab_size(options: Options, source: _Source) -> int:
 
 
 def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack) -> Path | None:
-    """The file of a schedule that is given as data; None if there is none."""
+    """Writes an inline `schedule` option to a temporary file, and returns the path. Returns None if there is none."""
     data = options.get("schedule")
     if data is None or isinstance(data, str | PathLike):
         return None
@@ -360,18 +378,18 @@ def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack
 
 
 def _for_one_run(plan: plans.Plan, options: Options, schedule: Path | None) -> plans.Plan:
-    """The plan with the options, and with what follows from having a schedule or none."""
+    """Returns the plan with the options and `schedule` applied, and a random seed if neither file was given."""
     if options.get("plan") is None and schedule is None:
         plan = plan.replace(seed=random.SystemRandom().randint(0, SEED_MAX))
     if schedule or plan.nemesis.schedule:
-        plan = plan.with_key("nemesis.faults", ())  # a plan's own kinds are only for drawing
+        plan = plan.with_key("nemesis.faults", ())  # the plan's fault types apply only to generated schedules
     elif options.get("repeat"):
         raise _nothing_to_repeat()
     return overridden(plan, options | {"schedule": schedule} if schedule else options)
 
 
-def _from_speed(saved_speedup: float, plan: plans.Plan, options: Options, resources: ExitStack) -> plans.Plan:
-    """The plan, with the schedule and the time limit that came with it adapted from its earlier speedup."""
+def _rescale_to_speedup(saved_speedup: float, plan: plans.Plan, options: Options, resources: ExitStack) -> plans.Plan:
+    """Returns the plan with its saved time limit and schedule rescaled from `saved_speedup` to its new speedup."""
     saved = plan.with_key(speedup.KEY, saved_speedup)
     if options.get("time_limit_s") is None:
         plan = speedup.at_speed(saved, plan.time.speedup)
@@ -384,8 +402,11 @@ def _from_speed(saved_speedup: float, plan: plans.Plan, options: Options, resour
     return plan.with_key("nemesis.schedule", str(file))
 
 
-def _with_keys(options: Options) -> dict[str, Any]:
-    """The options that replace a key of the plan.  None means "not given", except for `workload`: no clients."""
+def _plan_overrides(options: Options) -> dict[str, Any]:
+    """Returns the given options that override a key of the plan.
+
+    None means "not given", except for `workload`, where it means no clients.
+    """
     return {
         keyword: value
         for keyword, value in options.items()
@@ -394,16 +415,28 @@ def _with_keys(options: Options) -> dict[str, Any]:
 
 
 def _as_in_plan(value: object) -> object:
-    return tuple(value) if isinstance(value, list) else os.fspath(value) if isinstance(value, PathLike) else value
+    """Converts an option's value to the type that plans store: a tuple for a list, and a string for a path."""
+    if isinstance(value, list):
+        return tuple(value)
+    return os.fspath(value) if isinstance(value, PathLike) else value
+
+
+def _fault_types(fault_types: str | Iterable[str]) -> tuple[str, ...]:
+    """Returns the fault types in a comma-separated string or a list, without surrounding spaces."""
+    if isinstance(fault_types, str):
+        fault_types = fault_types.split(",")
+    return tuple(fault_type.strip() for fault_type in fault_types)
 
 
 def _ssh_config(path: StrPath) -> str:
+    """Returns the real path of an OpenSSH config file. Raises UsageError if it is not a file."""
     if not os.path.isfile(path):
         raise UsageError(Message(Option("ssh_config"), f" {path}: no such file (or it is a folder)"))
     return os.path.realpath(path)
 
 
 def _name(name: str) -> str:
+    """Returns the run name unchanged. Raises UsageError if it is not a valid folder name."""
     folders.check_name(name)
     return name
 
@@ -412,18 +445,19 @@ _AS_IN_PLAN: dict[str, Callable[[Any], object]] = {
     "name": _name,
     "ssh_config": _ssh_config,
     "schedule": lambda path: str(schedule_file(Path(path)).resolve()),
-    "faults": lambda fault_types: tuple(
-        fault_type.strip() for fault_type in (fault_types.split(",") if isinstance(fault_types, str) else fault_types)
-    ),
+    "faults": _fault_types,
     "bug": lambda bug: "" if bug == "none" else bug,
     "guarantees": lambda guarantees: custom.guarantee_references(guarantees) or None,
     "workload": custom.workload_reference,
 }
-"""By keyword, how a value becomes that of the plan, for those that are not stored as they are."""
+"""For each option that needs special treatment, the function that converts its value for the plan."""
 
 
 def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text]:
-    """Refuses a workload that cannot be loaded, and likewise a promise, unless it only comes from an earlier run."""
+    """Imports the plan's custom workload and guarantees, and raises UsageError if one cannot be loaded.
+
+    If a guarantee that cannot be loaded does not come from the user's own plan file, it yields a notice instead.
+    """
     try:
         if plan.workload.custom_client:
             custom.load(plan.workload.custom_client, "workload")
@@ -448,9 +482,9 @@ def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text
 
 
 def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[Text]:
-    """What the user may not expect of this run."""
+    """Yields notices about what may surprise the user: a planted bug, an ignored time limit, a weak schedule."""
     from onethrone.harness.runs.scheduling import (
-        run_schedule,  # it loads paramiko, which a shell's completion cannot wait for
+        run_schedule,  # loads paramiko, which is too slow for shell completion
     )
 
     if plan.ensemble.bug:
@@ -464,16 +498,13 @@ def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[Text]:
 
 
 def trust_of(options: Options) -> trust.Trust:
-    """What the options say about a foreign plan: whether it is trusted, and which of its keys they replace."""
+    """Returns whether the options trust an untrusted plan, and which of its keys they override anyway."""
     hosts, system = _hosts(options), _text(options.get("system"))
-    replaced = [OPTIONS[keyword].flag.key for keyword in _with_keys(options)]
+    replaced = [OPTIONS[keyword].flag.key for keyword in _plan_overrides(options)]
     if hosts:
-        replaced += [
-            "hosts.ssh_config",
-            "hosts.make",
-            "hosts.names",
-            *(["hosts.power_command"] if provisioners.parse(hosts).provisioned else []),
-        ]
+        replaced += ["hosts.ssh_config", "hosts.make", "hosts.names"]
+        if provisioners.parse(hosts).provisioned:
+            replaced.append("hosts.power_command")
     if system and system_option.ensembles(system)[0].default:
         replaced += ["system", "hosts.systems"]
     return trust.Trust(bool(options.get("trust")), tuple(replaced))
@@ -486,7 +517,10 @@ def source_plan(
     trusted: trust.Trust = trust.NO_TRUST,
     supplied: Supplies = NO_SUPPLIES,
 ) -> tuple[plans.Plan, list[Text]]:
-    """The plan that the options change: the one that is given, or that of the schedule's run, and notices."""
+    """Loads the base plan from `plan_path` or the schedule's run, and moves it to `hosts` if those are given.
+
+    Returns the plan, which is a default one if there is no file, and notices for the user. Raises UsageError.
+    """
     if not (plan_path or schedule or hosts):
         raise UsageError(
             "no hosts were specified",
@@ -519,7 +553,7 @@ def source_plan(
     plan, left_out = _on_other_hosts(plan, provisioners.parse(hosts))
     if saved_plan is not None:
         if (saved_plan.parent / "simulated.json").exists():
-            plan = plan.replace(name="")  # of the folder of simulated runs
+            plan = plan.replace(name="")  # the old name is that of the folder for simulated runs
         notices.append(f"using the plan {saved_plan} with the hosts {hosts}")
     if left_out:
         count = plural(len(plans.host_names(plan)), "host")
@@ -528,7 +562,7 @@ def source_plan(
 
 
 def _checked(plan: plans.Plan, where: Path | str) -> plans.Plan:
-    """The plan with a name and its default time limit.  Raises UsageError with everything that is wrong with it."""
+    """Validates the plan, and returns it with its default name and time limit filled in. Raises UsageError."""
     system = plans.system_of(checks.check(plan, where))
     # The timeouts of attached servers are not known yet.  And a limit of hours must not look like the user's choice.
     if not (plan.attach.enabled or run_length.is_too_slow(plan, system)):
@@ -537,8 +571,9 @@ def _checked(plan: plans.Plan, where: Path | str) -> plans.Plan:
 
 
 def _with_spares(plan: plans.Plan, where: Path | str) -> plans.Plan:
+    """Returns the plan with the spare hosts that its faults need, validated again if it changed."""
     from onethrone.harness.runs.scheduling import (
-        run_schedule,  # it loads paramiko, which a shell's completion cannot wait for
+        run_schedule,  # loads paramiko, which is too slow for shell completion
     )
 
     larger = run_schedule.with_spares(plan)
@@ -546,12 +581,12 @@ def _with_spares(plan: plans.Plan, where: Path | str) -> plans.Plan:
 
 
 def schedule_file(path: Path) -> Path:
-    """The file that `--schedule` means.  Raises UsageError."""
+    """Returns the schedule file that a `--schedule` argument refers to. Raises UsageError."""
     return written_schedule.file_of(path, Option("schedule"))
 
 
 def _saved_plan(schedule: Path, needed: bool) -> Path | None:
-    """The plan of the run whose schedule it is."""
+    """Returns the `plan.toml` next to a schedule. If there is none, raises UsageError if `needed`, or returns None."""
     saved_plan = schedule_file(schedule).parent / "plan.toml"
     if saved_plan.is_file():
         return saved_plan
@@ -567,9 +602,13 @@ def _saved_plan(schedule: Path, needed: bool) -> Path | None:
 
 
 def _on_other_hosts(plan: plans.Plan, spec: HostSpec) -> tuple[plans.Plan, str]:
-    """The plan on other hosts: the first takes the place of the first, and so on; and which hosts are left over."""
+    """Returns the plan moved to other hosts, which replace its own by position, and a phrase for a notice.
+
+    The phrase, such as "n4, n5 are", lists the hosts with special settings that got no replacement. It is "" if none
+    did.
+    """
     try:
-        new_spec = spec_with_spares(on_hosts(plan.hosts, spec))
+        new_spec = spec_with_spares(with_host_spec(plan.hosts, spec))
         new_names = dict(zip(plans.all_hosts(plan), new_spec.names, strict=False))
         dropped = [name for name in plans.all_hosts(plan) if name not in new_names]
     except UsageError:  # it names no hosts
@@ -588,7 +627,7 @@ def _on_other_hosts(plan: plans.Plan, spec: HostSpec) -> tuple[plans.Plan, str]:
     of_hosts = plan.hosts.systems
     named = [*old.observers, *(name for group in old.groups for name in group), *old.weights, *of_hosts]
     left_out = [name for name in dropped if name in named]
-    subject = f"{', '.join(left_out)} {'is' if len(left_out) == 1 else 'are'}" if left_out else ""
+    phrase = f"{', '.join(left_out)} {'is' if len(left_out) == 1 else 'are'}" if left_out else ""
     of_hosts = {new_names.get(name, name): system for name, system in of_hosts.items() if name not in dropped}
-    hosts = msgspec.structs.replace(on_hosts(plan.hosts, spec), systems=of_hosts)
-    return plan.replace(hosts=hosts, ensemble=ensemble), subject
+    hosts = msgspec.structs.replace(with_host_spec(plan.hosts, spec), systems=of_hosts)
+    return plan.replace(hosts=hosts, ensemble=ensemble), phrase

@@ -1,13 +1,11 @@
-"""Puts a system's programs on the hosts of a run, and checks them there, before anything starts.
+"""Installs a system's programs on the hosts of a run, and checks them there, before anything starts.
 
     with installed(cluster.remotes, cluster.privilege, system, "/var/lib/onethrone", progress) as programs:
         programs["n1"].environment                # PATH and PYTHONPATH for everything that the system runs on n1
         provenance(programs)                      # what the history records: versions and hashes
 
-The rules:
-
-1.  Each host gets the build for its own architecture and Python.  It is sent only if the host does not have it yet.
-2.  Programs are checked as the user that runs them.  One error names the problems of all hosts.
+1.  Each host gets the build for its own architecture and Python. It is sent only if the host does not have it yet.
+2.  Programs are checked as the user that runs them. One error lists the problems of all hosts.
 3.  The history records the origin and the hash of every fetched program, never the program itself.
 4.  The plan records the digest of every image from a registry, so a rerun gets the same one even if its tag has moved.
 """
@@ -26,19 +24,19 @@ from typing import Annotated
 import msgspec
 
 from onethrone.harness import DeadlinePassed, UsageError
-from onethrone.harness.common import signals
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.common.user_dirs import PROGRAM_LINKS
+from onethrone.harness.filesystem.user_dirs import PROGRAM_LINKS
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.harness.process import signals
 from onethrone.harness.results import run_op
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.container_on_host import NOT_STARTED
 from onethrone.harness.systems.interface import Program, ServerSpec, System
 from onethrone.harness.systems.oldest_releases import OldestRelease, version_in
 from onethrone.harness.systems.packages import program_cache
-from onethrone.harness.systems.packages.program_cache import Tree, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import ProgramTree, UnavailableProgram
 from onethrone.harness.systems.programs import SOURCES, fetched
+from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.formatting import join_names
 
 HIDDEN = "The hosts cannot see your local files: lab hosts hide /tmp, /var/tmp, /home and /root."
@@ -88,40 +86,41 @@ class ProgramRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     sha256: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{64}\Z")]
     hosts: tuple[str, ...] = ()
     original_sha256: str = ""
-    """In a rerun, the hash that the same version had in the original run, if that was another one."""
+    """In a rerun, the hash that the same version had in the original run, if it was different."""
 
     @property
     def is_local(self) -> bool:
-        """Whether another machine cannot fetch it."""
+        """Whether the program exists only on this machine: an upload, or an image that is not from a registry."""
         return self.source == "upload" or (self.source == "image" and not self.version)
 
 
 @dataclass
 class HostPrograms:
-    """The programs of one host."""
+    """The programs that one host needs, and the fetched files (`trees`) that provide them."""
 
     store: ProgramStore
     programs: Sequence[Program]
-    trees: dict[Program, Tree] = field(default_factory=dict)
+    trees: dict[Program, ProgramTree] = field(default_factory=dict)
     environment: dict[str, str] = field(default_factory=dict)
-    """The variables with which commands find the programs."""
+    """The environment variables with which commands find the programs."""
 
     @property
     def tree_names(self) -> list[str]:
+        """The names of the fetched programs' folders in the host's program store."""
         return [tree.name for tree in self.trees.values()]
 
     def link_into(self, run_folder: str) -> None:
-        """Create `programs/NAME` in the run's folder.  A host that has rebooted needs this again.  Raises HostError."""
+        """Creates the `programs/NAME` links in the run's folder. Repeat this after a reboot. Raises HostError."""
         if self.trees:
             self.store.link(self.tree_names, self.links(run_folder))
 
     def links(self, run_folder: str) -> dict[str, str]:
-        """The target of each `programs/NAME` in the run's folder, by its path."""
+        """Maps the path of each `programs/NAME` link in the run's folder to its target."""
         return {f"{run_folder}/programs/{program.name}": _root(program, tree) for program, tree in self.trees.items()}
 
 
 def require_files(system: System, hosts: Iterable[str]) -> None:
-    """Fetch or build the servers' files, so that a missing one is refused before a run begins.  Raises UsageError."""
+    """Fetches or builds the servers' files, so that a missing one is reported early. Raises UsageError."""
     for host in hosts:
         system.server(host).read_files()
 
@@ -135,10 +134,10 @@ def installed(
     progress: Progress,
     pins: Sequence[str] = (),
 ) -> Iterator[dict[str, HostPrograms]]:
-    """The system's programs by host, ready to run for as long as the block lasts.
+    """Fetches, uploads and checks the system's programs, and yields them by host for the duration of the block.
 
-    `directory` holds the folders of runs on each host, and `pins` are the plan's `images`.
-    Raises UnavailableProgram and HostError.
+    `directory` holds the run folders on each host, and `pins` are the image digests in the plan's `images`. Raises
+    UnavailableProgram and HostError.
     """
     require_files(system, remotes)
     hosts = {
@@ -159,7 +158,7 @@ def installed(
 def environment_with(
     remote: Remote, privilege: str, programs: Sequence[Program], directory: str
 ) -> Iterator[dict[str, str]]:
-    """Like `installed`, for a few programs on one host.  Yields the variables that lead to them."""
+    """Like `installed`, but for a few programs on one host. Yields the environment variables that find them."""
     hosts = {remote.name: HostPrograms(ProgramStore(remote, privilege, directory), programs)}
     with contextlib.ExitStack() as stack:
         if any(program.is_fetched for program in programs):
@@ -170,12 +169,17 @@ def environment_with(
 
 
 def _needed(server: ServerSpec) -> Sequence[Program]:
-    return [*server.needed_programs, *([tools.for_hosts("crun")] if server.container else [])]
+    """Returns the programs that a server needs on its host, including the runtime `crun` for a container."""
+    programs = list(server.needed_programs)
+    if server.container:
+        programs.append(tools.for_hosts("crun"))
+    return programs
 
 
 def _fetch(hosts: Sequence[HostPrograms], pins: Sequence[str], stack: contextlib.ExitStack) -> None:
+    """Fetches each host's programs for its platform into the local cache, and stores them in its `trees`."""
     platforms = signals.thread_map(lambda host: host.store.platform(), hosts, CONNECTING_AT_ONCE)
-    trees: dict[tuple[Program | str, program_cache.Platform], Tree] = {}
+    trees: dict[tuple[Program | str, program_cache.Platform], ProgramTree] = {}
     for host, platform in zip(hosts, platforms, strict=True):
         for program in (program for program in host.programs if program.is_fetched):
             key = (program.image or program, platform)  # one image for all its names, even if its tag moves now
@@ -185,7 +189,9 @@ def _fetch(hosts: Sequence[HostPrograms], pins: Sequence[str], stack: contextlib
 
 
 def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
-    def missing(host: HostPrograms) -> list[Tree]:
+    """Uploads the fetched programs that each host does not have yet, showing progress, and links them there."""
+
+    def missing(host: HostPrograms) -> list[ProgramTree]:
         trees = {tree.name: tree for tree in host.trees.values()}
         absent = host.store.missing(list(trees))
         return [tree for name, tree in trees.items() if name in absent]
@@ -214,13 +220,13 @@ def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
     signals.thread_map(lambda host: host.store.link(host.tree_names, {}), hosts.values(), CONNECTING_AT_ONCE)
 
 
-def _root(program: Program, tree: Tree) -> str:
-    """Where a host has the uploaded file or folder, or else the package's files."""
+def _root(program: Program, tree: ProgramTree) -> str:
+    """Returns the path on a host of a program's uploaded file or folder, or else of its package's files."""
     return f"{PROGRAM_LINKS}/{tree.name}" + (f"/{program.name}" if program.upload else "")
 
 
-def _search_paths(trees: Mapping[Program, Tree]) -> dict[str, list[str]]:
-    """The folders to put before the host's own, by variable."""
+def _search_paths(trees: Mapping[Program, ProgramTree]) -> dict[str, list[str]]:
+    """Returns the folders to prepend to PATH and PYTHONPATH on a host, so that these programs are found."""
     commands, modules = [], []
     for program, tree in trees.items():
         top, root = f"{PROGRAM_LINKS}/{tree.name}", _root(program, tree)
@@ -239,6 +245,8 @@ def _search_paths(trees: Mapping[Program, Tree]) -> dict[str, list[str]]:
 
 
 def _check(hosts: Mapping[str, HostPrograms]) -> None:
+    """Checks that each host can run its programs, and sets its `environment`. Raises UnavailableProgram."""
+
     def problems_on(host: HostPrograms) -> list[tuple[str, str]]:
         problems = []
         for user, group in itertools.groupby(host.programs, lambda program: program.user):
@@ -262,7 +270,7 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
 
 
 def _check_versions(remotes: Mapping[str, Remote], hosts: Mapping[str, HostPrograms], system: System) -> None:
-    """Raises UsageError if a program that is installed or uploaded says that it is older than the system supports."""
+    """Raises UsageError if an installed or uploaded program reports a version older than the system supports."""
     checks = [(host, oldest) for host in hosts for oldest in system.server(host).version_checks]
 
     def output_of(check: tuple[str, OldestRelease]) -> str:
@@ -279,6 +287,7 @@ def _check_versions(remotes: Mapping[str, Remote], hosts: Mapping[str, HostProgr
 
 
 def _check_containers(hosts: Mapping[str, HostPrograms]) -> None:
+    """Raises UsageError if any of these hosts cannot start containers."""
     reasons = signals.thread_map(lambda host: host.store.why_no_containers(), hosts.values(), CONNECTING_AT_ONCE)
     if unable := {name: why for name, why in zip(hosts, reasons, strict=True) if why}:
         raise UsageError(
@@ -289,7 +298,7 @@ def _check_containers(hosts: Mapping[str, HostPrograms]) -> None:
 
 
 def _is_label(program: Program) -> bool:
-    """Whether its name is that of an upload or of its package, and so need not be a command or a module."""
+    """Returns True if the program's name only labels an upload or a package, so it need not be a command or module."""
     return bool(program.upload) or program.name.lower() in (
         program.conda.lower(),
         program.pypi.partition("[")[0].lower(),
@@ -297,15 +306,15 @@ def _is_label(program: Program) -> bool:
 
 
 def _problem_and_remedy(program: Program, code: str, detail: str) -> tuple[str, str]:
+    """Returns the message and the advice for a program that failed its check. `code` is a key of `_PROBLEMS`."""
     name, package = program.name, program.conda or program.pypi
     problem = _PROBLEMS[code].format(name=name, user=program.user, detail=detail)
     if code == "platform":
         return problem, f"Build {name} for the hosts."
+    if code == "import":
+        return problem, "Add the missing dependency to [programs]."
     if code not in ("missing", "denied"):
-        return (
-            problem,
-            "Add the missing dependency to [programs]." if code == "import" else "Create the user, or change `user`.",
-        )
+        return problem, "Create the user, or change `user`."
     if package:
         return (
             f"the package {package} does not provide {name}",
@@ -326,7 +335,7 @@ def _problem_and_remedy(program: Program, code: str, detail: str) -> tuple[str, 
 
 
 def provenance(hosts: Mapping[str, HostPrograms]) -> list[ProgramRecord]:
-    """Every fetched program, with the hosts that have it."""
+    """Returns a record for the history of every fetched program: its origin, version, hash and hosts."""
     hosts_of: dict[ProgramRecord, list[str]] = {}
     for name, host in hosts.items():
         for program, tree in host.trees.items():
@@ -337,21 +346,21 @@ def provenance(hosts: Mapping[str, HostPrograms]) -> list[ProgramRecord]:
 
 
 def pins(hosts: Mapping[str, HostPrograms]) -> tuple[str, ...]:
-    """The plan's `images`: each tag that a registry has resolved, with its digest."""
+    """Returns `TAG@DIGEST` for each image tag that a registry resolved, for the plan's `images`."""
     images = {(program.image, tree.version) for host in hosts.values() for program, tree in host.trees.items()}
     return tuple(sorted(f"{image}@{digest}" for image, digest in images if image and digest and "@" not in image))
 
 
 def recorded(run: Path) -> list[ProgramRecord]:
-    """The programs in a run's history; none if the folder has no readable history."""
+    """Returns the programs that a run's history lists, or [] if the folder has no readable history."""
     try:
         return msgspec.convert(run_op.fields_of(run).get("programs"), list[ProgramRecord])
     except msgspec.ValidationError:
         return []
 
 
-def compared(records: Sequence[ProgramRecord], original_run: Path) -> list[ProgramRecord]:
-    """Set `original_sha256` in each record whose version had another hash in that run, if the folder is a run."""
+def with_original_hashes(records: Sequence[ProgramRecord], original_run: Path) -> list[ProgramRecord]:
+    """Returns the records with `original_sha256` set wherever the same version had another hash in `original_run`."""
     originals = recorded(original_run)
 
     def release(record: ProgramRecord) -> tuple[str, str]:
@@ -365,7 +374,7 @@ def compared(records: Sequence[ProgramRecord], original_run: Path) -> list[Progr
 
 
 def describe(program: Program) -> str:
-    """What a run does about a program, for a dry run."""
+    """Returns a phrase for a dry run about how a host gets the program, such as "must already have java"."""
     if program.upload:
         return f"receives {program.name}, uploaded from {program.upload}"
     if program.image:

@@ -1,11 +1,9 @@
-"""Taking turns on hosts that exist already, so that tests in several processes never run two clusters on one host.
+"""Locks existing hosts, so that tests in several processes never run two clusters on the same host.
 
-The rules:
-
-1.  A host is its name and its OpenSSH config.  Each has a lock file in the user's state folder.
-2.  The process that runs the cluster holds the locks.  The kernel releases them, however that process ends.
-3.  Locks are taken in the order of the hosts' names, so two clusters on overlapping hosts cannot wait for each other.
-4.  A test's process does not wait for itself.  Its pid is in the lock file, and its second cluster is refused.
+1.  A host is identified by its name and its OpenSSH config. Each host has a lock file in the user's state folder.
+2.  The process that runs the cluster holds the locks. The kernel releases them however that process ends.
+3.  Locks are taken in the order of the hosts' names, so two clusters on overlapping hosts cannot deadlock.
+4.  A test's process never waits for itself. Its PID is in the lock file, so its second cluster is refused.
 5.  Hosts that are created for one run need no lock.
 """
 
@@ -20,7 +18,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.common import user_dirs
+from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.hosts.provision.interface import HostSpec
 
 WAIT_S = 3600.0
@@ -32,7 +30,7 @@ _REMEDY = "Close the other cluster first, or use different hosts."
 
 @contextlib.contextmanager
 def reserved(spec: HostSpec, log: Callable[[str], object], owner: int, wait_s: float = WAIT_S) -> Iterator[None]:
-    """Wait until no other cluster uses these hosts, and keep others off them for the block.
+    """Waits until no other cluster uses these hosts, and keeps them locked for the duration of the block.
 
     Args:
         owner: The pid of the test's process.
@@ -43,7 +41,8 @@ def reserved(spec: HostSpec, log: Callable[[str], object], owner: int, wait_s: f
     """
     deadline = time.monotonic() + wait_s
     with contextlib.ExitStack() as stack:
-        for host in () if spec.provisioned else sorted(spec.names):
+        shared_hosts = [] if spec.provisioned else sorted(spec.names)
+        for host in shared_hosts:
             path, next_log = _lock_path(spec, host), 0.0
             while not _try_lock(path, owner, stack):
                 if _owner(path) == str(owner):
@@ -58,11 +57,13 @@ def reserved(spec: HostSpec, log: Callable[[str], object], owner: int, wait_s: f
 
 
 def _lock_path(spec: HostSpec, host: str) -> Path:
+    """Returns the path of a host's lock file, which depends on its name and its OpenSSH config."""
     config = spec.ssh_config.resolve() if spec.ssh_config else ""
     return user_dirs.state() / "reservations" / hashlib.sha256(os.fsencode(f"{config}\0{host}")).hexdigest()[:16]
 
 
 def _owner(path: Path) -> str:
+    """Returns the PID that is written in a lock file, as text, or "" if the file does not exist."""
     try:
         return path.read_text(encoding="ascii")
     except FileNotFoundError:
@@ -70,7 +71,7 @@ def _owner(path: Path) -> str:
 
 
 def _try_lock(path: Path, owner: int, stack: contextlib.ExitStack) -> bool:
-    """Lock the file until the stack closes, and remove it then.  Returns False if somebody else has it."""
+    """Tries to lock the file until `stack` closes, which also deletes it. Returns False if it is already locked."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         file = path.open("ab", buffering=0)
@@ -79,7 +80,7 @@ def _try_lock(path: Path, owner: int, stack: contextlib.ExitStack) -> bool:
         raise HarnessError(f"{path}: cannot reserve the hosts: {error.strerror}", remedy=remedy) from None
     with contextlib.ExitStack() as attempt, contextlib.suppress(BlockingIOError, FileNotFoundError):
         fcntl.flock(attempt.enter_context(file), fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if os.path.samestat(os.fstat(file.fileno()), path.stat()):  # or its last holder has just removed it
+        if os.path.samestat(os.fstat(file.fileno()), path.stat()):  # otherwise its last holder just deleted it
             attempt.callback(path.unlink, missing_ok=True)
             file.truncate(0)
             file.write(b"%d" % owner)

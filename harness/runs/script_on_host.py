@@ -1,4 +1,4 @@
-"""Runs one command among its files, in a folder that is gone afterwards.  Standard library only, Python 3.9.
+"""Runs one command on a host, in a temporary folder with the given files. Standard library only, Python 3.9.
 
 python3 -c "$(cat script_on_host.py)" < '{"command": "python3 a.py", "files": {"a.py": BASE64}, "env": {}, ...}'
 """
@@ -12,6 +12,7 @@ import tempfile
 
 
 def main() -> int:
+    """Runs the command that standard input describes in a temporary folder. Returns 0 on success, and otherwise 1."""
     request = json.load(sys.stdin)
     with tempfile.TemporaryDirectory(prefix="onethrone-") as folder:
         for name, content in request["files"].items():
@@ -22,7 +23,7 @@ def main() -> int:
         env["PYTHONPATH"] = ":".join(filter(None, [env.get("PYTHONPATH"), os.path.join(folder, "lib")]))
         argv = ["timeout", "-s", "KILL", str(request["within_s"]), "sh", "-c", request["command"]]
         status = subprocess.run(argv, cwd=folder, env=env, stdin=subprocess.DEVNULL, check=False).returncode
-    if status in (-9, 137):
+    if status in (-9, 137):  # killed by SIGKILL, as reported directly or by a shell
         print(f"\nthe command timed out after {request['within_s']:g} s", file=sys.stderr)
     return int(status != 0)
 

@@ -1,13 +1,17 @@
-"""A series of runs on hosts, each in a child process: what `campaign`, `bisect`, `failover` and `shrink` stand on.
+"""Executes a series of runs on hosts, each in a child process.
 
-    runner       `Series`: runs side by side in a folder, which the next command can resume
-    process      `RunProcess`: one run in a child process; it never blocks, so a caller may poll several
-    pool         `Pool`: how many labs this machine has room for
-    child        any child process, with a deadline for its current step
-    deadlines    the deadline of each phase of a run
-    record       what a series remembers of a run
+The commands `campaign`, `bisect`, `failover` and `shrink` are built on this package.
+
+    runner       `Series`: executes runs in parallel, in a folder that a later command can resume
+    process      `RunProcess`: one run in a child process. Polling never blocks, so a caller can poll several.
+    pool         `LabPool`: decides how many labs this machine can handle at once
+    child        `ChildProcess`: any child process, with a deadline for its current step
+    deadlines    the deadline for each phase of a run
+    record       `RunRecord`: what a series remembers about a run
     journal      a file of JSON lines that survives a crash, and the lock on its folder
 
-What to run next is the caller's business.  A campaign has several workers and more kinds of job than runs, so it polls
-its `RunProcess`es itself, and writes other entries into its journal.
+The subpackages `bisect`, `failover` and `shrink_on_hosts` each use a series to answer one question.
+
+The caller decides what to run next. A campaign does not use `Series`, because it has several workers and also has jobs
+that are not runs. It polls each `RunProcess` itself, and writes its own kinds of journal entries.
 """

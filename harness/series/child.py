@@ -1,16 +1,16 @@
 """A child process with a deadline for each step.
 
-    child = ChildProcess(["report", ...], folder, end_s=60)   # `harness.cli.worker`, in a session of its own
-    child.allow(180, "writing the report")                    # it has 180 s for its current step
-    child.poll()                                              # None while it runs; stops it when the time is up
+    child = ChildProcess(["report", ...], folder, end_s=60)   # runs `harness.cli.worker` in a new session
+    child.allow(180, "writing the report")                    # the current step may take 180 s
+    child.poll()                                              # None while it runs; stops it after the deadline
 
 The rules:
 
-1.  At the deadline the child receives SIGTERM, on which a run heals its hosts and judges what it has recorded. SIGKILL
-    follows `end_s` later.  Time in which the parent stood still does not count.
-2.  Whatever is left in its session is killed before its process id can be reused.
-3.  A child receives SIGTERM when its parent dies.  The parent's successor recognizes such orphans by their command
-    lines, which name their folder. Their process ids may belong to other processes by then.
+1.  At the deadline, the child receives SIGTERM. A run then undoes its faults and checks what it has recorded. SIGKILL
+    follows `end_s` seconds later. Time during which the parent was suspended does not count.
+2.  Any process that remains in the child's session is killed before the child's process id can be reused.
+3.  A child receives SIGTERM when its parent dies. The next parent recognizes such orphans by the folder on their
+    command lines, because a saved process id could belong to another process by then.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.common import files
-from onethrone.harness.common.standstill import RunningClock
+from onethrone.harness.filesystem import files
+from onethrone.harness.process.standstill import RunningClock
 
 CHILD_MODULE = "onethrone.harness.cli.worker"
 POLL_S = 0.05
@@ -36,16 +36,22 @@ KILLED_S = 10.0
 """Seconds to wait for a killed process to disappear."""
 OUTPUT_BYTES_MAX = 4 << 20
 INTERRUPTED = "interrupted"
-"""The `why` of a child that is stopped because its parent has to stop."""
+"""The value of `ChildProcess.why` when the child is stopped because its parent has to stop."""
 
 
 class ChildProcess:
-    """One process and its session."""
+    """A process that runs `harness.cli.worker` in its own session, and is stopped when it misses a deadline."""
 
     def __init__(
         self, argv: list[str], folder: Path, end_s: float, out_name: str = "out", *, shares_stderr: bool = False
     ) -> None:
-        """Standard output goes to `out_name` in the folder, and standard error to `log` or ours.  Raises OSError."""
+        """Starts the worker with the arguments `argv`. Raises OSError.
+
+        Args:
+            folder: Receives the child's standard output in the file `out_name`, and its standard error in `log`.
+            end_s: Seconds between SIGTERM and SIGKILL when the child is stopped.
+            shares_stderr: Send the child's standard error to this process's standard error instead of `log`.
+        """
         self.why = ""
         """Why the child is being stopped; empty if it is not."""
         self._end_s = end_s
@@ -65,15 +71,19 @@ class ChildProcess:
         self.pid = self._process.pid
 
     def allow(self, seconds: float, step: str) -> None:
-        """Set the deadline of the child's current step, in seconds from now."""
+        """Sets the child's deadline to `seconds` from now. `step` names the work in the timeout message."""
         self._deadline = self._clock.now() + seconds
         self._timeout_message = f"{step} took longer than {seconds:g} s"
 
     def poll(self) -> int | None:
-        """The exit code (minus the signal, if one killed it), or None while the child runs."""
+        """Returns the exit code (the negative signal number if it was killed), or None while the child runs.
+
+        Also enforces the deadline by signaling the child, and kills the rest of its session once it has exited.
+        """
         if self._process.returncode is not None:
             return self._process.returncode
         now = self._clock.now()
+        # WNOWAIT leaves the child unreaped, so its process id cannot be reused before its session is killed.
         if os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None:
             kill_session(self.pid)
             return self._process.wait()
@@ -84,13 +94,16 @@ class ChildProcess:
         return None
 
     def wait(self) -> int:
-        """Poll until the child has exited, which its deadline bounds.  Returns the exit code."""
+        """Waits until the child exits or is stopped for missing its deadline, and returns its exit code."""
         while (code := self.poll()) is None:
             time.sleep(POLL_S)
         return code
 
     def stop(self, why: str) -> None:
-        """Send SIGTERM. SIGKILL follows `end_s` later."""
+        """Records the reason and sends SIGTERM, unless the child has exited or is already being stopped.
+
+        `poll` sends SIGKILL if the child is still running `end_s` seconds later.
+        """
         if not self.why and self._process.returncode is None:
             self.why = why
             self._kill_at = self._clock.now() + self._end_s
@@ -98,18 +111,22 @@ class ChildProcess:
                 os.kill(self.pid, signal.SIGTERM)
 
     def kill(self) -> None:
+        """Sends SIGKILL to the child and its whole process group immediately."""
         self.why = self.why or "the process was killed"
         kill_session(self.pid)
 
 
 def kill_session(pid: int) -> None:
-    """Kill a session's whole process group. Its leader is not reaped yet, so the id cannot have been reused."""
+    """Sends SIGKILL to the process group that `pid` leads, and ignores a group that is already gone.
+
+    Call this before the leader is reaped, so that its id cannot have been reused.
+    """
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(pid, signal.SIGKILL)
 
 
-def alive(folder: Path) -> list[int]:
-    """The processes that work in this folder: one of their arguments is it, or a path inside it."""
+def worker_pids_in(folder: Path) -> list[int]:
+    """Returns the ids of the running workers that have this folder, or a path in it, as an argument."""
     pids = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit() and int(entry.name) != os.getpid():
@@ -121,23 +138,24 @@ def alive(folder: Path) -> list[int]:
 
 
 def stop_orphans(folder: Path, end_s: float) -> int:
-    """Wait for the children of a dead parent to exit, and return their number.
+    """Waits for the workers that a dead parent left in this folder to exit, and returns how many there were.
 
-    The kernel has sent them SIGTERM. Those that remain after `end_s` are killed.
+    The kernel has already sent them SIGTERM. Workers that are still running after `end_s` seconds are killed.
     """
-    orphans = alive(folder)
+    orphans = worker_pids_in(folder)
     kill_at = time.monotonic() + end_s
     remaining = orphans
     while remaining and (now := time.monotonic()) < kill_at + KILLED_S:
-        for pid in remaining if now >= kill_at else ():
-            kill_session(pid)
+        if now >= kill_at:
+            for pid in remaining:
+                kill_session(pid)
         time.sleep(POLL_S)
-        remaining = alive(folder)
+        remaining = worker_pids_in(folder)
     return len(orphans)
 
 
 def json_output(folder: Path, out_name: str = "out") -> dict[str, Any]:
-    """The JSON object that the child of this folder printed, its result or its error; empty if there is none."""
+    """Returns the JSON object (a result or an error) that a child wrote to this folder, or {} if there is none."""
     try:
         output = json.loads(files.read(folder / out_name, OUTPUT_BYTES_MAX))
     except (OSError, *JSON_ERRORS):
@@ -146,9 +164,10 @@ def json_output(folder: Path, out_name: str = "out") -> dict[str, Any]:
 
 
 def exit_reason(code: int, folder: Path, out_name: str = "out") -> str:
-    """Why the child of this folder exited: its signal, its error, its last logged line, or its exit code.
+    """Returns one line that explains why the child that used this folder exited with `code`.
 
-    The last line of a killed process is no reason.
+    If a signal killed the child, the line names the signal. Otherwise it is the child's reported error, its last log
+    line, or its exit code, whichever is available first.
     """
     if code < 0:
         return f"the process was killed by {_signal_name(-code)}"
@@ -158,6 +177,7 @@ def exit_reason(code: int, folder: Path, out_name: str = "out") -> str:
 
 
 def _signal_name(number: int) -> str:
+    """Returns a name such as "SIGKILL", or "signal 35" for a signal that has no name."""
     try:
         return signal.Signals(number).name
     except ValueError:  # a real-time signal
@@ -165,7 +185,7 @@ def _signal_name(number: int) -> str:
 
 
 def last_line(log: Path) -> str:
-    """Empty if the file is empty or unreadable."""
+    """Returns the last nonblank line of a log file, or "" if the file is empty or unreadable."""
     try:
         with log.open("rb") as file:
             size = file.seek(0, 2)

@@ -1,4 +1,4 @@
-"""The deadline of each phase of a run on hosts.  Another process sees the phase in the run's history."""
+"""Deadlines for the phases of a run on hosts. The parent process learns the current phase from the run's history."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_of
 
 BOOT_STEPS = 3
-"""Starting in order, `init` and the first election each have the timeout of a boot."""
+"""The steps of a boot, each with its own timeout: starting the servers, `init`, and the first election."""
 _OVERLAP = 256
+"""Bytes that are kept from the previous chunk of the history, since a marker may span two chunks."""
 _CHUNK = 1 << 20
 _NEMESIS = b'"process":"nemesis"'
 _BOOT = "starting the servers and electing the first leader"
@@ -23,24 +24,25 @@ _SCHEDULE = "running the schedule"
 
 
 class RunDeadlines(NamedTuple):
-    """The seconds that a run may take, beside those in `[time]` of its plan."""
+    """The time limits of a run in seconds, in addition to the timeouts in the `[time]` table of its plan."""
 
     length_s: float
-    """The planned length of its schedule."""
+    """The planned length of the run's schedule."""
     hosts_s: float
-    """To create, inspect and connect the hosts."""
+    """The time allowed for creating, inspecting and connecting to the hosts."""
     slack_s: float
     """Added to the planned length of each phase."""
     check_s: float
+    """The time allowed for checking the history."""
     end_s: float
-    """From SIGTERM to SIGKILL."""
+    """The time between SIGTERM and SIGKILL when the run is stopped."""
 
 
 class PhaseTimer:
-    """Calls `allow(seconds, step)` whenever the run enters a phase.
+    """Follows a run's history, and calls `allow(seconds, step)` to set a new deadline whenever a phase begins.
 
-    Each step of the nemesis renews the deadline, since a slow cluster prolongs a schedule that waits for it.
-    A fast run may wait as long as the user's own bounds allow, which its length does not reflect.
+    Each step of the nemesis renews the deadline, because a schedule that waits for a slow cluster takes longer than
+    planned. A run with shortened timeouts gets extra time, since it may wait for as long as the normal deadlines allow.
     """
 
     def __init__(self, plan: Plan, deadlines: RunDeadlines, allow: Callable[[float, str], None]) -> None:
@@ -52,9 +54,8 @@ class PhaseTimer:
         self._knows_boot_timeout = False
         length_s, time = deadlines.length_s, plan.time
         phase = b'"f":"phase","value":{"phase":"%s"'
-        if (
-            plan.nemesis.max_down is not None
-        ):  # faults wait for servers to rejoin: see `harness.runs.scheduling.nemesis_driver`
+        if plan.nemesis.max_down is not None:
+            # Faults then wait for servers to rejoin: see `harness.runs.scheduling.nemesis_driver`.
             length_s += length_s + time.request_s
         self._steps = [
             (b"", 2 * time.request_s + deadlines.slack_s, _BOOT),
@@ -65,18 +66,22 @@ class PhaseTimer:
         allow(deadlines.hosts_s, "creating and connecting to the hosts")
 
     def read(self, history: Path) -> None:
-        """Read what was added to the history since the last call.  The file need not exist yet."""
+        """Reads the new part of the history and updates the deadline. The file does not have to exist yet."""
         self._allow_slow_boot(history)
         while self._steps:
             marker, seconds, step = self._steps[0]
-            if not (self._seen(history, marker) if marker else history.exists()):
+            has_begun = self._seen(history, marker) if marker else history.exists()
+            if not has_begun:
                 return
-            self._deadline = seconds + (_longest_hold_s(history) if step == _SCHEDULE else 0.0), step
+            self._deadline = seconds + (_extra_wait_s(history) if step == _SCHEDULE else 0.0), step
             self._allow(*self._deadline)
             self._steps.pop(0)
 
     def _allow_slow_boot(self, history: Path) -> None:
-        """Extend the deadline of the boot once.  Only the run knows its images, and so their health checks."""
+        """Extends the boot deadline, once, if the history records an unusually long start timeout.
+
+        That timeout depends on the health checks of container images, which only the run itself knows.
+        """
         is_booting = self._deadline is not None and self._deadline[1] == _BOOT
         if not is_booting or self._knows_boot_timeout or (run := run_of(history)) is None:
             return
@@ -85,7 +90,10 @@ class PhaseTimer:
             self._allow(BOOT_STEPS * timeout_s + self._slack_s, _BOOT)
 
     def _seen(self, history: Path, marker: bytes) -> bool:
-        """Whether the marker was written since the last call.  The next call continues right after it."""
+        """Returns True if the unread part of the history contains `marker`. The next call continues after it.
+
+        Also renews the current deadline whenever it reads an op of the nemesis.
+        """
         try:
             with history.open("rb") as file:
                 file.seek(self._offset)
@@ -107,14 +115,17 @@ class PhaseTimer:
             return False
 
 
-def _longest_hold_s(history: Path) -> float:
-    """How long a run may wait for slow restarts and after a wrong name, and a fast run after a missed bound."""
+def _extra_wait_s(history: Path) -> float:
+    """Returns the extra seconds that a run's schedule may spend waiting for the cluster.
+
+    This covers slow restarts, recovery from DNS faults, and a run with shortened timeouts that waits for the normal
+    deadline after missing the short one.
+    """
     if (run := run_of(history)) is None:
         return 0.0
     hold_s = allowance_ns(None, run.lookup_times) / 1e9
     hold_s += 2 * PAST_DEADLINE * max(0.0, run.boot_ns / 1e9 - BOOT_S)  # one restart in each recovery phase
     if run.fast_deadlines is None:
         return hold_s
-    return (
-        hold_s + longest_wait_ns(run) / 1e9 + (3 * PAST_DEADLINE * run.lease.failover_deadline_s if run.lease else 0.0)
-    )
+    lease_wait_s = 3 * PAST_DEADLINE * run.lease.failover_deadline_s if run.lease else 0.0
+    return hold_s + longest_wait_ns(run) / 1e9 + lease_wait_s

@@ -1,11 +1,11 @@
-"""A journal is a file of JSON lines that only grows, so that a kill loses nothing.
+"""A journal: an append-only file of JSON lines, so that killing the writer loses no earlier entry.
 
 The rules:
 
-1.  A line is appended with one `write`.
-2.  A write that fails halfway (the disk is full) is undone, and the error is raised.
-3.  A crash may leave a torn last line.  The reader skips it, and the next writer removes it.
-4.  A journal has one writer, which holds a `lock`.
+1.  Each line is appended with one `write` call.
+2.  If a write fails halfway, for example on a full disk, it is undone and the error is raised.
+3.  A crash may leave an incomplete last line. Readers skip that line, and the next writer removes it.
+4.  A journal has only one writer, which holds the `lock`.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.plan.trust import NO_TRUST, Trust, admit_folder
 
 
-class Journal:
-    """Appends to a journal."""
+class JournalWriter:
+    """Appends entries to a journal file."""
 
     def __init__(self, path: Path) -> None:
-        """Creates the file if there is none.  Raises OSError."""
+        """Opens or creates the file, and removes an incomplete last line. Raises OSError."""
         self.path = path
         self._fd = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
         self._size = os.fstat(self._fd).st_size
         self._truncate_torn_line()
 
     def append(self, entry: object) -> None:
-        """Raises OSError, and then the file is unchanged."""
+        """Appends the entry as one line of JSON. On failure, raises OSError and leaves the file unchanged."""
         line = msgspec.json.encode(entry) + b"\n"
         try:
             remaining = memoryview(line)
@@ -48,6 +48,7 @@ class Journal:
         os.close(self._fd)
 
     def _truncate_torn_line(self) -> None:
+        """Removes everything after the last newline, which a crash during a write may have left."""
         tail = b""
         at = self._size
         while at and b"\n" not in tail:
@@ -61,21 +62,21 @@ class Journal:
 
 
 def lines(path: Path) -> Iterator[bytes]:
-    """Stream the lines of a journal, without a torn last one.  Raises OSError."""
+    """Yields the complete lines of a journal, skipping an incomplete last line. Raises OSError."""
     with files.open_file(path, buffering=-1) as file:
         yield from (line for line in file if line.endswith(b"\n"))
 
 
 def lock(file: Path, noun: str, trust: Trust = NO_TRUST) -> int:
-    """Lock a file of a folder until the returned descriptor is closed, or this process exits.
+    """Takes an exclusive lock on `file`, which lasts until the returned descriptor is closed or this process exits.
 
-    Every command that resumes a folder comes through here, so this is where links that lead out of it are refused.
+    Every command that resumes a folder calls this, so it also rejects symlinks that lead out of the file's folder.
 
     Args:
-        noun: What the folder holds, such as "campaign".
+        noun: What the folder holds, such as "campaign". Used in error messages.
 
     Raises:
-        UsageError: Another process has the lock, or the folder has such links and is not trusted.
+        UsageError: Another process has the lock, or the folder has such symlinks and is not trusted.
         OSError: The file cannot be created.
     """
     fd = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o644)

@@ -1,19 +1,19 @@
-"""One run on hosts in a child process: both the parent's side and the child's.
+"""Executes one run on hosts in a child process. This module has both the parent's side and the child's.
 
     process = RunProcess(plan, folder, results, deadlines)
     while process.poll() is None:
         ...                                   # poll other runs, too
     record = process.result()
 
-The two talk through files in `folder`, which no other run may use at the same time:
+Parent and child communicate through files in `folder`, which no other run may use at the same time:
 
     plan.toml     what to run
-    run.path      the run's folder, from the moment that it exists until the child exits
+    run.path      the path of the run's folder. It exists from when that folder is created until the child exits.
     out           how the run ended (`Ending`)
-    log           all that the child prints, unless it shares the parent's standard error
+    log           everything that the child prints, unless it shares the parent's standard error
 
-The child loads the plan as `onethrone run --plan` does, and exits with the same codes.  So a custom promise or workload
-needs a name that another process can import (`harness.plan.custom`).
+The child loads the plan the same way as `onethrone run --plan`, and uses the same exit codes. A custom guarantee or
+workload therefore needs a name that another process can import (see `harness.plan.custom`).
 """
 
 from __future__ import annotations
@@ -30,23 +30,24 @@ import msgspec
 from msgspec.structs import replace
 
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.common import exit_codes, files
-from onethrone.harness.common.embedding import notify
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.common.standstill import RunningClock
+from onethrone.harness.filesystem import files
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.process import exit_codes
+from onethrone.harness.process.embedding import notify
+from onethrone.harness.process.standstill import RunningClock
 from onethrone.harness.series.child import ChildProcess, exit_reason, json_output
 from onethrone.harness.series.deadlines import PhaseTimer, RunDeadlines
 from onethrone.harness.series.record import RunRecord
+from onethrone.harness.terminal.progress import Progress
 
 PLAN, RUN_PATH, OUT = "plan.toml", "run.path", "out"
 
 
 class _Request(msgspec.Struct):
-    """What the child needs beside its plan: see `RunProcess`."""
+    """The options that the child receives in addition to its plan. See `RunProcess.__init__`."""
 
-    refuse_logs: bool
+    raise_setup_errors: bool
     report: bool = True
     ends_at_standstill: bool = False
     has_log: bool = True
@@ -56,25 +57,25 @@ class _Request(msgspec.Struct):
 
 
 class Ending(msgspec.Struct, omit_defaults=True):
-    """What the child saves.  `error` is that of any command with `--json`."""
+    """How a run ended, as saved by the child. `error` matches the key that any command prints with `--json`."""
 
     record: RunRecord | None = None
     error: str = ""
     system_failed: bool = False
-    """The error is the system's own: it did not start."""
+    """Whether the error came from the system under test, which did not start."""
     stood_still_s: float = 0.0
     """For how long the child was stopped, or its machine suspended."""
     raised: bytes = b""
-    """If there is no record: the exception that ended the run, pickled."""
+    """The pickled exception that ended the run, if there is no record."""
 
 
 def ending_of(folder: Path) -> Ending:
-    """How the run of this folder ended; all fields are empty if it could not say."""
+    """Reads how the run ended from its child's folder. All fields are empty if the child saved nothing."""
     return msgspec.convert(json_output(folder, OUT), Ending)
 
 
 class RunProcess(ChildProcess):
-    """A child that executes one run.  Its deadline follows the phases in the run's history."""
+    """A child process that executes one run, with a deadline for each phase that its history shows."""
 
     def __init__(
         self,
@@ -84,26 +85,28 @@ class RunProcess(ChildProcess):
         deadlines: RunDeadlines,
         *,
         display: Progress | None = None,
-        refuse_logs: bool = True,
+        raise_setup_errors: bool = True,
         report: bool = True,
         ends_at_standstill: bool = False,
     ) -> None:
-        """Start the run.  Raises OSError.
+        """Starts the run. Raises OSError.
 
         Args:
-            results: The folder that holds all runs.
-            display: The child shares our standard error, and shows its progress as this display would.  With None,
-                everything goes to `log`.
-            refuse_logs: See `harness.runs.run.execute`.
-            report: Likewise.
-            ends_at_standstill: Interrupt a run that stood still.  It could wait for its lost hosts for minutes.
+            folder: The folder through which parent and child communicate.
+            results: The folder in which the run's own folder is created.
+            display: If given, the child shows its progress on our standard error, with this display's settings.
+                Otherwise its output goes to the file `log`.
+            raise_setup_errors: See `harness.runs.run.execute`.
+            report: See `harness.runs.run.execute`.
+            ends_at_standstill: Interrupt the run if its process or machine was suspended. Otherwise it could wait
+                for minutes for the hosts that it has lost.
         """
         self._folder = folder = folder.absolute()
         (folder / RUN_PATH).unlink(missing_ok=True)
         if plan.hosts.ssh_config:  # in the file, a relative path would start from `folder`
             plan = plan.replace(hosts=replace(plan.hosts, ssh_config=os.path.abspath(plan.hosts.ssh_config)))
         trust.write(folder / PLAN, plan.to_toml())
-        request = _Request(refuse_logs, report, ends_at_standstill)
+        request = _Request(raise_setup_errors, report, ends_at_standstill)
         if display is not None:
             request = replace(
                 request, has_log=False, quiet=display.quiet, clock_start=display.clock_start, verbose=display.verbose
@@ -114,6 +117,7 @@ class RunProcess(ChildProcess):
         self._history: Path | None = None
 
     def poll(self) -> int | None:
+        """Updates the deadline from the run's history, then returns the exit code, or None while it runs."""
         if self._history is None:
             with contextlib.suppress(OSError):
                 self._history = Path(os.fsdecode((self._folder / RUN_PATH).read_bytes()), "history.jsonl")
@@ -126,7 +130,7 @@ class RunProcess(ChildProcess):
         return code
 
     def result(self) -> RunRecord:
-        """The record of the run, for whose end this waits.
+        """Waits for the run to end, and returns its record.
 
         Raises:
             Exception: Whatever `harness.runs.run.execute` raised in the child, KeyboardInterrupt included.
@@ -142,7 +146,7 @@ class RunProcess(ChildProcess):
 
 
 def main(folder: Path, results: Path, request_json: str) -> int:
-    """The child: execute the run, and save how it ended.  Returns the exit code."""
+    """Executes the run in the child process, saves how it ended in `folder`, and returns the exit code."""
     request = msgspec.json.decode(request_json, type=_Request)
     clock = RunningClock()
 
@@ -169,6 +173,7 @@ def main(folder: Path, results: Path, request_json: str) -> int:
 
 
 def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Ending]:
+    """Loads the plan from `folder` and runs it. Returns the exit code and the `Ending` for the parent."""
     from onethrone.harness.runs import options, run  # the parent needs neither
 
     progress = Progress(quiet=request.quiet, clock_start=request.clock_start)
@@ -179,7 +184,7 @@ def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Endin
             plan,
             results,
             progress,
-            refuse_logs=request.refuse_logs,
+            raise_setup_errors=request.raise_setup_errors,
             report=request.report,
             on_folder=lambda created: files.write_atomically(folder / RUN_PATH, os.fsencode(created.path)),
         )
@@ -191,17 +196,23 @@ def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Endin
         interrupted=outcome.interrupted,
         repair=outcome.repair,
     )
-    return outcome.exit_code, Ending(record, outcome.failure, _is_systems(outcome.error))
+    return outcome.exit_code, Ending(record, outcome.failure, _is_startup_failure(outcome.error))
 
 
-def _is_systems(error: BaseException | None) -> bool:
+def _is_startup_failure(error: BaseException | None) -> bool:
+    """Returns True if the error means that the system under test did not start or elect a first leader."""
     from onethrone.harness.runs import run
+    from onethrone.harness.runs.phases.failed_start import NoFirstLeader
 
-    return isinstance(error, (run.NoFirstLeader, *run.REFUSALS))
+    return isinstance(error, (NoFirstLeader, *run.SETUP_ERRORS))
 
 
 def _raised(error: BaseException) -> Ending:
-    """Our own errors and Ctrl-C keep their class and fields.  Any other is a defect, and becomes a HarnessError."""
+    """Returns an `Ending` that carries this exception to the parent.
+
+    Onethrone's own errors and KeyboardInterrupt keep their class and attributes. Any other exception is a bug, and
+    becomes a HarnessError.
+    """
     if not isinstance(error, UsageError | HarnessError | KeyboardInterrupt):
         if os.environ.get("ONETHRONE_DEBUG"):
             traceback.print_exception(error)
@@ -213,13 +224,16 @@ def _raised(error: BaseException) -> Ending:
     kind = next(kind for kind in type(error).__mro__ if kind.__module__.startswith(("onethrone.", "builtins")))
     return Ending(
         error=str(error) or "interrupted",
-        system_failed=_is_systems(error),
+        system_failed=_is_startup_failure(error),
         raised=pickle.dumps((kind, error.args, vars(error))),
     )
 
 
 def _unpickled(raised: bytes) -> BaseException:
-    """Only for what a child of this very process wrote.  Pickle alone would call constructors with wrong arguments."""
+    """Rebuilds the exception that `_raised` pickled. Use it only on data from this process's own child.
+
+    It bypasses the constructor, which plain unpickling would call with the wrong arguments.
+    """
     kind, args, fields = pickle.loads(raised)
     error: BaseException = kind.__new__(kind)
     error.args = args

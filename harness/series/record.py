@@ -1,4 +1,4 @@
-"""What a series remembers of a run: enough to choose the next one without reading a history again."""
+"""What a series remembers about a run: enough to choose the next run without reading the history again."""
 
 from __future__ import annotations
 
@@ -15,43 +15,43 @@ from onethrone.harness.series import pool
 
 Outcome = Literal["violated", "held", "unknown"]
 TOO_GENTLE = ("no-long-fault", "lead-never-moved")
-"""Reasons which say that a schedule put a lease to little test."""
+"""The reasons for an inconclusive verdict that only say that the faults were too mild to test a lease."""
 
 RUN_PATH = r"\A\w[\w-]*/\w[\w.-]*/\w[\w.-]*\Z"
-"""A run's folder, in that of its series.  A journal may come from anybody, and must not lead out of its folder."""
+"""Matches a run's folder, relative to the series. A journal is untrusted, and must not point outside."""
 
 
 class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One run that has a history: a line of `tried.jsonl`."""
+    """The summary of one run that recorded a history. Each record is a line of `tried.jsonl`."""
 
     run: Annotated[str, msgspec.Meta(pattern=RUN_PATH)]
-    """Its folder, in that of the series: `runs/<the plan's name>/<UTC time>`."""
+    """The run's folder, relative to the folder of the series: `runs/<the plan's name>/<UTC time>`."""
     schedule: str = ""
-    """The schedule that it was given, as JSON; empty if its plan named one."""
+    """The schedule that was requested for the run, as JSON. Empty if the run used its plan's schedule."""
     program: str = ""
-    """A digest of what it tested.  Like `schedule`, it is empty if the run was recorded only on resuming."""
+    """A hash of what the run tested. Like `schedule`, it is empty if the run was recorded on resuming."""
     summary: str = ""
     violated: tuple[str, ...] = ()
     held: tuple[str, ...] = ()
-    """The promises that it broke, and those that it showed to hold (`outcome_of`)."""
+    """The guarantees that the run violated, and the guarantees that it showed to hold (see `outcome_of`)."""
     codes: tuple[str, ...] = ()
     """The codes of its violations."""
     impact: str = ""
-    """The worst that happened in it, as a sentence."""
+    """The worst impact of the run's violations, as a sentence."""
     has_faults: bool = False
     """Whether any fault was verified."""
     starved: bool = False
-    """Whether this machine was too busy for it.  Then it says nothing about a promise that it did not break."""
+    """Whether the run was short of CPU time. If so, it does not show that any guarantee held."""
     failure: str = ""
     remedy: str = ""
-    """What kept the harness from finishing it, and what to do about that."""
+    """`failure` is the error that kept Onethrone from finishing the run, and this is how to fix it."""
     interrupted: bool = False
     repair: str = ""
-    """What it left broken on the hosts (`RunOutcome.repair`)."""
+    """Describes the faults that the run could not undo on the hosts (`RunOutcome.repair`)."""
 
     @classmethod
     def of(cls, run: str, verdict: Verdict) -> RunRecord:
-        """The record of a run of which only the verdict is known."""
+        """Builds a record from a run's folder and verdict. The fields that a verdict does not have stay empty."""
         return cls(
             run,
             summary=verdict.summary,
@@ -65,7 +65,7 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def name(self) -> str:
-        """The name of its plan."""
+        """The name of the run's plan."""
         return self.run.split("/")[1]
 
     @property
@@ -74,17 +74,18 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         return "\n  ".join(filter(None, [self.failure, self.remedy]))
 
     def outcome(self, guarantee: str) -> Outcome:
-        """What it shows about one promise."""
+        """Returns whether the run violated the guarantee, showed that it held, or left that unknown."""
         if guarantee in self.violated:
             return "violated"
         return "held" if guarantee in self.held and not self.starved else "unknown"
 
 
 def outcome_of(verdict: Verdict, guarantee: str) -> Outcome:
-    """What a run shows about one promise.  Doubts about other promises do not matter.
+    """Returns whether the verdict shows that one guarantee was violated or held, or leaves that unknown.
 
-    Nor does it matter that the faults were too gentle to test a lease, if all of them took effect.  The question is
-    whether this schedule breaks the promise, and a correct candidate may well keep its lease through it.
+    Uncertainty about other guarantees is ignored. So is the warning that the faults were too mild to test a lease, as
+    long as all of them took effect: the question is whether this schedule violates the guarantee, and a correct
+    candidate may well keep its lease throughout.
     """
     if guarantee in verdict.violated:
         return "violated"
@@ -94,9 +95,6 @@ def outcome_of(verdict: Verdict, guarantee: str) -> Outcome:
         return "unknown"
     of_lease = catalog.election_of([guarantee]) == THROUGH_LEASE
     if of_lease and verdict.counts["faults"] == verdict.counts["faults_verified"]:
-        return (
-            "unknown"
-            if (general | {reason.code for reason in result.inconclusive}) - {*TOO_GENTLE, NOT_TESTED}
-            else "held"
-        )
+        reasons = general | {reason.code for reason in result.inconclusive}
+        return "unknown" if reasons - {*TOO_GENTLE, NOT_TESTED} else "held"
     return "held" if result.valid is True and not general else "unknown"

@@ -1,24 +1,27 @@
-"""A series: runs on hosts, in a folder that a later command can resume.
+"""Executes a series of runs on hosts, in a folder that a later command can resume.
 
     with Series(folder, "search", progress, jobs=4) as series:
-        while ended := series.advance(wanted(series.records, series.running)):   # earlier commands' records, too
+        while ended := series.advance(wanted(series.records, series.running)):   # includes earlier commands' records
             print(ended.result().summary)
 
-    tried.jsonl                  the journal: a `RunRecord` for each run
-    runs/<name>/<UTC time>/      each run, as `onethrone run` leaves it
+The folder contains:
+
+    tried.jsonl                  the journal, with a `RunRecord` for each run
+    runs/<name>/<UTC time>/      each run, in the same layout as for `onethrone run`
     .running/<number>/           the files of each run in progress (`harness.series.process`)
 
 The rules:
 
-1.  Each run has a child process, with a deadline for each phase.  A run that misses one is recorded as a failure of
-    the harness.
-2.  Runs go side by side as far as the pool has room (`harness.series.pool`), but only on hosts that are made for them.
-3.  Ctrl-C, SIGTERM and SIGHUP stop all runs, which heal their hosts and are recorded.  Then the series ends.
-4.  So does a run that leaves a fault on the hosts, or whose process dies: the next one could not be trusted.
-    However the series ends, no run outlives it.
-5.  To resume, open the same folder.  A run whose parent was killed has stopped by itself, but is not in the journal.
-    It is judged and recorded then, as interrupted unless its history is complete.
-6.  Only one process has a folder open at a time.
+1.  Each run has a child process, with a deadline for each phase. A run that misses a deadline is recorded as a failure
+    of Onethrone.
+2.  Runs execute in parallel as far as `harness.series.pool` allows, but only if their hosts are created on this
+    machine.
+3.  Ctrl-C, SIGTERM and SIGHUP stop all runs, which undo their faults and are recorded. Then the series ends.
+4.  The series also ends if a run leaves a fault on the hosts or its process dies, because the next run could not be
+    trusted. No run outlives the series, however it ends.
+5.  To resume a series, open the same folder. A run whose parent was killed has stopped by itself, but is missing from
+    the journal. It is checked and recorded on resuming, and marked as interrupted unless its history is complete.
+6.  Only one process can have a folder open at a time.
 """
 
 from __future__ import annotations
@@ -43,12 +46,12 @@ from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, HistoryError, describe_json_error
 from onethrone.checker.schema import InvalidValue
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.common import files, signals
-from onethrone.harness.common.progress import Progress
+from onethrone.harness.filesystem import files
 from onethrone.harness.hosts.provision.registry import is_local
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, system_of, time_limit_s
 from onethrone.harness.plan.trust import NO_TRUST, Trust
+from onethrone.harness.process import signals
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.verdict_file import recheck
@@ -57,40 +60,41 @@ from onethrone.harness.runs.scheduling.run_schedule import load_schedule
 from onethrone.harness.series import journal
 from onethrone.harness.series.child import INTERRUPTED, POLL_S, stop_orphans
 from onethrone.harness.series.deadlines import RunDeadlines
-from onethrone.harness.series.pool import Pool
+from onethrone.harness.series.pool import LabPool
 from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.record import RUN_PATH, RunRecord
+from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.schedule import Schedule
 
 JOURNAL, RUNS, RUNNING, PAGE = "tried.jsonl", "runs", ".running", "report.html"
 DEADLINES = RunDeadlines(length_s=0.0, hosts_s=3600.0, slack_s=1800.0, check_s=3600.0, end_s=300.0)
-"""A last resort, since a run bounds its own waits.  The first run may have to build an image, or a release."""
+"""Generous last resorts, since a run has its own timeouts. The first run may build an image or a release."""
 _INCOMPLETE = ("cut-off", "ended-early")
-"""The codes of the reasons which say that a history ends before its schedule."""
+"""The reasons for an inconclusive verdict that mean that the history ends before the schedule does."""
 
 
-class Request(NamedTuple):
-    """A run to make."""
+class SeriesRequest(NamedTuple):
+    """A run that the caller wants a series to execute."""
 
     plan: Plan
     schedule: Schedule | None = None
-    """The faults, in place of those that the plan names or would draw."""
+    """The faults to inject, instead of the schedule that the plan names or would generate."""
     shown: bool = False
     """Show the run's own progress, as `onethrone run` does."""
-    refuse_logs: bool = True
+    raise_setup_errors: bool = True
     """See `harness.runs.run.execute`."""
 
 
 class Ended(NamedTuple):
-    """A run that is over."""
+    """A run whose process has exited: its request, its duration, and its record or the exception that it raised."""
 
-    request: Request
+    request: SeriesRequest
     took_s: float
     outcome: RunRecord | BaseException
 
     def result(self) -> RunRecord:
-        """Its record, which is in the series by now.
+        """Returns the run's record, or raises the error that should end the series.
 
         Raises:
             KeyboardInterrupt: The run was interrupted.
@@ -107,32 +111,38 @@ class Ended(NamedTuple):
 
 
 class _Started(NamedTuple):
-    request: Request
+    """A run in progress. `folder` is its folder in `.running`, and `at` is its start on the monotonic clock."""
+
+    request: SeriesRequest
     process: RunProcess
     folder: Path
     at: float
 
 
 class Series:
-    """The runs in one folder.  Use it as a context manager, which holds the folder's lock.
+    """Executes and records the runs of one folder. Use it as a context manager, which holds the folder's lock.
 
     Attributes:
-        records: Every run that has a history, in the order in which they were recorded.
-        pool: It says how many runs may go side by side.
+        records: Every run that has a history, in the order in which the runs were recorded.
+        pool: Decides how many runs may execute in parallel.
     """
 
     def __init__(
         self, folder: Path, noun: str, progress: Progress, trust: Trust = NO_TRUST, jobs: int | None = 1
     ) -> None:
-        """Open a folder, new or not.  `noun` names the series in errors, and `jobs` is for its `Pool`.
+        """Creates or resumes the series in `folder`, and records the runs that a killed command left behind.
+
+        Args:
+            noun: What error messages call the series, such as "search".
+            jobs: The maximum number of parallel runs, or None for as many as the machine can handle.
 
         Raises:
-            UsageError: The folder cannot be written, its journal is damaged, or `journal.lock` refuses it.
-            HarnessError: There is no room to record an earlier run.
+            UsageError: The folder cannot be written, its journal is corrupt, or `journal.lock` refuses it.
+            HarnessError: An earlier run cannot be recorded, for example because the disk is full.
         """
         self.folder = folder
         self._progress = progress
-        self.pool = Pool(jobs)
+        self.pool = LabPool(jobs)
         self._running = folder.resolve() / RUNNING
         self._started: list[_Started] = []
         self._numbers = itertools.count(1)
@@ -140,8 +150,8 @@ class Series:
             try:
                 folder.mkdir(parents=True, exist_ok=True)
                 resources.callback(os.close, journal.lock(folder / JOURNAL, noun, trust))
-                self.records = _read(folder / JOURNAL, noun)
-                self._journal = resources.enter_context(contextlib.closing(journal.Journal(folder / JOURNAL)))
+                self.records = _read_records(folder / JOURNAL, noun)
+                self._journal = resources.enter_context(contextlib.closing(journal.JournalWriter(folder / JOURNAL)))
             except OSError as error:
                 raise UsageError(f"{folder}: cannot save runs in this folder: {error.strerror}") from None
             with progress.working("waiting for the previous run to stop", at_most_s=DEADLINES.end_s):
@@ -159,24 +169,26 @@ class Series:
             self.stop()
 
     @property
-    def running(self) -> list[Request]:
+    def running(self) -> list[SeriesRequest]:
         """The runs in progress."""
         return [started.request for started in self._started]
 
-    def advance(self, wanted: Iterable[Request] = ()) -> Ended | None:
-        """Start runs while there is room, until any run ends.  The others go on.  None if there is no run to wait for.
+    def advance(self, wanted: Iterable[SeriesRequest] = ()) -> Ended | None:
+        """Starts the `wanted` runs as room allows, waits until any run ends, and returns that run.
 
-        A request is taken from `wanted` only when it can start, so a generator decides on the latest facts.
+        The other runs continue. Returns None if no run is in progress and none is wanted. A request is taken from
+        `wanted` only when it can start, so a generator can base it on the latest results.
 
         Raises:
-            KeyboardInterrupt: A signal came.  All runs have ended, and are recorded.
+            KeyboardInterrupt: A terminating signal arrived. All runs have ended and are recorded.
             HarnessError: The folder cannot be written, or a run that a signal stopped left a fault on the hosts.
         """
         requests = iter(wanted)
         with _signals_noted() as signalled:
             while not signalled:
-                if over := next((each for each in self._started if each.process.poll() is not None), None):
-                    ended = self._finish(over)
+                exited = next((started for started in self._started if started.process.poll() is not None), None)
+                if exited is not None:
+                    ended = self._finish(exited)
                     if not signalled or _repair_of(ended):
                         return ended
                 elif self._has_room() and (request := next(requests, None)):
@@ -189,26 +201,33 @@ class Series:
         raise KeyboardInterrupt
 
     def run(self, plan: Plan, schedule: Schedule | None = None) -> RunRecord:
-        """Execute one run while no other is in progress.  Raises as `advance` and `Ended.result` do."""
-        ended = self.advance([Request(plan, schedule)])
+        """Executes one run and returns its record. No other run may be in progress.
+
+        Raises the same errors as `advance` and `Ended.result`.
+        """
+        ended = self.advance([SeriesRequest(plan, schedule)])
         assert ended is not None
         return ended.result()
 
     def stop(self) -> None:
-        """Stop and record the runs in progress.  Raises HarnessError if one leaves a fault, or cannot be recorded."""
+        """Interrupts all runs in progress, waits for them to exit, and records them.
+
+        Raises HarnessError if a run leaves a fault on the hosts or cannot be recorded.
+        """
         with _signals_noted(ending=True):
             for started in self._started:
                 started.process.stop(INTERRUPTED)
-            while [started for started in self._started if started.process.poll() is None]:  # each has its deadline
+            # Not `any()`, which would stop early: polling a process is what enforces its deadline.
+            while [started for started in self._started if started.process.poll() is None]:
                 time.sleep(POLL_S)
             repairs = [_repair_of(self._finish(started)) for started in list(self._started)]
         if any(repairs):
             raise HarnessError("\n".join(filter(None, repairs)))
 
     def publish(self, name: str, results: object, page: Callable[[], str]) -> None:
-        """Replace the results so far: the JSON file of this name, and the page.
+        """Writes `results` to the JSON file `name`, and the HTML from `page()` to report.html, replacing both.
 
-        Raises HarnessError if the JSON cannot be written.  A page that fails costs only a warning.
+        Raises HarnessError if the JSON cannot be written. If the page fails, only a warning is logged.
         """
         try:
             content = msgspec.json.format(msgspec.json.encode(results), indent=1) + b"\n"
@@ -219,18 +238,22 @@ class Series:
             files.write_atomically(self.folder / PAGE, page().encode("utf-8", errors="replace"))
 
     def write_error(self, error: OSError) -> HarnessError:
-        """The error to raise when a file in the folder cannot be written."""
+        """Returns the error to raise when a file in the series' folder cannot be written."""
         return HarnessError(
             f"{self.folder}: cannot write to this folder: {error.strerror}", remedy="Free up space there."
         )
 
     def _has_room(self) -> bool:
-        """See rule 2.  The runs of one series all have their hosts made here, or none has."""
+        """Returns True if another run may start: none is running, or the hosts are local and the pool has room.
+
+        Looking at the first run is enough, because either all runs of a series use local hosts or none does.
+        """
         if not self._started:
             return True
         return is_local(host_spec(self._started[0].request.plan.hosts)) and self.pool.has_room(len(self._started))
 
-    def _start(self, request: Request) -> None:
+    def _start(self, request: SeriesRequest) -> None:
+        """Starts a child process for the request, in a new folder in `.running`. Raises HarnessError."""
         plan = request.plan.replace(name=request.plan.name or system_of(request.plan).profile().name)
         folder, at = self._running / str(next(self._numbers)), time.monotonic()
         display = self._progress if request.shown else Progress(quiet=True)
@@ -242,7 +265,12 @@ class Series:
                 plan = with_schedule(plan, str(file))
             deadlines = DEADLINES._replace(length_s=_length_s(plan))
             process = RunProcess(
-                plan, folder, self.folder / RUNS, deadlines, display=display, refuse_logs=request.refuse_logs
+                plan,
+                folder,
+                self.folder / RUNS,
+                deadlines,
+                display=display,
+                raise_setup_errors=request.raise_setup_errors,
             )
         except OSError as error:
             raise self.write_error(error) from None
@@ -250,18 +278,19 @@ class Series:
         self.pool.started()
 
     def _finish(self, started: _Started) -> Ended:
-        """Record a run whose process has exited."""
+        """Cleans up after a run whose process has exited, journals its record if it has one, and returns it."""
         self._started.remove(started)
         request, outcome = started.request, _outcome_of(started.process)
         shutil.rmtree(started.folder, ignore_errors=True)
         self.pool.finished(isinstance(outcome, RunRecord) and outcome.starved)
         if isinstance(outcome, RunRecord):
             schedule = "" if request.schedule is None else request.schedule.to_json()
-            outcome = replace(outcome, schedule=schedule, program=program_of(request.plan))
+            outcome = replace(outcome, schedule=schedule, program=program_hash(request.plan))
             self._record(outcome)
         return Ended(request, time.monotonic() - started.at, outcome)
 
     def _record(self, record: RunRecord) -> None:
+        """Appends the record to the journal and to `records`. Raises HarnessError if it cannot be written."""
         try:
             self._journal.append(record)
         except OSError as error:
@@ -269,7 +298,7 @@ class Series:
         self.records.append(record)
 
     def _record_leftovers(self) -> None:
-        """Judge and record the runs that a killed parent left out of the journal (rule 5)."""
+        """Checks and records the runs that are missing from the journal because their parent was killed."""
         recorded = {record.run for record in self.records}
         for path in sorted(self.folder.glob(f"{RUNS}/*/*")):
             run, folder = str(path.relative_to(self.folder)), RunFolder(path, self.folder / RUNS)
@@ -285,7 +314,7 @@ class Series:
 def resumable(
     folder: RunFolder, command: str, noun: str, progress: Progress, trust: Trust, jobs: int | None
 ) -> Iterator[Series]:
-    """The series of a command that has `--resume`.  If anything ends the block early, it logs how to continue."""
+    """Opens the series for a command that has `--resume`, and logs how to resume if the block ends early."""
     with Series(folder.path, noun, progress, trust, jobs) as series:
         progress.announce(f"saving this {noun} in {folder.path}")
         try:
@@ -297,12 +326,12 @@ def resumable(
 
 
 def with_schedule(plan: Plan, file: str) -> Plan:
-    """The plan that runs all faults of this schedule file."""
+    """Returns a copy of the plan that injects all faults of this schedule file."""
     return plan.replace(nemesis=replace(plan.nemesis, schedule=file, faults=()))
 
 
-def program_of(plan: Plan) -> str:
-    """The value of `RunRecord.program` for a run of this plan."""
+def program_hash(plan: Plan) -> str:
+    """Returns a hash of what the plan tests (system, settings, limits, workload), for `RunRecord.program`."""
     # One table for both, so that the hash is the same as in the records of earlier releases.
     thresholds = msgspec.structs.asdict(plan.deadlines) | msgspec.structs.asdict(plan.limits)
     tested = (plan.system, plan.system_settings, plan.hosts.systems, plan.ensemble, thresholds)
@@ -312,7 +341,7 @@ def program_of(plan: Plan) -> str:
 
 
 def _length_s(plan: Plan) -> float:
-    """The length of the plan's schedule, with the longest wait that the plan itself asks for."""
+    """Returns the expected seconds of the plan's schedule, plus the plan's settle time and failover deadline."""
     schedule, _ = load_schedule(plan)
     length_s = time_limit_s(plan, system_of(plan)) if schedule is None else schedule.expected_s
     return length_s + (plan.nemesis.settle_s or 0.0) + plan.deadlines.convergence_s
@@ -320,7 +349,10 @@ def _length_s(plan: Plan) -> float:
 
 @contextlib.contextmanager
 def _signals_noted(*, ending: bool = False) -> Iterator[list[int]]:
-    """The terminating signals that arrive during the block, which they do not interrupt."""
+    """Collects terminating signals in the yielded list, instead of letting them interrupt the block.
+
+    A second signal, or any signal if `ending` is true, prints that Onethrone is already shutting down.
+    """
     signalled: list[int] = []
 
     def on_signal(number: int, _: FrameType | None) -> None:
@@ -333,29 +365,36 @@ def _signals_noted(*, ending: bool = False) -> Iterator[list[int]]:
 
 
 def _outcome_of(process: RunProcess) -> RunRecord | BaseException:
-    """The record of a run whose process has exited, or the error for which it has none."""
-    late = "" if process.why == INTERRUPTED else process.why
+    """Returns the record of a run whose process has exited, or the exception if it has no record.
+
+    If the process was stopped for missing a deadline, that timeout is reported as the failure.
+    """
+    timeout = "" if process.why == INTERRUPTED else process.why
     try:
         record = process.result()
     except (UsageError, HarnessError, KeyboardInterrupt) as error:
-        return HarnessError(f"the run did not finish: {late}") if late else error
-    return replace(record, failure=late, remedy="", interrupted=False) if late else record
+        return HarnessError(f"the run did not finish: {timeout}") if timeout else error
+    return replace(record, failure=timeout, remedy="", interrupted=False) if timeout else record
 
 
 def _repair_of(ended: Ended) -> str:
+    """Returns the description of the faults that the run left on the hosts. It is empty if there are none."""
     return ended.outcome.repair if isinstance(ended.outcome, RunRecord) else ""
 
 
 def _with_current_schedule(record: RunRecord) -> RunRecord:
-    """A search finds the runs of a schedule by its text, so a text of release 0.5 has to be written again."""
+    """Returns the record, with its schedule rewritten in the current format if release 0.5 wrote it.
+
+    A search looks up the runs of a schedule by its JSON text, so the old text would not match.
+    """
     with contextlib.suppress(schedules.ScheduleError, _old_files.BothNames):
         if record.schedule and _old_files.upgrade(schedules.decode(record.schedule, JOURNAL), "schedule"):
             return replace(record, schedule=schedules.parse(record.schedule).to_json())
     return record
 
 
-def _read(file: Path, noun: str) -> list[RunRecord]:
-    """Raises OSError, and UsageError if the journal is damaged."""
+def _read_records(file: Path, noun: str) -> list[RunRecord]:
+    """Returns the records in a journal. Raises OSError, or UsageError if the journal is corrupt."""
     try:
         lines = (_old_files.upgrade_saved(line, JOURNAL) for line in journal.lines(file))
         return [_with_current_schedule(msgspec.json.decode(line, type=RunRecord)) for line in lines]

@@ -1,4 +1,4 @@
-"""The results in a browser: `onethrone serve`.
+"""Implements `onethrone serve`, which shows a results folder in a browser.
 
     /               the runs and campaigns, to sort, filter and search
     /campaigns      how each campaign's results changed over time

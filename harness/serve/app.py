@@ -32,7 +32,7 @@ STATIC = {
     **dict.fromkeys(("elements.js", "keys.js"), ("onethrone.harness.report", "text/javascript")),
     "crown.svg": ("onethrone.harness.serve", "image/svg+xml"),
 }
-"""By name: the package that has the file, and its media type."""
+"""Maps the name of each static file to the package that contains it, and to its media type."""
 
 PAGE_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
@@ -44,7 +44,7 @@ REPORT_POLICY = (
     "sandbox allow-scripts allow-popups allow-modals; default-src 'none'; script-src 'unsafe-inline'; "
     "style-src 'unsafe-inline'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 )
-"""A report runs its own script, but in a sandbox without an origin: it can reach neither us nor the network."""
+"""The content security policy of reports. Their scripts run in a sandbox that can reach no server."""
 
 _DEFAULT_HEADERS = {
     "Content-Security-Policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
@@ -60,10 +60,10 @@ _HOST_HEADER = re.compile(r"(?:\[([^\]]*)\]|([^:]*))(?::\d*)?")
 
 
 class Site:
-    """The pages and files of one results folder.  `app` is the WSGI application."""
+    """The pages and files of one results folder. `app` is the WSGI application."""
 
     def __init__(self, results: Path, host: str) -> None:
-        """`host` is the name or address that the server listens on.  Raises OSError if the folder is missing."""
+        """`host` is the name or address that the server listens on. Raises OSError if the folder is missing."""
         self.tree = Tree(results)
         self.catalog = Catalog(self.tree)
         self._live_runs = LiveRuns(self.tree)
@@ -85,7 +85,7 @@ class Site:
         app.get("/favicon.ico")(lambda: redirect("/static/crown.svg"))
 
     def _refuse(self) -> Response | None:
-        """The response to a request that we do not serve; None for any other."""
+        """Returns an error response if the request's method, host or URL is not acceptable, or else None."""
         url = request.environ["REQUEST_URI"]
         if request.method not in ("GET", "HEAD"):
             return Response("only GET and HEAD requests are allowed\n", 405, {"Allow": "GET, HEAD"}, "text/plain")
@@ -96,7 +96,7 @@ class Site:
         return None
 
     def _is_our_host(self, header: str) -> bool:
-        """Whether a Host header holds one of our names, or an IP address, which DNS rebinding cannot produce."""
+        """Returns True if a Host header has one of our names or an IP address, which DNS rebinding cannot."""
         match = _HOST_HEADER.fullmatch(header)
         name = (match[1] or match[2] or "") if match else ""
         try:
@@ -106,6 +106,7 @@ class Site:
         return True
 
     def _table(self) -> BaseResponse:
+        """Serves the table of runs and campaigns, filtered and sorted by the query string."""
         fields = {name: request.args[name][:200] for name in Query.__dataclass_fields__ if name in request.args}
         if (sort := synonyms.resolve(fields.pop("sort", ""), SORTS)) in SORTS:
             fields["sort"] = sort
@@ -114,9 +115,11 @@ class Site:
         return _page(pages.table(rows, Query(**fields), page, root, more=self.catalog.more, part=_wants_part()))
 
     def _campaigns(self) -> BaseResponse:
+        """Serves the page that shows how each campaign's results changed over time."""
         return _page(pages.campaigns(self.tree, self.catalog.rows()))
 
     def _results(self, _: str = "") -> BaseResponse:
+        """Serves a file or a folder listing from the results folder."""
         url_path = _encoded_path()
         path = self.tree.find(url_path.removesuffix("/"))
         if not path.is_dir():
@@ -128,11 +131,13 @@ class Site:
         return _page(pages.folder(self.tree, path, self.catalog.row(path)))
 
     def _current_run(self) -> BaseResponse:
+        """Redirects to the live page of the current run, or serves a waiting page if no run is in progress."""
         if running := self.catalog.running():
             return redirect(f"/live/{running[0].path}{'?part=1' if _wants_part() else ''}")
         return _page(pages.waiting(part=_wants_part()))
 
     def _live_run(self, _: str) -> BaseResponse:
+        """Serves the live page of a run, or redirects to its folder if it finished before anybody watched it."""
         folder = self.tree.find(_encoded_path().removesuffix("/"))
         row, url_path = self.catalog.row(folder), self.tree.url_path(folder)
         if row is not None and row.has_verdict and folder not in self._live_runs:
@@ -148,7 +153,7 @@ class Site:
             return _page(pages.live(url_path, row, run, others, part=_wants_part()))
 
     def _file(self, path: Path) -> Response:
-        """A file as it is at this moment, or the requested range of it.
+        """Serves the current contents of a file, or the requested byte range.
 
         Flask's `send_file` would stream a range from a thread, which a slow client could then block.
         """
@@ -171,13 +176,20 @@ class Site:
         return response
 
     def _has_page(self, folder: Path) -> bool:
-        """A real report is in a run's own folder.  Files from hosts are in the folders below it."""
+        """Returns True if the folder belongs to a run or a campaign, so its `report.html` is a real report.
+
+        Files that were copied from hosts, and cannot be trusted, are in the folders below.
+        """
         if folder == self.tree.root:  # it has no row
             return (folder / "campaign.jsonl").is_file()
         return self.catalog.row(folder) is not None
 
     def _content_headers(self, file: BinaryIO, path: Path) -> dict[str, str]:
-        """Text is plain text, whatever its name says.  Other files are downloads, except reports and PNG images."""
+        """Returns the headers that make a browser treat the file safely.
+
+        Reports and PNG images are displayed. Other text is plain text regardless of its name, and the rest is a
+        download.
+        """
         if path.name == "report.html" and self._has_page(path.parent):
             return {"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": REPORT_POLICY}
         suffix = path.suffix.lower()
@@ -190,7 +202,7 @@ class Site:
 
 
 def _host_names(host: str) -> frozenset[str]:
-    """The names by which a browser may call a server that listens on `host`."""
+    """Returns the names by which a browser may address a server that listens on `host`."""
     names = {"localhost", host.casefold()}
     if host not in ("127.0.0.1", "::1", "localhost"):
         name = socket.gethostname().casefold()
@@ -199,18 +211,24 @@ def _host_names(host: str) -> frozenset[str]:
 
 
 def _encoded_path() -> str:
-    """The URL's path after its first segment, as it was sent.  Flask's decoded path would turn %2F into a slash."""
+    """Returns the request's path after its first segment, still percent-encoded.
+
+    Flask's decoded path would turn %2F into a slash.
+    """
     url: str = request.environ["REQUEST_URI"]
     return re.split("[?#]", url)[0][1:].partition("/")[2]
 
 
 def _wants_part() -> bool:
-    """Whether the page's script asks for just the part that changes."""
+    """Returns True if the page's script is requesting only the part of the page that changes."""
     return request.args.get("part") == "1"
 
 
 def _requested_range(size: int) -> tuple[int, int]:
-    """The start and stop of the bytes to send.  A malformed or multiple range gets the whole file."""
+    """Returns the start and stop offsets to send. A malformed or multiple range selects the whole file.
+
+    Raises RequestedRangeNotSatisfiable if the range is outside the file.
+    """
     header = request.range
     if header is None or header.units != "bytes" or len(header.ranges) != 1 or not size:
         return 0, size
@@ -221,6 +239,7 @@ def _requested_range(size: int) -> tuple[int, int]:
 
 
 def _page(body: bytes, media_type: str = "text/html", status: int = HTTPStatus.OK) -> BaseResponse:
+    """Returns a response with the security policy of our own pages, and with an ETag if the status is 200."""
     response = Response(body, status, {"Content-Security-Policy": PAGE_POLICY}, media_type)
     if status != HTTPStatus.OK:
         return response
@@ -229,6 +248,7 @@ def _page(body: bytes, media_type: str = "text/html", status: int = HTTPStatus.O
 
 
 def _static(name: str) -> BaseResponse:
+    """Serves one of the files in `STATIC`. Raises NotFound for any other name."""
     if name not in STATIC:
         raise NotFound
     package, media_type = STATIC[name]
@@ -236,15 +256,18 @@ def _static(name: str) -> BaseResponse:
 
 
 def _not_found(_: Exception) -> BaseResponse:
+    """Returns the 404 page."""
     return _page(pages.message(404, "Page not found."), status=404)
 
 
 def _internal_error(error: InternalServerError) -> BaseResponse:
+    """Returns the 500 page, which names the original exception."""
     cause = error.original_exception
     return _page(pages.message(500, f"Internal error: {type(cause).__name__}: {cause}"), status=500)
 
 
 def _add_default_headers(response: Response) -> Response:
+    """Adds the security and caching headers that the response has not set itself."""
     for name, value in _DEFAULT_HEADERS.items():
         response.headers.setdefault(name, value)
     return response

@@ -1,9 +1,9 @@
-"""Every run and campaign of a results folder, as rows of a table.
+"""Lists every run and campaign in a results folder, as the rows of a table.
 
-A folder with a history or `results.json` is a run. One with a file of `_SERIES` instead is a series of runs: a
-campaign, a comparison of two, a failover measurement, a bisection, or a search for a smaller case on
-hosts. Every folder except a run's is searched for more, and the rows in a series are listed below it. A row is built
-from `results.json` (or the file of the series) and the history's first line, and is cached until one of these files
+A folder with a history or `results.json` is a run. A folder with one of the files in `_SERIES` is a series of runs: a
+campaign, a comparison of two campaigns, a failover measurement, a bisection, or a shrink on hosts. Every folder except
+a run's is searched recursively, and the runs of a series are listed below the series. A row is built from
+`results.json` (or the file of the series) and the history's first line, and is cached until one of these files
 changes. So a rescan costs two `stat` calls per finished run, and reads no history.
 
 A run without `results.json` is "running" while its history grows. After that it has no verdict.
@@ -27,17 +27,17 @@ import msgspec
 
 from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
-from onethrone.harness.common.toml import DOTS_MAX
-from onethrone.harness.experiments.bisect.bisection import Bisection
-from onethrone.harness.experiments.failover.metrics import decode as decode_failover
-from onethrone.harness.experiments.failover.report import headline
+from onethrone.harness.formats.toml import DOTS_MAX
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
+from onethrone.harness.series.bisect.bisection import Bisection
+from onethrone.harness.series.failover.metrics import decode as decode_failover
+from onethrone.harness.series.failover.report import headline
 from onethrone.harness.serve.tree import NotFound, Tree
 
 DEPTH_MAX = 8
 """Deep enough for the runs with which a campaign shrinks a failure on hosts."""
 ROWS_MAX = 20_000
-"""Maximum number of rows.  The page says if there are more folders."""
+"""Maximum number of rows. The page says if there are more folders."""
 
 RESCAN_S = 1.0
 """Minimum seconds between two scans of the results folder."""
@@ -48,6 +48,7 @@ QUIET_S = 60.0
 FILE_MAX = 64 << 20
 LINE_MAX = 1 << 20
 RACY_NS = 2_000_000_000
+"""File timestamps are coarse, so a folder that changed this recently may change again unnoticed."""
 
 _STAMP = re.compile(r"(\d{8}T\d{6})Z(?:-\d+)?")
 
@@ -69,7 +70,7 @@ VERDICTS: dict[object, str] = {True: "passed", False: "failed", "unknown": "inco
 
 @dataclass(frozen=True)
 class CatalogRow:
-    """One run or campaign in the table.  None and "" stand for unknown values."""
+    """One run or campaign in the table. None and "" stand for unknown values."""
 
     path: str
     """As in a URL, below /r/."""
@@ -96,27 +97,32 @@ class CatalogRow:
     """The message of the first violation."""
     first_s: float | None = None
     impact: str = ""
-    """The worst of what it broke, in plain words."""
+    """The worst impact of the run's violations, in plain words."""
     report: str = ""
     """The path of its page, from its folder; empty if it has none."""
     search_text: str = field(default="", repr=False)
 
     @property
     def has_verdict(self) -> bool:
-        """It has a verdict, or it is a series (whose runs are judged)."""
+        """Whether this is a run with a verdict. Always True for a series, whose runs have their own."""
         return self.kind not in _RUNS or self.verdict not in ("running", "none")
 
     @property
     def date(self) -> str:
+        """The start time in UTC, formatted for display."""
         return datetime.fromtimestamp(self.when, UTC).strftime("%Y-%m-%d %H:%M:%S")
 
 
 class _Violation(msgspec.Struct):
+    """The fields of a violation in `results.json` that the table needs."""
+
     message: str = ""
     time: int = 0
 
 
 class _Result(msgspec.Struct):
+    """The fields of one guarantee's result in `results.json` that the table needs."""
+
     valid: bool | str = "unknown"
     checked: bool = True
     violations: list[_Violation] = []
@@ -125,6 +131,8 @@ class _Result(msgspec.Struct):
 
 
 class _Impact(msgspec.Struct):
+    """An entry of `impact` in `results.json`."""
+
     text: str = ""
 
 
@@ -156,6 +164,8 @@ class _CampaignSummary(msgspec.Struct):
 
 
 class _FirstOp(msgspec.Struct):
+    """The first line of a history, which should be the `run` op."""
+
     f: str
     value: dict[str, Any] = {}
 
@@ -178,7 +188,7 @@ class _CachedFolder:
 
 
 class Catalog:
-    """The rows of a results folder.  Thread-safe."""
+    """The rows of a results folder. Thread-safe."""
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
@@ -192,7 +202,7 @@ class Catalog:
         """Number of folders that were read because they were not in the cache."""
 
     def rows(self) -> list[CatalogRow]:
-        """All of them, in no order."""
+        """Returns all rows in no particular order. Rescans the folder at most once every `RESCAN_S` seconds."""
         with self._lock:
             if time.monotonic() - self._scanned_at >= RESCAN_S:
                 self._scan()
@@ -200,12 +210,12 @@ class Catalog:
             return self._rows
 
     def row(self, folder: Path) -> CatalogRow | None:
-        """The row of this very folder (a real path); None when it is no run and no campaign."""
+        """Returns the row of exactly this folder (a resolved path), or None if it is not a run or a series."""
         path = self._tree.url_path(folder)
         return next((row for row in self.rows() if row.path == path), None)
 
     def running(self) -> list[CatalogRow]:
-        """The runs in progress: first the one that `results/current` names, then the newest."""
+        """Returns the runs in progress: first the run that `results/current` points to, then newest first."""
         try:
             current = self._tree.url_path(self._tree.real(self._tree.root / "current"))
         except NotFound:
@@ -214,6 +224,7 @@ class Catalog:
         return sorted(rows, key=lambda row: (row.path != current, -row.when, row.path))
 
     def _scan(self) -> None:
+        """Rebuilds the rows from the disk, rereading only the folders that have changed."""
         seen: dict[str, _CachedFolder] = {}
         self.more = False
         now = time.time()
@@ -222,16 +233,16 @@ class Catalog:
                 self.more = True
                 break
             cached = self._cache.get(path)
-            key = _key(path, status, names)
+            key = _cache_key(path, status, names)
             if cached is None or cached.key != key or not cached.settled:
                 self.read += 1
-                cached = _CachedFolder(key, _settled(status, now), names, _row(Path(path), names, self._tree))
+                cached = _CachedFolder(key, _is_settled(status, now), names, _read_row(Path(path), names, self._tree))
             seen[path] = cached
         self._cache = seen
         self._rows = [_mark_running(cached, path, now) for path, cached in seen.items()]
 
     def _walk(self, folder: str, depth: int, now: float) -> Iterator[tuple[str, os.stat_result, frozenset[str]]]:
-        """The folders of runs and campaigns below: path, what `stat` says, and the names in it."""
+        """Yields the path, `stat` result and entry names of each run or series folder below `folder`."""
         try:
             entries = [e for e in os.scandir(folder) if e.is_dir(follow_symlinks=False) and not e.name.startswith(".")]
         except OSError:
@@ -253,13 +264,16 @@ class Catalog:
                 yield from self._walk(entry.path, depth + 1, now)
 
 
-def _settled(status: os.stat_result, now: float) -> bool:
-    """Whether the last change is old enough: a recent one may be followed by another with the same timestamp."""
+def _is_settled(status: os.stat_result, now: float) -> bool:
+    """Returns True if the last change is old enough that another change would get a different timestamp."""
     return abs(now * 1e9 - status.st_mtime_ns) > RACY_NS
 
 
 def _name(parts: tuple[str, ...]) -> str:
-    """The name of a run at `<name>/<time>`, or in a campaign at `<campaign>/<time>/runs/.../<name>/<time>`."""
+    """Returns the display name of a run, given the parts of its path below the results folder.
+
+    The path is `<name>/<time>`, or `<campaign>/<time>/runs/.../<name>/<time>` for a run in a campaign.
+    """
     name = parts[-2] if len(parts) > 1 else parts[-1]
     if name == "compared":
         return "comparison"
@@ -269,17 +283,19 @@ def _name(parts: tuple[str, ...]) -> str:
 
 
 def _has_history(names: frozenset[str]) -> bool:
-    """Compressed ones count (`history.jsonl.gz`)."""
+    """Returns True if the file names include a history, which may be compressed."""
     return "history.jsonl" in names or any(name.startswith("history.jsonl") for name in names)
 
 
-def _series_file(names: frozenset[str]) -> str:
-    """The file that makes a folder a series of runs; empty if it is none."""
-    return "" if _has_history(names) else next((name for name in _SERIES if name in names), "")
+def _series_file(names: frozenset[str]) -> str | None:
+    """Returns the name of the file that marks a folder as a series of runs, or None if it is not a series."""
+    if _has_history(names):
+        return None
+    return next((name for name in _SERIES if name in names), None)
 
 
-def _key(path: str, status: os.stat_result, names: frozenset[str]) -> tuple[int, ...]:
-    """Changes when a row's sources do: an entry of the folder, or a file that is overwritten in place."""
+def _cache_key(path: str, status: os.stat_result, names: frozenset[str]) -> tuple[int, ...]:
+    """Returns a cache key that changes when a folder's entries change, or when its result file is overwritten."""
     name = "results.json" if "results.json" in names else _series_file(names)
     if not name:
         return (status.st_mtime_ns,)
@@ -291,6 +307,7 @@ def _key(path: str, status: os.stat_result, names: frozenset[str]) -> tuple[int,
 
 
 def _mark_running(cached: _CachedFolder, path: str, now: float) -> CatalogRow:
+    """Returns the cached row, marked as running if the run has no results and its history grew recently."""
     row = cached.row
     if row.verdict != "none" or row.kind not in _RUNS or "results.json" in cached.names:
         return row
@@ -303,12 +320,18 @@ def _mark_running(cached: _CachedFolder, path: str, now: float) -> CatalogRow:
     return replace(row, verdict="running", sentence="The run is in progress.", search_text=f"{row.search_text} running")
 
 
-def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
-    is_shrunk = not names.isdisjoint(EXPLANATION_NAMES)
+def _read_row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
+    """Reads a run or series folder and returns its row. If the results cannot be read, the row's sentence says so."""
+    if not names.isdisjoint(EXPLANATION_NAMES):
+        kind = "shrunk"
+    elif "simulated.json" in names:
+        kind = "simulated"
+    else:
+        kind = "run"
     fields: dict[str, Any] = {
         "path": tree.url_path(folder),
         "location": "/".join(folder.relative_to(tree.root).parts),
-        "kind": "shrunk" if is_shrunk else "simulated" if "simulated.json" in names else "run",
+        "kind": kind,
         "name": _name(folder.relative_to(tree.root).parts),
         "when": _started_at(folder),
         "verdict": "none",
@@ -317,12 +340,13 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
     try:
         if file := _series_file(names):
             fields |= {"kind": _SERIES[file], "sentence": "No summary yet."}
-            fields |= _of_series(_SERIES[file], _read(tree, folder / file)) if file.endswith(".json") else {}
-            fields |= _of_main_run(tree, folder, _SERIES[file])
+            if file.endswith(".json"):
+                fields |= _series_fields(_SERIES[file], _read(tree, folder / file))
+            fields |= _shrunk_run_fields(tree, folder, _SERIES[file])
         else:
-            fields |= _of_run(tree, folder, names)
+            fields |= _run_fields(tree, folder, names)
             if "results.json" in names:
-                fields |= _of_results(_read(tree, folder / "results.json"))
+                fields |= _results_fields(_read(tree, folder / "results.json"))
             else:
                 fields["sentence"] = "No verdict: the run was interrupted before it was checked."
     except NotFound:
@@ -338,12 +362,13 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
 
 
 def _read(tree: Tree, path: Path, bytes_max: int = FILE_MAX) -> bytes:
+    """Returns at most `bytes_max` bytes of a file in the results folder. Raises NotFound."""
     with tree.open(path) as file:
         return file.read(bytes_max)
 
 
 def _started_at(folder: Path) -> float:
-    """The UTC time that is the folder's name, or else when it last changed."""
+    """Returns the time in the folder's name, or else its modification time, in seconds since 1970."""
     stamp = _STAMP.fullmatch(folder.name)
     try:
         if stamp:
@@ -353,8 +378,8 @@ def _started_at(folder: Path) -> float:
         return 0.0
 
 
-def _of_run(tree: Tree, folder: Path, names: frozenset[str]) -> dict[str, Any]:
-    """System, bug and seed: from the history's first line, or from the plan."""
+def _run_fields(tree: Tree, folder: Path, names: frozenset[str]) -> dict[str, Any]:
+    """Returns the row fields for a run's system, bug and seed, from the history's first line or from the plan."""
     if "history.jsonl" in names:
         with tree.open(folder / "history.jsonl") as file:
             line = file.readline(LINE_MAX)
@@ -378,13 +403,18 @@ def _of_run(tree: Tree, folder: Path, names: frozenset[str]) -> dict[str, Any]:
     return {}
 
 
-def _of_results(text: bytes) -> dict[str, Any]:
+def _results_fields(text: bytes) -> dict[str, Any]:
+    """Returns the row fields from the contents of `results.json`."""
     results = _results.decode(_old_files.upgrade_saved(text, "results.json"))
     violated = [result for result in results.results.values() if result.checked and result.valid is False]
     violations = [violation for result in violated for violation in result.violations]
     first = min(violations, key=lambda violation: violation.time, default=None)
     unique, exclusive = (results.results.get(name) for name in ("unique-leader", "mutual-exclusion"))
-    elections = unique.stats.get("epochs") if unique else exclusive.stats.get("tenures") if exclusive else None
+    elections = None
+    if unique:
+        elections = unique.stats.get("epochs")
+    elif exclusive:
+        elections = exclusive.stats.get("tenures")
     verified = results.counts.get("faults_verified")
     numbers = verified.values() if isinstance(verified, dict) else ()
     named = {name: _text(results.run.get(name)) for name in ("system", "seed") if results.run.get(name) is not None}
@@ -401,8 +431,11 @@ def _of_results(text: bytes) -> dict[str, Any]:
     }
 
 
-def _of_series(kind: str, text: bytes) -> dict[str, Any]:
-    """The verdict is the one that the command's exit code gives; a series that is not finished has none."""
+def _series_fields(kind: str, text: bytes) -> dict[str, Any]:
+    """Returns the row fields from the contents of a series' result file.
+
+    The verdict corresponds to the command's exit code. An unfinished series has no verdict.
+    """
     if kind == "failover":
         measured = decode_failover(text)
         verdict = "none" if measured.remaining and not measured.violated else VERDICTS[measured.valid]
@@ -421,11 +454,11 @@ def _of_series(kind: str, text: bytes) -> dict[str, Any]:
     return {
         "verdict": VERDICTS.get(summary.valid, "inconclusive"),
         "sentence": summary.summary,
-    } | (_of_campaign(text) if kind == "campaign" else {})
+    } | (_campaign_fields(text) if kind == "campaign" else {})
 
 
-def _of_campaign(text: bytes) -> dict[str, Any]:
-    """Its systems and totals; none if they have another form, as in an earlier version."""
+def _campaign_fields(text: bytes) -> dict[str, Any]:
+    """Returns the row fields for a campaign's systems and totals, or {} if the summary has an older format."""
     try:
         summary = _campaign_summary.decode(text)
     except msgspec.ValidationError:
@@ -434,24 +467,27 @@ def _of_campaign(text: bytes) -> dict[str, Any]:
     return {"system": system, "length_s": _number(summary.active_s), "faults": summary.faults, "epochs": summary.epochs}
 
 
-def _of_main_run(tree: Tree, folder: Path, kind: str) -> dict[str, Any]:
-    """The page of a search on hosts is that of a failing run of its smallest case."""
+def _shrunk_run_fields(tree: Tree, folder: Path, kind: str) -> dict[str, Any]:
+    """Returns the row fields of a shrink's smallest failing run, or {} for any other series."""
     page = folder / "failing/report.html"
     if kind != "shrink" or not os.path.exists(page):
         return {}
-    verdict = _of_results(_read(tree, tree.real(page).parent / "results.json"))
+    verdict = _results_fields(_read(tree, tree.real(page).parent / "results.json"))
     return verdict | {"report": tree.url_path(page).removeprefix(f"{tree.url_path(folder)}/")}
 
 
 def _text(value: object) -> str:
+    """Converts an untrusted value to a string of at most 200 characters, and None to ""."""
     return "" if value is None else str(value)[:200]
 
 
 def _number(value: object) -> float | None:
+    """Returns an untrusted value as a float, or None if it is not a number of plausible size."""
     return float(value) if isinstance(value, int | float) and abs(value) < 1e15 else None
 
 
 def _count(value: object) -> int | None:
+    """Returns an untrusted value if it is an integer, or else None."""
     return value if isinstance(value, int) else None
 
 
@@ -475,7 +511,7 @@ DESCENDING = frozenset({"when", "lasted", "faults", "epochs"})
 
 @dataclass(frozen=True)
 class Query:
-    """The filters and the order of the table.  An empty field filters nothing."""
+    """The filters and the order of the table. An empty field filters nothing."""
 
     q: str = ""
     verdict: str = ""
@@ -488,11 +524,12 @@ class Query:
 
     @property
     def descending(self) -> bool:
+        """Whether to sort in descending order, as requested or by the column's default."""
         return self.order == "down" or (self.order != "up" and self.sort in DESCENDING)
 
 
 def select(rows: list[CatalogRow], query: Query) -> list[CatalogRow]:
-    """The matching rows, sorted.  Rows without a value in the sort column come last; ties go by date, newest first.
+    """Returns the matching rows, sorted. Rows without a value in the sort column come last; ties are newest first.
 
     The rows inside a series follow it, in the same order among themselves.
     """
@@ -514,13 +551,13 @@ def select(rows: list[CatalogRow], query: Query) -> list[CatalogRow]:
 
 
 def lineage(row: CatalogRow, paths: Container[str]) -> list[str]:
-    """Those of the paths that the row lies in, the outermost first, and then its own."""
+    """Returns the paths in `paths` that contain the row's folder, outermost first, followed by the row's own path."""
     above = accumulate(row.path.split("/")[:-1], "{}/{}".format)
     return [*(path for path in above if path in paths), row.path]
 
 
 def _parse_search(text: str) -> tuple[list[str], list[str]]:
-    """The search terms, and the seeds: a number after `seed` matches only that seed, and no date or text."""
+    """Splits a search into its words and its seeds. A number after `seed` matches only that seed."""
     text = text.casefold()
     return _SEED.sub(" ", text).split(), _SEED.findall(text)
 
@@ -529,7 +566,7 @@ FILTERS = ("verdict", "kind", "system", "bug")
 
 
 def choices(rows: list[CatalogRow]) -> dict[str, list[tuple[str, int]]]:
-    """For each filter, its values and their counts."""
+    """Returns, for each filter, the values that occur in the rows and how often each occurs."""
     counts: dict[str, dict[str, int]] = {name: {} for name in FILTERS}
     for row in rows:
         for name in FILTERS:

@@ -22,7 +22,7 @@ SCHEDULE_BYTES_MAX = 8 << 20
 
 
 class LiveRun:
-    """The state of one run, from its history so far.  Hold `lock` while using it."""
+    """The state of one run, from its history so far. Hold `lock` while using it."""
 
     def __init__(self, tree: Tree, folder: Path) -> None:
         self.lock = threading.Lock()
@@ -31,7 +31,7 @@ class LiveRun:
         self._folder = folder
 
     def catch_up(self) -> None:
-        """Read what was added, for `READ_S` at most.  Raises NotThere while there is no history."""
+        """Reads new lines of the history, for at most `READ_S`. Raises NotFound while there is no history."""
         end = time.monotonic() + READ_S
         while self.watcher.read(CHUNK_BYTES) and time.monotonic() < end:
             pass
@@ -39,6 +39,7 @@ class LiveRun:
             self.watcher.status.duration_s = self._read_duration()
 
     def _read_duration(self) -> float:
+        """Returns the expected length of the run's schedule in seconds, or 0 if it cannot be read."""
         try:
             with self._tree.open(self._folder / "schedule.json") as file:
                 return parse(file.read(SCHEDULE_BYTES_MAX)).expected_s
@@ -47,7 +48,7 @@ class LiveRun:
 
 
 class LiveRuns:
-    """The runs that are being watched.  Thread-safe."""
+    """The runs that are being watched. Thread-safe."""
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
@@ -59,7 +60,7 @@ class LiveRuns:
             return folder in self._runs
 
     def watch(self, folder: Path) -> LiveRun:
-        """The live run in this folder.  Starts to watch it if necessary."""
+        """Returns the live run in this folder. Starts watching it if necessary, which may evict another run."""
         with self._lock:
             run = self._runs.get(folder)
             if run is None:

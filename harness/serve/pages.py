@@ -23,7 +23,7 @@ FILES_MAX = 2000
 EVENTS_SHOWN = 14
 OTHERS_SHOWN = 8
 WINDOWS_NS = (30 * 10**9, 60 * 10**9, WINDOW_NS)
-"""The time that a strip shows: less while the run is young."""
+"""The time spans that a server's timeline strip can show. The shorter spans are for a run that just began."""
 
 COLUMNS = {
     "verdict": "Verdict",
@@ -42,6 +42,7 @@ NUMBERS = frozenset({"seed", "lasted", "faults", "epochs"})
 
 @cache
 def _environment() -> Environment:
+    """Returns the shared Jinja environment, with autoescaping and our filters."""
     environment = Environment(
         loader=PackageLoader("onethrone.harness.serve", "pages"),
         autoescape=True,
@@ -54,17 +55,18 @@ def _environment() -> Environment:
 
 
 def _render(name: str, **context: Any) -> bytes:
+    """Renders a template to UTF-8."""
     return _environment().get_template(name).render(context).encode("utf-8", "replace")
 
 
 def whole(ns: float) -> str:
-    """A duration in whole seconds, so that a running clock does not flicker."""
+    """Formats a duration in whole seconds, so that a running clock does not flicker."""
     seconds = max(0, int(ns / 1e9))
     return f"{seconds} s" if seconds < 60 else duration(seconds * 10**9)
 
 
 def size(number: int) -> str:
-    """Bytes, for people: `812 B`, `4.1 kB`, `12 MB`."""
+    """Formats a number of bytes, such as `812 B`, `4.1 kB` or `12 MB`."""
     if number < 1000:
         return f"{number} B"
     amount, units = number / 1000, ["kB", "MB", "GB"]
@@ -78,7 +80,7 @@ def size(number: int) -> str:
 
 
 def table(rows: list[CatalogRow], query: Query, page: int, results: str, *, more: bool, part: bool) -> bytes:
-    """The runs and campaigns that fit the query; with `part`, without the page around."""
+    """Renders one page of the runs and campaigns that match the query. With `part`, renders only the table."""
     matches = select(rows, query)
     paths = {row.path for row in matches}
     pages = max(1, -(-len(matches) // PAGE_ROWS))
@@ -103,7 +105,7 @@ def table(rows: list[CatalogRow], query: Query, page: int, results: str, *, more
 
 
 def _link(query: Query, **change: Any) -> str:
-    """The address of the table after a change of the query (`page` may be among the changes)."""
+    """Returns the URL of the table with these changes to the query. `page` may be among the changes."""
     page = change.pop("page", 1)
     changed = replace(query, **change)
     fields = {name: value for name, value in vars(changed).items() if value and (name, value) != ("sort", "when")}
@@ -111,7 +113,7 @@ def _link(query: Query, **change: Any) -> str:
 
 
 def campaigns(tree: Tree, rows: list[CatalogRow]) -> bytes:
-    """How the results of each campaign changed over time."""
+    """Renders the page that shows how the results of each campaign changed over time."""
     return _render("campaigns.html", campaigns=trends.campaigns(tree, rows))
 
 
@@ -119,6 +121,8 @@ def campaigns(tree: Tree, rows: list[CatalogRow]) -> bytes:
 
 
 class _Entry(NamedTuple):
+    """One line of a folder listing. `leads_to` is a symlink's target, or the reason why the entry is not served."""
+
     name: str
     url: str
     """Empty if it is not served."""
@@ -128,7 +132,7 @@ class _Entry(NamedTuple):
 
 
 def folder(tree: Tree, real: Path, row: CatalogRow | None) -> bytes:
-    """The files in a folder, and its verdict if it is a run's.  Raises NotFound."""
+    """Renders the listing of a folder, with its verdict if it is a run folder. Raises NotFound."""
     try:
         names = sorted(os.listdir(real))
     except OSError:
@@ -147,6 +151,7 @@ def folder(tree: Tree, real: Path, row: CatalogRow | None) -> bytes:
 
 
 def _entry(tree: Tree, path: Path) -> _Entry:
+    """Returns the listing entry for a path. It has no URL if the path cannot be served."""
     try:
         leads_to = os.readlink(path) if path.is_symlink() else ""
         real = tree.real(path)
@@ -164,7 +169,7 @@ def _entry(tree: Tree, path: Path) -> _Entry:
 
 
 class _Band(NamedTuple):
-    """A piece of a strip: where it begins and how wide it is, in units of a tenth of a second, and what it shows."""
+    """A segment of a timeline strip: its start and its width in tenths of a second, its style and its tooltip."""
 
     x: float
     width: float
@@ -174,7 +179,7 @@ class _Band(NamedTuple):
 
 
 def live(path: str, row: CatalogRow | None, run: LiveRun, others: list[CatalogRow], *, part: bool) -> bytes:
-    """A run as its history shows it now, with links to other runs in progress.  The caller holds the run's lock."""
+    """Renders the current state of a run, with links to other runs in progress. The caller holds the run's lock."""
     watcher = run.watcher
     scene, now = watcher.status, watcher.now
     shown = watcher.offset + watcher.behind
@@ -201,11 +206,12 @@ def live(path: str, row: CatalogRow | None, run: LiveRun, others: list[CatalogRo
 
 
 def waiting(*, part: bool) -> bytes:
-    """The live page while no run is in progress."""
+    """Renders the live page for when no run is in progress."""
     return _render("waiting_part.html" if part else "waiting.html")
 
 
 def _strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
+    """Returns the bands that show a host's roles during the last `window` nanoseconds."""
     return [
         _Band(*_position(start, end, now, window), *_css(kind, epoch))
         for start, end, kind, epoch in scene.intervals(host, now - window, now)
@@ -214,6 +220,7 @@ def _strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
 
 
 def _fault_strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
+    """Returns the bands that show the faults on a host during the last `window` nanoseconds."""
     return [
         _Band(*_position(max(fault.since, now - window), fault.until or now, now, window), "fault", "", fault.label)
         for fault in scene.faults
@@ -222,12 +229,13 @@ def _fault_strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Ba
 
 
 def _position(start: int, end: int, now: int, window: int) -> tuple[float, float]:
+    """Returns the x offset and the width of a band in tenths of a second, with a minimum width to stay visible."""
     x = (start - now + window) / 1e8
     return round(x, 1), round(max((end - start) / 1e8, 0.4), 1)
 
 
 def _css(kind: str, epoch: int | None) -> tuple[str, str, str]:
-    """Kind, class of the epoch's colour, and what a tooltip says."""
+    """Returns a band's CSS class, the CSS class for the color of its epoch, and its tooltip."""
     if kind == "working":
         return "leading", "e0", "working as leader" if epoch is None else f"working as leader, token {epoch}"
     if epoch is None:
@@ -236,5 +244,5 @@ def _css(kind: str, epoch: int | None) -> tuple[str, str, str]:
 
 
 def message(code: int, label: str) -> bytes:
-    """An error, as a page."""
+    """Renders an error page."""
     return _render("message.html", code=code, label=label)

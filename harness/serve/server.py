@@ -42,6 +42,7 @@ class _OneRequestParser(HTTPRequestParser):
     """Disables keep-alive: pipelined downloads would each block a thread until the client reads them."""
 
     def parse_header(self, header_plus: bytes) -> None:
+        """Parses the request's headers, and marks the connection to be closed after the reply."""
         try:
             super().parse_header(header_plus)
         except ValueError:  # waitress lets these escape: a malformed URL, a length of thousands of digits
@@ -50,6 +51,8 @@ class _OneRequestParser(HTTPRequestParser):
 
 
 class _Connection(HTTPChannel):
+    """A waitress connection that carries one request and can expire."""
+
     parser_class = _OneRequestParser
 
     @property
@@ -58,6 +61,7 @@ class _Connection(HTTPChannel):
         return not self.requests and not self.total_outbufs_len
 
     def is_expired(self, now: float) -> bool:
+        """Returns True if the client is too slow to send its request, or has stopped reading the reply."""
         if self.is_idle:
             return now - self.creation_time > REQUEST_S
         return not self.requests and now - self.last_activity > STALLED_S
@@ -67,7 +71,7 @@ class ResultsServer:
     """Serves one results folder."""
 
     def __init__(self, results: Path, host: str, port: int) -> None:
-        """Listen at once.  Raises OSError if the folder is missing or the address is not available."""
+        """Starts listening. Raises OSError if the folder is missing or the address is not available."""
         self.site = Site(results, host)
         family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
         listener = socket.create_server(address, family=family)
@@ -80,7 +84,7 @@ class ResultsServer:
             map=self._sockets,
             sockets=[listener],
             threads=THREADS,
-            connection_limit=2 * CONNECTIONS_MAX,  # never reached: see rule 3
+            connection_limit=2 * CONNECTIONS_MAX,  # never reached, because `_enforce_limits` acts first
             max_request_header_size=HEADER_BYTES_MAX,
             max_request_body_size=BODY_BYTES_MAX,
             log_socket_errors=False,
@@ -91,6 +95,7 @@ class ResultsServer:
 
     @property
     def url(self) -> str:
+        """The URL of the start page. It has this machine's name if the server listens on all addresses."""
         host = socket.gethostname() if self._address in ("0.0.0.0", "::") else self._address
         return f"http://[{host}]:{self.port}/" if ":" in host else f"http://{host}:{self.port}/"
 
@@ -100,23 +105,24 @@ class ResultsServer:
         return list(self._waitress.active_channels.values())
 
     def run(self) -> None:
-        """Serve until `stop` is called, or an exception such as KeyboardInterrupt arrives."""
+        """Serves until `stop` is called, or until an exception such as KeyboardInterrupt arrives."""
         while not self._stopped.is_set():
             wasyncore.loop(timeout=POLL_S, use_poll=True, map=self._sockets, count=1)
             self._enforce_limits()
 
     def stop(self) -> None:
-        """Make `run` return.  Any thread may call this."""
+        """Makes `run` return. Any thread may call this."""
         self._stopped.set()
 
     def close(self) -> None:
-        """Close all sockets, and end the threads."""
+        """Closes all sockets, and ends the worker threads."""
         for connection in self.connections:
             connection.handle_close()
         self._waitress.task_dispatcher.shutdown()
         self._waitress.close()
 
     def _enforce_limits(self) -> None:
+        """Closes expired connections, and one of the busiest client's if there are too many."""
         now = time.time()
         for connection in self.connections:
             if connection.is_expired(now):
@@ -128,13 +134,13 @@ class ResultsServer:
 
 
 def _client(address: str) -> str:
-    """The client that an address belongs to: an IPv6 host has 2^64 addresses of its own."""
+    """Returns the key that identifies a client: its IPv4 address, or its /64 network, which one IPv6 host owns."""
     return str(ipaddress.ip_network(f"{address}/64", strict=False)) if ":" in address else address
 
 
 @contextmanager
 def serving(results: Path, host: str = "127.0.0.1", port: int = 0) -> Iterator[ResultsServer]:
-    """A server that runs in a thread of its own until the block ends."""
+    """Runs a server in a background thread until the `with` block ends."""
     server = ResultsServer(results, host, port)
     thread = threading.Thread(target=server.run, daemon=True)
     thread.start()

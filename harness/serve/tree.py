@@ -1,4 +1,4 @@
-"""The results folder as a tree of names: all of the disk that a URL can reach.
+"""Gives safe access to the results folder, which is the only part of the disk that a URL can reach.
 
 A URL's path is split at its slashes first and decoded afterwards, so an encoded slash is never a separator. Names that
 could lead elsewhere ("", ".", "..", or with "/" or NUL) are refused. Symlinks are followed as long as they stay inside
@@ -20,20 +20,20 @@ class NotFound(Exception):
 
 
 class Tree:
-    """Everything below `root`."""
+    """Resolves and opens paths below `root`, and refuses any path that leads outside."""
 
     def __init__(self, root: Path) -> None:
         self.root = root.resolve(strict=True)
 
     def find(self, encoded: str) -> Path:
-        """The real path, inside the root, of a URL's path ("" is the root itself).  Raises NotThere."""
+        """Returns the resolved path for a percent-encoded URL path ("" is the root). Raises NotFound."""
         names = [os.fsdecode(unquote_to_bytes(part)) for part in encoded.split("/")] if encoded else []
         if any(name in ("", ".", "..") or "/" in name or "\0" in name for name in names):
             raise NotFound
         return self.real(self.root.joinpath(*names))
 
     def real(self, path: Path) -> Path:
-        """Where `path` really is.  Raises NotThere when that is outside, or nowhere."""
+        """Resolves the symlinks in a path. Raises NotFound if the result is missing or outside the root."""
         try:
             real = path.resolve(strict=True)
         except (OSError, RuntimeError, ValueError):  # RuntimeError: links that lead in a circle
@@ -43,7 +43,7 @@ class Tree:
         return real
 
     def open(self, real: Path) -> BinaryIO:
-        """Open a regular file that `find` or `real` gave.  Raises NotThere."""
+        """Opens a regular file whose path came from `find` or `real`, without following links. Raises NotFound."""
         names = real.relative_to(self.root).parts
         if not names:
             raise NotFound
@@ -54,7 +54,7 @@ class Tree:
                 child = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
                 os.close(parent)
                 parent = child
-            # Without O_NONBLOCK, a FIFO would hold this thread for ever.
+            # Without O_NONBLOCK, a FIFO would block this thread forever.
             file = os.open(names[-1], os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=parent)
         except OSError:
             raise NotFound from None
@@ -67,5 +67,5 @@ class Tree:
         return os.fdopen(file, "rb")
 
     def url_path(self, real: Path) -> str:
-        """The URL path of a path inside the root: the inverse of `find`."""
+        """Returns the percent-encoded URL path of a path inside the root. This is the inverse of `find`."""
         return "/".join(quote_from_bytes(os.fsencode(name), safe="") for name in real.relative_to(self.root).parts)

@@ -33,11 +33,15 @@ class _FailureGroup(msgspec.Struct):
 
 
 class _WithoutLeader(msgspec.Struct):
+    """The number of leaderless periods, and their median length."""
+
     count: int
     median_ms: Measure
 
 
 class _System(msgspec.Struct):
+    """The totals of one system in a campaign's `summary.json`."""
+
     system: str
     target: str
     backend: str = "hosts"
@@ -48,6 +52,7 @@ class _System(msgspec.Struct):
 
     @property
     def median_ms(self) -> float | None:
+        """The median time without a leader, or None if there are too few samples."""
         times = self.without_leader
         return times.median_ms if times and times.count >= MEDIAN_MIN else None
 
@@ -64,7 +69,10 @@ _decoder = msgspec.json.Decoder(_Summary)
 
 
 class CampaignExecution(NamedTuple):
-    """One execution of a campaign.  `new` counts the failures that the previous one lacked; None for the first."""
+    """One execution of a campaign. `new` counts failures that the previous execution did not have.
+
+    `new` is None for the first execution.
+    """
 
     row: CatalogRow
     summary: _Summary
@@ -72,10 +80,12 @@ class CampaignExecution(NamedTuple):
 
     @property
     def runs(self) -> int:
+        """The number of runs, across all systems."""
         return sum(system.runs for system in self.summary.by_system)
 
     @property
     def failures(self) -> int:
+        """The number of failures in this execution."""
         return len(self.summary.failures)
 
 
@@ -107,7 +117,7 @@ class CampaignHistory(NamedTuple):
 
 
 def campaigns(tree: Tree, rows: Iterable[CatalogRow]) -> list[CampaignHistory]:
-    """The history of each campaign name, the most recent first."""
+    """Returns the history of each campaign name, the most recently run campaign first."""
     rows = sorted((row for row in rows if row.kind == "campaign"), key=lambda row: (row.name, row.when))
     histories = []
     for name, of_name in groupby(rows, key=lambda row: row.name):
@@ -120,7 +130,7 @@ def campaigns(tree: Tree, rows: Iterable[CatalogRow]) -> list[CampaignHistory]:
 
 
 def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[CampaignExecution]:
-    """The executions whose summary can be read."""
+    """Returns an execution for each row whose `summary.json` can be read. The rows must be oldest first."""
     executions: list[CampaignExecution] = []
     for row in rows:
         try:
@@ -135,7 +145,7 @@ def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[CampaignExecutio
 
 
 def _trends(executions: Sequence[CampaignExecution]) -> Iterable[Trend]:
-    """For each system of the latest execution: how often it failed, and how long its elections took."""
+    """Yields charts of the failure rate and the median election time for each system of the latest execution."""
     by_key = [
         {each.target: each for each in execution.summary.by_system if each.backend == "hosts"}
         for execution in executions
@@ -151,7 +161,7 @@ def _trends(executions: Sequence[CampaignExecution]) -> Iterable[Trend]:
 
 
 def _trend(dates: Sequence[str], kind: str, caption: str, unit: str, numbers: Sequence[float | None]) -> Trend:
-    """A chart with a bar for each number that is not None."""
+    """Returns a chart with a bar for each number that is not None."""
     highest, width = max(filter(None, numbers)), 100 / max(len(dates), BARS_MIN)
     bars = [
         TrendBar(round(n * width, 2), round(0.8 * width, 2), round(100 * y / highest, 1), f"{date}: {y:.0f} {unit}")

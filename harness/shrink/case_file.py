@@ -1,4 +1,4 @@
-"""A failing case as a file: everything that its run is a function of, in JSON that a person can read.
+"""A failing case as readable JSON, with all the inputs that determine its simulated run.
 
     {"bug": "half-quorum", "guarantee": "evidence", "seed": 3, "servers": 3, "settings": {...}, "parameters": {...},
      "schedule": {"schema": 1, ..., "faults": [
@@ -19,7 +19,7 @@ import msgspec
 from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
@@ -28,7 +28,7 @@ from onethrone.nemesis.schedule import parse as parse_schedule
 
 
 class SavedCase(msgspec.Struct, frozen=True):
-    """One failing case.  `servers` counts observers, too."""
+    """All inputs of a simulated run that violates `guarantee`. `servers` includes the observers."""
 
     bug: str
     guarantee: str
@@ -39,7 +39,10 @@ class SavedCase(msgspec.Struct, frozen=True):
     schedule: Schedule
 
     def run(self, bug: str | None = None, save_to: Path | None = None) -> SimulatedRun:
-        """Simulate the case, with `bug` instead of its own if given ("" for none). KeyError: no such bug."""
+        """Simulates the case. If `bug` is given, it replaces the case's planted bug ("" for no bug).
+
+        Raises KeyError if there is no such bug.
+        """
         return simulate(
             self.seed,
             servers=self.servers,
@@ -51,6 +54,7 @@ class SavedCase(msgspec.Struct, frozen=True):
         )
 
     def to_json(self) -> str:
+        """Returns the text of the case file, without the settings and parameters that have default values."""
         head: dict[str, Any] = {
             name: getattr(self, name) for name in ("bug", "guarantee", "seed", "servers") if name != "bug" or self.bug
         }
@@ -59,6 +63,7 @@ class SavedCase(msgspec.Struct, frozen=True):
 
 
 def _non_defaults(struct: SimulatorSettings | SimulationParameters) -> dict[str, Any]:
+    """Returns the fields that differ from their defaults, as JSON-compatible values."""
     defaults = type(struct)()
     return {
         name: msgspec.to_builtins(getattr(struct, name))
@@ -68,7 +73,7 @@ def _non_defaults(struct: SimulatorSettings | SimulationParameters) -> dict[str,
 
 
 def parse(text: str | bytes, where: str = "case") -> SavedCase:
-    """Parse a case. Raises UsageError, which names `where`."""
+    """Parses the JSON of a case file. Raises UsageError with a message that starts with `where`."""
     try:
         document = json.loads(text)
         if not isinstance(document, dict):

@@ -1,13 +1,13 @@
 """Decides whether a case still fails, by simulating it.
 
-A case fails if one of a few seeds breaks the promise with the same violation code.  The seeds on which it failed before
-come first, then others, because a smaller schedule changes the history of every seed.
+A case fails if any of a few seeds violates the guarantee with the same violation code. The seeds that failed before are
+tried first. Other seeds follow, because a smaller schedule changes the history of every seed.
 
-With a planted bug, the correct server must also get the verdict that it got on the original schedule (`baseline`).  A
-case that the correct server fails too, or in which too little happens to judge it, shows nothing about the bug.
+With a planted bug, the correct server must also get the same verdict as with the original schedule (`baseline`). A case
+says nothing about the bug if the correct server fails too, or if too little happens to check anything.
 
-Runs that may be needed soon start early on other cores (`prefetch`).  That affects only the speed: runs are
-deterministic, and only those that are used count against the budget.
+Runs that may be needed soon start early on other cores (`prefetch`). That affects only the speed, because runs are
+deterministic and only the runs that are used count against the budget.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from concurrent.futures.process import BrokenProcessPool
 from itertools import islice
 from typing import NamedTuple
 
-from onethrone.checker.results import Valid, Violation
-from onethrone.harness.common import signals
+from onethrone.checker.results import Valid, ViolationRecord
+from onethrone.harness.process import signals
 from onethrone.harness.shrink.search import BudgetSpent, Case, Seeds
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
@@ -44,13 +44,15 @@ class CaseInputs(NamedTuple):
 
 
 class CaseResult(NamedTuple):
+    """The parts of a simulated run's result that the search needs, as returned by a worker process."""
+
     valid: Valid
     violated: list[str]
-    """The broken promises, the earliest violation first."""
-    vacuous: bool
-    """Whether the verdict is unknown only because no fault happened."""
+    """The violated guarantees, in the order of their first violations."""
+    lacks_only_faults: bool
+    """Whether the run is inconclusive only because no fault was injected."""
     suspects: dict[str, tuple[frozenset[str], ...]]
-    """Guesses for each broken promise: ids of faults that may be all that its first violation needs."""
+    """For each violated guarantee, sets of fault ids that may be enough to cause its first violation."""
     codes: tuple[str, ...]
     """The distinct codes of the violations, in time order."""
     schedule: Schedule
@@ -58,6 +60,7 @@ class CaseResult(NamedTuple):
 
 
 def run_case(run: CaseInputs) -> CaseResult:
+    """Simulates a case with one seed, and summarizes the result."""
     result = simulate(
         run.seed,
         servers=run.case.schedule.servers + run.settings.observers,
@@ -66,22 +69,25 @@ def run_case(run: CaseInputs) -> CaseResult:
         settings=run.settings,
         parameters=run.case.parameters,
     )
-    first: dict[str, Violation] = {}
+    first: dict[str, ViolationRecord] = {}
     for violation in result.verdict.violations:
         first.setdefault(violation.guarantee, violation)
-    vacuous = result.valid == "unknown" and result.verdict.lacks_only_faults
+    lacks_only_faults = result.valid == "unknown" and result.verdict.lacks_only_faults
     return CaseResult(
         result.valid,
         list(first),
-        vacuous,
+        lacks_only_faults,
         {name: _suspects(result, violation) for name, violation in first.items()},
         tuple(dict.fromkeys(violation.code for violation in result.verdict.violations)),
         result.schedule,
     )
 
 
-def _suspects(run: SimulatedRun, violation: Violation) -> tuple[frozenset[str], ...]:
-    """Guess the cause of a violation: the active faults, the last few, or all before it. Smallest sets first."""
+def _suspects(run: SimulatedRun, violation: ViolationRecord) -> tuple[frozenset[str], ...]:
+    """Returns sets of fault ids that may have caused the violation, the smallest set first.
+
+    The sets are the faults that were active, the last few faults before it, and all faults before it.
+    """
     faults = run.schedule.faults_by_part()
     started = [
         faults[op.value["fault"]].id
@@ -94,7 +100,7 @@ def _suspects(run: SimulatedRun, violation: Violation) -> tuple[frozenset[str], 
 
 
 class FailurePredicate:
-    """The predicate of a `Search`, on the simulator. Close it after use."""
+    """Tells a `Search` whether a case fails, by simulating it within a budget. Close it after use."""
 
     def __init__(
         self,
@@ -125,39 +131,50 @@ class FailurePredicate:
         self._prefetched: dict[tuple[bytes, int], Future[CaseResult]] = {}
 
     def close(self) -> None:
+        """Shuts down the worker processes. Any later runs execute in this process."""
         pool, self._pool = self._pool, None
         if pool is not None:
             pool.shutdown(wait=True, cancel_futures=True)
 
     def __call__(self, case: Case) -> Seeds:
+        """Returns the case's seeds with a failing seed first, or () if the case does not fail."""
         for seed in _seeds(case):
             if self.fails(case, seed):
                 return (seed, *(other for other in case.seeds if other != seed))[:SEEDS]
         return ()
 
     def fails(self, case: Case, seed: int) -> bool:
-        """Whether the case fails with this seed. Raises BudgetSpent."""
+        """Returns True if this seed violates the guarantee, and the planted bug (if any) is the cause.
+
+        Raises BudgetSpent.
+        """
         result = self._run(case, seed, self.bug)
         same = self.code in result.codes if self.code else self.guarantee in result.violated
         return same and self.passes_without_bug(case, seed)
 
     def passes_without_bug(self, case: Case, seed: int) -> bool:
-        """Whether the correct server gets its baseline verdict, or lacks only a fault for it."""
+        """Returns True if the case does as well without the planted bug as the original did.
+
+        A run that is inconclusive only because it has no fault is accepted. Always True if there is no `baseline`.
+        """
         if self.baseline is None:
             return True
         result = self._run(case, seed, "")
-        return not result.violated and (self.baseline == "unknown" or result.valid is True or result.vacuous)
+        return not result.violated and (self.baseline == "unknown" or result.valid is True or result.lacks_only_faults)
 
     def outcome(self, case: Case, seed: int) -> CaseResult:
-        """The result of the case with this seed."""
+        """Simulates the case with this seed and the planted bug, and returns the result."""
         return self._run(case, seed, self.bug)
 
     def verdict_without_bug(self, case: Case, seed: int) -> Valid:
-        """The verdict on the correct server with this seed."""
+        """Simulates the case with this seed on the correct server, and returns the verdict."""
         return self._run(case, seed, "").valid
 
     def prefetch(self, cases: Sequence[Case], seeds: int = SEEDS) -> None:
-        """Start the runs of the cases that may be needed next, each on the given number of seeds."""
+        """Starts simulating these cases in the background, each on up to `seeds` seeds.
+
+        Earlier prefetched runs are discarded.
+        """
         for future in self._prefetched.values():
             future.cancel()
         self._prefetched.clear()
@@ -172,6 +189,10 @@ class FailurePredicate:
             self._prefetched[case.key(), seed] = future
 
     def _run(self, case: Case, seed: int, bug: str) -> CaseResult:
+        """Counts one run against the budget and returns its result, using a prefetched run if there is one.
+
+        Raises BudgetSpent if no runs or time are left.
+        """
         if self.runs >= self.runs_max or time.monotonic() >= self._until:
             raise BudgetSpent
         self.runs += 1
@@ -186,5 +207,5 @@ class FailurePredicate:
 
 
 def _seeds(case: Case) -> list[int]:
-    """The seeds on which to try a case."""
+    """Returns the seeds on which to try a case: its own seeds first, and then the lowest others."""
     return [*case.seeds, *(seed for seed in range(2 * SEEDS) if seed not in case.seeds)][:SEEDS]

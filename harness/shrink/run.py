@@ -1,9 +1,9 @@
-"""Shrinks a run that broke a promise to the smallest case that still does.
+"""Shrinks a run that violated a guarantee to the smallest case that still does.
 
-A simulated run is repeated with its own seed.  A run on hosts records only its schedule, so `shrink` first searches for
-a seed with which that schedule breaks the same promise.  It then searches for smaller cases (`harness.shrink.search`)
-until none fails, the budget is spent, or it is interrupted.  The result is an ordinary run folder, plus
-`explanation.txt` and a pytest file.
+A simulated run is repeated with its own seed. A run on hosts has only a schedule, so `shrink` first searches for a seed
+with which that schedule violates the same guarantee. It then searches for smaller cases (`harness.shrink.search`) until
+none fails, the budget is spent, or it is interrupted. The result is an ordinary run folder, plus `explanation.txt` and
+a pytest file.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.plan.generated_schedule import recovery_phase_s
 from onethrone.harness.report import report_run
 from onethrone.harness.report.explanation import explanation_of
+from onethrone.harness.report.incident_hooks import NO_INCIDENTS
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.shrink_file import EXPLANATION
 from onethrone.harness.shrink import passes, test_template
@@ -34,18 +35,18 @@ from onethrone.harness.simulator.source_run import SourceRun, load_source_run, v
 from onethrone.node import bugs
 
 SEEDS_MAX = 500
-"""Maximum number of seeds to search for one that breaks the promise, using at most half of the budget."""
+"""The most seeds to try in order to reproduce the violation. That search uses at most half of the budget."""
 
 
 class NotReproduced(UsageError):
-    """The schedule did not break the promise again, so there is no case to shrink."""
+    """The schedule did not violate the guarantee again, so there is no case to shrink."""
 
 
 class ShrinkResult(NamedTuple):
     """The smallest case found."""
 
     folder: Path
-    """An ordinary run folder, plus the story and the test."""
+    """An ordinary run folder, plus the explanation and the test."""
     guarantee: str
     seed: int
     servers: int
@@ -73,7 +74,7 @@ def shrink(
     guarantee: str = "",
     bug: str | None = None,
 ) -> ShrinkResult:
-    """Find the smallest case that breaks the same promise as a run, and save it. On Ctrl-C, save the best so far.
+    """Finds and saves the smallest case that violates the same guarantee as a run. Ctrl-C saves the best so far.
 
     Args:
         run: A run folder, or a schedule file.
@@ -83,12 +84,12 @@ def shrink(
         jobs: Number of processes.
         log: Receives a line for each improvement.
         update: Receives the state of the search after each run.
-        guarantee: The promise to keep broken. Default: the planted bug's, or that of the first violation.
+        guarantee: The guarantee that the case must violate. Default: the planted bug's, or the first one violated.
         bug: The planted bug ("" for none). Default: the run's.
 
     Raises:
-        UsageError: `run` is not a run, or broke no promise.
-        NotReproduced: No seed breaks the promise.
+        UsageError: `run` is not a run, or violated no guarantee.
+        NotReproduced: No seed violates the guarantee.
         HarnessError: The result cannot be saved, or the simulator is not deterministic.
     """
     started = time.monotonic()
@@ -128,7 +129,10 @@ def smallest(
     log: Callable[[str], None],
     update: Callable[[str], None] = lambda text: None,
 ) -> tuple[SavedCase, FailurePredicate, Search]:
-    """Search for the smallest case of `source`, called `run` in errors. Also return the predicate and the search."""
+    """Searches for the smallest failing case of `source`, without saving it. `run` names the source in errors.
+
+    Returns the case, and also the predicate and the search, which have the statistics.
+    """
     predicate = FailurePredicate(
         guarantee, source.bug, source.settings, runs_max=runs_max, budget_s=budget_s, jobs=jobs
     )
@@ -143,7 +147,10 @@ def smallest(
 
 
 def write(case: SavedCase, out: Path) -> tuple[str, Path]:
-    """Save the case's run, story and test in the empty folder `out`. Return the story and the test's path."""
+    """Simulates the case, and saves its run, explanation, test and report in the empty folder `out`.
+
+    Returns the explanation and the path of the test. Raises HarnessError.
+    """
     try:
         result = case.run(save_to=out)
         if case.guarantee not in result.violated:
@@ -152,14 +159,15 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
             )
         narrative = result.verdict.summary
         with warn_on_error(f"{out}: cannot write the explanation"):
-            impact = (each.text for each in result.verdict.impact if catalog.guarantee_of(each.code) == case.guarantee)
-            narrative = f"{next(impact)} {explanation_of(result.ops, result.verdict, case.guarantee, is_shrunk=True)}"
+            impacts = result.verdict.impact
+            impact = next(impact.text for impact in impacts if catalog.guarantee_of(impact.code) == case.guarantee)
+            narrative = f"{impact} {explanation_of(result.ops, result.verdict, case.guarantee, is_shrunk=True)}"
         (out / EXPLANATION).write_text(narrative + "\n", encoding="utf-8")
         test = out / test_template.file_name(case)
         test.write_text(test_template.render(case, narrative), encoding="utf-8")
     except OSError as error:
         raise HarnessError(f"{out}: cannot save the run: {error.strerror}") from None
-    report_run(out, result.verdict)
+    report_run(out, result.verdict, NO_INCIDENTS)
     return narrative, test
 
 
@@ -167,7 +175,7 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
 
 
 def _check_source(source: SourceRun, run: Path, guarantee: str) -> None:
-    """Raise UsageError if the run cannot be shrunk."""
+    """Raises UsageError if the run has an unknown bug or an unreadable verdict, or lacks the violation."""
     if source.bug and source.bug not in bugs.names():
         raise UsageError(
             f"{run}: unknown planted bug {source.bug!r}", remedy="docs/node/bugs.md lists all planted bugs."
@@ -211,7 +219,10 @@ def _initial_case(
     budget_s: float,
     log: Callable[[str], None],
 ) -> Case:
-    """Find a failing case to start from, and set the predicate's promise and baseline."""
+    """Returns a failing case to start from, and sets the predicate's guarantee and baseline.
+
+    It tries the run's own seed first, and then other seeds. Raises NotReproduced if none fails.
+    """
     assert source.schedule is not None
     started = time.monotonic()
     case = None
@@ -248,15 +259,17 @@ def _initial_case(
 
 
 def _violates(case: Case, source: SourceRun, guarantee: str, predicate: FailurePredicate) -> bool:
-    """Whether the case breaks an expected promise. The first such promise becomes the predicate's."""
+    """Simulates the case, and returns True if it violates one of the expected guarantees.
+
+    The expected guarantee is `guarantee` if given, or else any that the source run violated, preferring the planted
+    bug's. Also stores the matching guarantee and its violation code in the predicate.
+    """
     result = predicate.outcome(case, case.seeds[0])
     violated = result.violated
     bug_guarantee = bugs.info(source.bug).guarantee if source.bug else ""
-    expected = (
-        catalog.current_names([guarantee])
-        if guarantee
-        else [*({bug_guarantee} & {*(source.violated or violated)}), *(source.violated or violated)]
-    )
+    expected = list(catalog.current_names([guarantee]) if guarantee else source.violated or violated)
+    if not guarantee and bug_guarantee in expected:
+        expected.insert(0, bug_guarantee)
     predicate.guarantee = next((name for name in expected if name in violated), guarantee)
     predicate.code = next((code for code in result.codes if catalog.guarantee_of(code) == predicate.guarantee), "")
     return bool(predicate.guarantee) and predicate.guarantee in violated
@@ -265,9 +278,14 @@ def _violates(case: Case, source: SourceRun, guarantee: str, predicate: FailureP
 def _search_seeds(
     source: SourceRun, guarantee: str, predicate: FailurePredicate, until: float, log: Callable[[str], None]
 ) -> Case | None:
+    """Tries seeds from 0 upward, and returns the first case that reproduces the violation.
+
+    Returns None if no seed does, or if the monotonic clock reaches `until`.
+    """
     assert source.schedule is not None
     faults = plural(len(source.schedule.faults), "fault causes", "faults cause")
-    log(f"searching for a seed with which the run's {faults} a violation of {guarantee or _or(source.violated)}")
+    expected = guarantee or _join_with_or(source.violated)
+    log(f"searching for a seed with which the run's {faults} a violation of {expected}")
     candidates = [
         Case(source.schedule, (seed,), generate_parameters(seed))
         for seed in range(min(SEEDS_MAX, predicate.runs_max // 2))
@@ -284,7 +302,8 @@ def _search_seeds(
     return None
 
 
-def _or(violated: tuple[str, ...]) -> str:
+def _join_with_or(violated: tuple[str, ...]) -> str:
+    """Joins the names of guarantees with "or". Returns "any guarantee" if there are none."""
     return " or ".join(violated) or "any guarantee"
 
 
@@ -294,7 +313,7 @@ def _or(violated: tuple[str, ...]) -> str:
 def _run_search(
     case: Case, predicate: FailurePredicate, log: Callable[[str], None], update: Callable[[str], None]
 ) -> Search:
-    """Run the search to its end, and log its progress."""
+    """Shrinks the case until the search finishes or is interrupted, logs the progress, and returns the search."""
 
     def size(best: Case) -> str:
         return f"{plural(predicate.runs, 'run'):>9}, {plural(len(best.faults), 'fault'):>9} left"

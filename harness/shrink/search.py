@@ -1,33 +1,32 @@
-"""Making a failing case smaller: delta debugging over its faults, then passes over what each fault is.
+"""Makes a failing case smaller, first by removing faults (delta debugging) and then by simplifying each fault.
 
-The model.  A *case* is what a simulated run is a function of: a schedule, seeds, and the simulation parameters.
-A predicate says whether a case still fails, and on which seeds.  The search holds the smallest case that does, and
-offers the predicate smaller ones.  *Smaller* is one order (`size`), compared part by part:
+A *case* is the input of a simulated run: a schedule, seeds, and the simulation parameters. A predicate says whether a
+case still fails, and on which seeds. The search keeps the smallest failing case, and offers smaller ones to the
+predicate. Cases are ordered by `size`, which compares these parts in order:
 
-    faults, conditions, servers, non-default simulation parameters, kinds, shapes, triggers, targets, permanent faults,
-    fault parameters, seconds of faults, seconds of the run, start times, digits
+    faults, waits, servers, nondefault simulation parameters, fault types, shapes, triggers, targets, permanent faults,
+    fault parameters, duration of the faults, duration of the run, start times, digits
 
 The rules:
 
-1.  Only smaller cases are accepted.  Sizes are equally long tuples of natural numbers, which have no infinite
-    descending chain.  So the search terminates, whatever the predicate answers.
+1.  Only smaller cases are accepted. Sizes are equally long tuples of natural numbers, which cannot decrease forever. So
+    the search terminates, whatever the predicate answers.
 2.  The predicate's answers are cached.
-3.  The first of several candidates that fails is taken, in the order of the passes, never the first that is known: so
-    the result does not depend on how many cores there are.
-4.  Every candidate is a schedule that keeps the rules of `nemesis.schedule`.
-5.  The passes repeat until none of them changes anything.  When the predicate may make no more runs (`BudgetSpent`),
-    what was found by then stays.
+3.  Of several candidates, the search takes the first that fails in the order of the pass, not the first whose result
+    arrives. So the result does not depend on the number of cores.
+4.  Every candidate is a valid schedule according to `nemesis.schedule`.
+5.  The passes repeat until none of them changes anything. If the predicate runs out of budget (`BudgetSpent`), the best
+    case so far is kept.
 
-The main pass is ddmin (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002), over the
-complements alone, the last faults first: what came after the failure goes at once.  The others are greedy, with
-bisection for numbers.
+The main pass is ddmin (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002). It tests only
+the complements, and removes the last faults first, so that everything after the failure is dropped quickly. The other
+passes are greedy, and use bisection for numbers.
 
 Example: a schedule of 18 faults fails whenever f4 and f11 overlap.
 
-    >>> search = Search(case, lambda case: case.seeds if overlap(case.schedule, "f4", "f11") else ())
-    >>> best = search.run(passes.choose())
-    >>> [fault.id for fault in best.faults]
-    ['f4', 'f11']
+    search = Search(case, lambda case: case.seeds if overlap(case.schedule, "f4", "f11") else ())
+    best = search.run(passes.choose())
+    [fault.id for fault in best.faults]  # ['f4', 'f11']
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis.faults import FAULT_TYPES, Fault, When
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, When
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER
 
@@ -62,18 +61,19 @@ Seeds = tuple[int, ...]
 
 
 class Case(msgspec.Struct, frozen=True):
-    """The inputs of a run, except the bug. It fails on `seeds`, of which the first is the one to report."""
+    """The inputs of a simulated run, except the bug. `seeds` are the seeds to try, and the first is known to fail."""
 
     schedule: Schedule
     seeds: Seeds
     parameters: SimulationParameters
 
     @property
-    def faults(self) -> tuple[Fault, ...]:
+    def faults(self) -> tuple[FaultSpec, ...]:
+        """The faults of the case's schedule."""
         return self.schedule.faults
 
     def key(self) -> bytes:
-        """Identifies the case apart from its seeds, which the predicate chooses."""
+        """Returns a cache key for the schedule and parameters. It omits the seeds, which the predicate chooses."""
         return self.schedule.to_json().encode() + msgspec.json.encode(self.parameters)
 
 
@@ -85,10 +85,10 @@ class Candidate(NamedTuple):
 
 
 class Fails(Protocol):
-    """The predicate."""
+    """The predicate of a `Search`, which decides whether a case still fails."""
 
     def __call__(self, case: Case) -> Seeds:
-        """The seeds on which the case fails; none: it does not.  Raises BudgetSpent."""
+        """Returns the seeds to keep, a failing seed first, or () if the case passes. Raises BudgetSpent."""
 
 
 class BudgetSpent(Exception):
@@ -96,7 +96,7 @@ class BudgetSpent(Exception):
 
 
 class Search:
-    """`best` always holds the smallest failing case so far."""
+    """Shrinks a failing case by applying passes to it. `best` always holds the smallest failing case so far."""
 
     def __init__(
         self,
@@ -141,11 +141,14 @@ class Search:
                     pass_(self)
                 self.complete = size(self.best) == before
         except BudgetSpent:
-            pass
+            pass  # the best case so far is the result, and `complete` stays False
         return self.best
 
     def try_each(self, candidates: Sequence[Candidate | None]) -> int | None:
-        """Accept the first candidate that is smaller and fails, and return its index. None candidates are skipped."""
+        """Makes the first candidate that is smaller and still fails the best case, and returns its index.
+
+        Returns None if there is no such candidate. Candidates that are None are skipped.
+        """
         eligible = [(n, c) for n, c in enumerate(candidates) if c is not None and size(c.case) < size(self.best)]
         self._prefetch([c.case for _, c in eligible if c.case.key() not in self._answers])
         for number, candidate in eligible:
@@ -157,18 +160,21 @@ class Search:
         return None
 
     def try_one(self, candidate: Candidate | None) -> bool:
+        """Makes the candidate the best case if it is smaller and still fails, and returns whether it did."""
         return self.try_each([candidate]) is not None
 
     def with_schedule(self, schedule: Schedule | None, description: str) -> Candidate | None:
-        """The best case with another schedule, where there is one."""
-        return (
-            None if schedule is None else Candidate(msgspec.structs.replace(self.best, schedule=schedule), description)
-        )
+        """Returns a candidate that is the best case with this schedule, or None if `schedule` is None."""
+        if schedule is None:
+            return None
+        return Candidate(msgspec.structs.replace(self.best, schedule=schedule), description)
 
     def with_parameters(self, parameters: SimulationParameters, description: str) -> Candidate:
+        """Returns a candidate that is the best case with these simulation parameters."""
         return Candidate(msgspec.structs.replace(self.best, parameters=parameters), description)
 
     def _evaluate(self, case: Case) -> Seeds:
+        """Returns the predicate's answer for the case (empty if it passes), from the cache if possible."""
         key = case.key()
         if key not in self._answers:
             self.evaluations += 1
@@ -177,16 +183,16 @@ class Search:
 
 
 def size(case: Case) -> Size:
-    """How large a case is; the module's docstring names the parts."""
+    """Returns a tuple that orders cases from simple to complex: by faults first, then waits, servers, and so on."""
     schedule, faults = case.schedule, case.faults
     return (
         len(faults),
-        bool(schedule.until) + sum(bool(fault.after) + bool(fault.until) for fault in faults),
+        _count_waits(schedule),
         schedule.servers,
         len(non_default(case.parameters)),
         sum(FAULT_TYPES[fault.type].simplicity for fault in faults),
         sum(rank(fault.shape, SIMPLE_SHAPES) for fault in faults),
-        sum(_trigger(fault.when) for fault in faults),
+        sum(_trigger_complexity(fault.when) for fault in faults),
         sum(rank(fault.targets, SIMPLE_TARGETS) for fault in faults),
         sum(fault.for_s is None for fault in faults),
         sum(len(fault.params) for fault in faults),
@@ -198,21 +204,33 @@ def size(case: Case) -> Size:
 
 
 def rank(word: str, simple: Sequence[str]) -> int:
-    """The position of a shape or a target among the `simple` ones; all others come last."""
+    """Returns the position of a shape or target in the list `simple`, or the list's length if it is not in there."""
     return simple.index(word) if word in simple else len(simple)
 
 
-def _trigger(when: When | None) -> int:
-    """The complexity of a trigger."""
-    return 0 if when is None else when.nth + bool(when.server) + bool(when.after_ms)
+def _count_waits(schedule: Schedule) -> int:
+    """Returns how many conditions the schedule waits for: in its recovery phases, and before or during a fault."""
+    conditions = [schedule.until]
+    for fault in schedule.faults:
+        conditions += [fault.after, fault.until]
+    return len([condition for condition in conditions if condition])
+
+
+def _trigger_complexity(when: When | None) -> int:
+    """Returns a trigger's complexity: 0 for no trigger, otherwise its `nth` plus 1 for each option that is set."""
+    if when is None:
+        return 0
+    options = [option for option in (when.server, when.after_ms) if option]
+    return when.nth + len(options)
 
 
 def _ms(seconds: float) -> int:
-    """Times of a schedule are whole milliseconds."""
+    """Converts seconds to whole milliseconds, which is the resolution of a schedule."""
     return round(seconds * 1000)
 
 
 def _numbers(schedule: Schedule) -> Iterator[float]:
+    """Yields the start time, the duration and the numeric parameters of every fault."""
     for fault in schedule.faults:
         yield fault.at_s
         yield fault.for_s or 0
@@ -220,11 +238,11 @@ def _numbers(schedule: Schedule) -> Iterator[float]:
 
 
 def _digits(number: float) -> int:
-    """The number of significant digits."""
+    """Returns the number of significant digits."""
     return len(f"{number:f}".replace(".", "").strip("0"))
 
 
 def non_default(parameters: SimulationParameters) -> list[str]:
-    """The names of the simulation parameters that differ from their defaults."""
+    """Returns the names of the simulation parameters that differ from their defaults."""
     defaults = SimulationParameters()
     return [name for name in parameters.__struct_fields__ if getattr(parameters, name) != getattr(defaults, name)]

@@ -9,7 +9,7 @@ from onethrone.harness.results import version
 from onethrone.harness.shrink.case_file import SavedCase
 
 BUG_VARIABLE = "ONETHRONE_BUG"
-"""The environment variable that names what is planted: a bug's name, or `none`."""
+"""The environment variable that selects the planted bug: a bug's name, or `none`."""
 
 __test__ = False  # despite its name, this module has no tests for pytest to collect
 
@@ -47,7 +47,7 @@ def test_{name}_is_kept() -> None:
 
 
 def render(case: SavedCase, explanation: str) -> str:
-    """The file's text.  The case may come from anybody's run, so none of its text can become code."""
+    """Returns the source code of the test. The case may be untrusted, so none of its text can become code."""
     file = file_name(case)
     bug, guarantee = _safe_name(case.bug), _safe_name(case.guarantee)
     if case.bug:
@@ -74,12 +74,15 @@ def render(case: SavedCase, explanation: str) -> str:
 
 
 def file_name(case: SavedCase) -> str:
+    """Returns the test's file name, which is based on the planted bug, or on the guarantee if there is no bug."""
     return f"test_{_identifier(case.bug or case.guarantee)}.py"
 
 
 def _safe_name(text: str) -> str:
+    """Replaces everything except letters, digits, underscores and dashes with underscores."""
     return re.sub(r"[^\w-]", "_", text)
 
 
 def _identifier(text: str) -> str:
+    """Replaces every character that a Python name cannot contain with an underscore."""
     return re.sub(r"\W", "_", text)

@@ -10,16 +10,16 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
-from onethrone.harness.common import signals
-from onethrone.harness.common.progress import working
-from onethrone.harness.common.terminal import Row
+from onethrone.harness.process import signals
 from onethrone.harness.simulator.sweep import SweepSpec, make_pool
+from onethrone.harness.terminal.printing import Row
+from onethrone.harness.terminal.progress import working
 from onethrone.node import bugs
 
 BUDGET_S, RARE_BUDGET_S = 60.0, 600.0
 """CPU seconds within which an ordinary bug, and a rare one, must be found."""
 SIZES = (5, 3)
-"""Ensemble sizes to alternate between. Three servers lose their quorum sooner; five allow a larger minority."""
+"""Cluster sizes to alternate between. Three servers lose their quorum sooner; five allow a larger minority."""
 
 
 class BugSearch(NamedTuple):
@@ -27,19 +27,20 @@ class BugSearch(NamedTuple):
 
     bug: str
     guarantee: str
-    """The promise that the bug is known to break."""
+    """The guarantee that the bug is known to violate."""
     seed: int | None
-    """The first seed that broke the promise, if any."""
+    """The first seed that violated the guarantee, or None if the bug was not found."""
     runs: int
     servers: int
-    """The ensemble size of the last run."""
+    """The cluster size of the last run."""
     took_s: float
     """CPU seconds."""
     violated: tuple[str, ...]
-    """All promises that any run of the search broke."""
+    """All guarantees that any run of the search violated."""
 
     @property
     def description(self) -> str:
+        """The seed and cluster size that revealed the bug, with the runs and time that it took."""
         effort = f"{plural(self.runs, 'run')}, {self.took_s:.2f} s"
         return f"seed {self.seed} with {self.servers} servers ({effort})"
 
@@ -51,20 +52,23 @@ class BugSearchResults(NamedTuple):
 
     @property
     def missed(self) -> list[BugSearch]:
+        """The searches that did not find their bug."""
         return [search for search in self.searches if search.seed is None]
 
     @property
     def valid(self) -> Valid:
-        """Unknown if a bug was missed, since the harness is then blind to something."""
+        """True if every bug was found. Otherwise "unknown", since real bugs could be missed too."""
         return "unknown" if self.missed or not self.searches else True
 
     @property
     def headline(self) -> str:
-        word, bugs_found = "PASSED" if self.valid is True else "INCONCLUSIVE", len(self.searches) - len(self.missed)
+        """The verdict and the number of bugs found, in one sentence."""
+        word = "PASSED" if self.valid is True else "INCONCLUSIVE"
+        bugs_found = len(self.searches) - len(self.missed)
         return f"{word}: found {bugs_found} of {plural(len(self.searches), 'planted bug')}."
 
     def rows(self, verbose: bool) -> list[Row]:
-        """For a terminal.  Of the bugs that were found, it names only the slowest, unless it is `verbose`."""
+        """Returns the rows of the terminal summary. Unless `verbose`, only the slowest find is listed."""
         hits = sorted((search for search in self.searches if search.seed is not None), key=lambda hit: -hit.took_s)
         lines = [f"{search.bug} violates {search.guarantee}: {search.description}" for search in hits]
         return [
@@ -74,6 +78,7 @@ class BugSearchResults(NamedTuple):
         ]
 
     def to_json(self) -> dict[str, Any]:
+        """Returns the verdict and each bug's search result as a JSON-compatible dictionary."""
         return {
             "valid": self.valid,
             "bugs": {s.bug: {k: v for k, v in s._asdict().items() if k != "bug"} for s in self.searches},
@@ -81,14 +86,17 @@ class BugSearchResults(NamedTuple):
 
 
 def budget_of(spec: SweepSpec) -> float:
-    """CPU seconds after which the search for the bug of `spec` gives up."""
+    """Returns the CPU seconds after which the search for the bug of `spec` gives up."""
     return RARE_BUDGET_S if bugs.info(spec.bug).rare else BUDGET_S
 
 
 def find_bug(
     spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int] = SIZES, budget_s: float | None = None
 ) -> BugSearch:
-    """Search for the first run in which the bug of `spec` breaks its promise. Seeds alternate between `sizes`."""
+    """Runs seeds until the planted bug of `spec` violates its guarantee, or `budget_s` CPU seconds are spent.
+
+    The cluster size alternates between `sizes`, depending on the seed.
+    """
     bug = bugs.info(spec.bug)
     if budget_s is None:
         budget_s = budget_of(spec)
@@ -131,18 +139,19 @@ def find_all_bugs(
 
 
 def _longest_s(budgets_s: Collection[float], jobs: int) -> float:
-    """An upper bound on the time that `jobs` processes need for searches with these budgets, each on a core."""
+    """Returns an upper bound on the seconds that `jobs` processes need for searches with these budgets."""
     longest_s = max(budgets_s, default=0.0)
     return longest_s + (sum(budgets_s) - longest_s) / jobs
 
 
 @contextlib.contextmanager
 def _workers(jobs: int) -> Iterator[Executor]:
+    """Provides an executor with `jobs` processes, which are killed immediately on Ctrl-C."""
     pool = make_pool(jobs)
     try:
         yield pool.executor
     except KeyboardInterrupt:
-        pool.abandon()  # a worker may be at its bug for a minute
+        pool.abandon()  # otherwise a worker may keep searching for up to a minute
         raise
     finally:
         pool.close()

@@ -41,13 +41,14 @@ class _Call:
         self.over = False
 
     def end(self, error: int | None) -> None:
+        """Calls `done` with the error code, unless the call has already ended."""
         if not self.over:
             self.over = True
             self.done(error)
 
 
 class SimulatedClients:
-    """The clients of one run."""
+    """The clients of one run. They send requests to the servers and record their ops in the history."""
 
     def __init__(self, world: World, record: MemoryRecorder, parameters: SimulationParameters, seed: int) -> None:
         self.world = world
@@ -61,7 +62,7 @@ class SimulatedClients:
         self.root_exists = False
         self.running = False
         self.calls: dict[int, _Call] = {}
-        """By cxid, which no two calls of a run share."""
+        """The pending requests by cxid (request id), which is unique within a run."""
         self.sessions: dict[SimulatedProcess, list[_SimulatedWorker]] = {}
         self.next_session = 1
         self.cxid = 0
@@ -70,6 +71,7 @@ class SimulatedClients:
         world.stopped_serving = self.on_stopped_serving
 
     def begin(self) -> None:
+        """Starts the workers, each after a random delay of up to one period."""
         self.running = True
         for worker in self.workers:
             self.world.at(self.world.now + round(self.random.random() * self.period), worker.next_operation)
@@ -86,7 +88,10 @@ class SimulatedClients:
     def request(
         self, process: SimulatedProcess, session: int, kind: int, payload: bytes, done: Callable[[int | None], None]
     ) -> None:
-        """Send a request. `done` receives its error code: 0 for success, None if the outcome is unknown."""
+        """Sends a request of the type `kind` to a server, with a timeout.
+
+        `done` receives the error code: 0 for success, or None if the outcome is unknown.
+        """
         cxid = self.new_cxid()
         call = self.calls[cxid] = _Call(process, session, done)
         self.world.at(self.world.now + DEADLINE, self.end, cxid, None)
@@ -99,7 +104,10 @@ class SimulatedClients:
     def create(
         self, number: int, process: SimulatedProcess, session: int, done: Callable[[int, int | None], None]
     ) -> None:
-        """Invoke the write of the next value.  `done` receives that value and the error code."""
+        """Records and sends a write of the next unused value, as the history's process `number`.
+
+        `done` receives that value and the error code.
+        """
         value = self.next_value
         self.next_value += 1
         self.record.operation(number, "invoke", "create", value, process.host.name)
@@ -107,6 +115,7 @@ class SimulatedClients:
         self.request(process, session, packets.CREATE, payload, partial(done, value))
 
     def complete(self, number: int, f: str, value: Any, server: str, error: int | None) -> None:
+        """Records how the op of process `number` ended: `ok` if `error` is 0, `info` if None, else `fail`."""
         if error is None:
             self.record.operation(number, "info", f, value, server, "no answer")
         elif error:
@@ -117,12 +126,14 @@ class SimulatedClients:
                 self.world.last_write = self.world.now
 
     def end(self, cxid: int, error: int | None) -> None:
+        """Ends the request `cxid` with this error code (None for unknown), if it is still pending."""
         call = self.calls.get(cxid)
         if call is not None:
             del self.calls[cxid]
             call.end(error)
 
     def on_reply(self, process: SimulatedProcess, reply: Reply) -> None:
+        """Ends the request that a server's reply answers, unless a fault isolates the server's clients."""
         call = self.calls.get(reply.cxid)
         if call is not None and call.session == reply.session and not process.host.without_clients:
             self.end(reply.cxid, None if reply.error == packets.CONNECTION_LOSS else reply.error)
@@ -137,7 +148,7 @@ class SimulatedClients:
     # ---- the end ---------------------------------------------------------------------------------------------------
 
     def read_all(self, name: str) -> None:
-        """Sync this server and read all its registers. Retry until it answers."""
+        """Syncs the server `name` and records a read of all its registers, retrying until it answers."""
         process = self.world.hosts[name].process
         if process is None or process.suspended or not process.server.serving:
             self.world.at(self.world.now + PAUSE, self.read_all, name)
@@ -158,7 +169,10 @@ class SimulatedClients:
         self.request(process, self.new_session(), packets.SYNC_OP, packets.encode_path(ROOT), synced)
 
     def read_everything(self, deadline: int) -> list[str]:
-        """Read every server in full, and return those that did not answer by the deadline."""
+        """Runs the world until all servers were read in full or the deadline has passed.
+
+        Returns the names of the servers that did not answer.
+        """
         self.unread = set(self.names)
         for name in self.names:
             self.read_all(name)
@@ -166,14 +180,17 @@ class SimulatedClients:
         return [name for name in self.names if name in self.unread]
 
     def new_process(self) -> int:
+        """Returns an unused process number for the history."""
         self.next_process += 1
         return self.next_process - 1
 
     def new_cxid(self) -> int:
+        """Returns an unused request id."""
         self.cxid += 1
         return self.cxid
 
     def new_session(self) -> int:
+        """Returns an unused session id."""
         self.next_session += 1
         return self.next_session - 1
 
@@ -191,17 +208,21 @@ class _SimulatedWorker:
 
     @property
     def host(self) -> str:
+        """The name of the server that the worker is using, or will connect to next."""
         return self.clients.names[self.at_host % len(self.clients.names)]
 
     def closed(self, process: SimulatedProcess) -> None:
+        """Drops the worker's session and moves on to the next server, if the session was on `process`."""
         if self.process is process:
             self.process = None
             self.at_host += 1
 
     def resume_after(self, after: int) -> None:
+        """Schedules the worker's next operation `after` nanoseconds from now."""
         self.clients.world.at(self.clients.world.now + after, self.next_operation)
 
     def next_operation(self) -> None:
+        """Connects if the worker has no session. Otherwise starts a read or a write at random."""
         clients = self.clients
         if not clients.running:
             return
@@ -215,7 +236,10 @@ class _SimulatedWorker:
     # ---- a session -------------------------------------------------------------------------------------------------
 
     def connect(self) -> None:
-        """Open a session on the current server, or move on to the next one."""
+        """Opens a session on the current server and creates the root node if necessary.
+
+        If the server does not accept the session, records a failed `connect` and tries the next server after a pause.
+        """
         clients = self.clients
         process = clients.world.hosts[self.host].process
         began, server = clients.world.now, self.host
@@ -256,12 +280,14 @@ class _SimulatedWorker:
     # ---- operations ------------------------------------------------------------------------------------------------
 
     def create(self, process: SimulatedProcess) -> None:
+        """Starts a write of the next unused value on this server."""
         server = self.host
         self.clients.create(
             self.number, process, self.session, lambda value, error: self.end("create", value, server, error)
         )
 
     def read(self, process: SimulatedProcess) -> None:
+        """Starts a read of a random, recently written register on this server."""
         clients = self.clients
         last = clients.next_value - 1
         value = clients.random.randint(max(1, last + 1 - RECENT), last)
@@ -274,9 +300,14 @@ class _SimulatedWorker:
             clients.world.at(clients.world.now + DEADLINE, clients.end, read.cxid, None)
 
     def begin(self, f: str, value: Any) -> None:
+        """Records the invocation of an operation in the history."""
         self.clients.record.operation(self.number, "invoke", f, value, self.host)
 
     def end(self, f: str, value: Any, server: str, error: int | None) -> None:
+        """Records an operation's result, and schedules the next operation.
+
+        After an unknown outcome (`error` is None), the worker continues as a new process on the next server.
+        """
         clients = self.clients
         clients.complete(self.number, f, value, server, error)
         if error is None:
@@ -289,7 +320,7 @@ class _SimulatedWorker:
 
 
 class _Burst:
-    """The kind `load`.  Simulated writes are costly, so each session sends one, unless `writes` asks for more."""
+    """The extra writes of a `load` fault. Simulated writes are costly, so by default each session sends only one."""
 
     def __init__(self, clients: SimulatedClients, host: str, sessions: int, writes: int) -> None:
         self.clients = clients
@@ -300,10 +331,12 @@ class _Burst:
             clients.world.at(clients.world.now + 1, self.write, clients.new_process(), clients.new_session())
 
     def stop(self) -> dict[str, int]:
+        """Stops sending writes, and returns how many were sent and how many were acknowledged."""
         self.writes = 0
         return {"sent": self.sent, "acknowledged": self.acknowledged}
 
     def write(self, number: int, session: int) -> None:
+        """Sends a write on this session if the burst has any left, and another one when it is acknowledged."""
         clients, process = self.clients, self.clients.world.hosts[self.host].process
 
         def done(value: int, error: int | None) -> None:
@@ -328,9 +361,11 @@ class _Read:
         self.value: int | None = None
 
     def answer(self, process: SimulatedProcess) -> None:
+        """Reads the register from the server's database, and ends the request successfully."""
         data = process.server.database.nodes.get(path_of(self.register))
         self.value = None if data is None else int(data)
         self.worker.clients.end(self.cxid, 0)
 
     def done(self, error: int | None) -> None:
+        """Reports the value that was read, or the error, to the worker."""
         self.worker.end("read", [self.register, self.value], self.server, error)

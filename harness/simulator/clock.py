@@ -16,7 +16,7 @@ NORMAL_RATE = 1_000_000
 
 
 class SimulatedClock:
-    """All times are in nanoseconds. `drift_ppm` is the error of the clock's normal rate."""
+    """A server's clock, in nanoseconds. `drift_ppm` is the error of its normal rate, in parts per million."""
 
     __slots__ = ("base", "normal_rate", "offset", "rate", "since")
 
@@ -27,12 +27,13 @@ class SimulatedClock:
         self.since, self.base, self.rate = 0, base, self.normal_rate
 
     def read(self, true_ns: int) -> int:
+        """Returns what the clock shows at this true time."""
         if self.rate == NORMAL_RATE:
             return self.base + true_ns - self.since
         return self.base + (true_ns - self.since) * self.rate // NORMAL_RATE
 
     def when(self, reading: int) -> int | None:
-        """The first true time at which the clock shows at least `reading`, or None if it is frozen."""
+        """Returns a true time at which the clock has just reached `reading`, or None if it is frozen before that."""
         if reading <= self.base:
             return self.since
         if not self.rate:
@@ -40,7 +41,7 @@ class SimulatedClock:
         return self.since + ((reading - self.base) * NORMAL_RATE + self.rate - 1) // self.rate + 1
 
     def unskewed(self, true_ns: int) -> int:
-        """The reading without the current skew. Earlier jumps still count."""
+        """Returns what the clock would show without the current skew. Earlier jumps still count."""
         return self.offset + true_ns * self.normal_rate // NORMAL_RATE
 
     def skew(self, true_ns: int, rate: int, ahead: int = 0) -> None:
@@ -53,7 +54,7 @@ class SimulatedClock:
         self.base, self.since = max(self.read(true_ns), self.unskewed(true_ns)), true_ns
 
     def restore(self, true_ns: int) -> None:
-        """End the skew."""
+        """Returns the clock to its normal rate. It catches up if it is behind, and stays ahead if it is ahead."""
         self.catch_up(true_ns)
         self.rate = self.normal_rate
         self.offset += self.base - self.unskewed(true_ns)

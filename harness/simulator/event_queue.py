@@ -16,6 +16,7 @@ class Event:
         self.when = when
 
     def fire(self) -> None:
+        """Performs the event's action. Subclasses implement this."""
         raise NotImplementedError
 
 
@@ -30,19 +31,23 @@ class Call(Event):
         self.arguments = arguments
 
     def fire(self) -> None:
+        """Calls the callback with its arguments."""
         self.callback(*self.arguments)
 
 
 class EventQueue:
+    """A priority queue of events, ordered by their time and then by the order in which they were added."""
+
     def __init__(self) -> None:
         self.added = 0
         self._heap: list[tuple[int, int, Event]] = []
 
     def add(self, event: Event) -> None:
+        """Adds an event, which fires after all simultaneous events that were added before it."""
         self.add_as(event, self.reserve())
 
     def reserve(self) -> int:
-        """Reserve a place among simultaneous events, for an event whose time is not known yet."""
+        """Reserves a place among simultaneous events, and returns its number for a later `add_as`."""
         self.added += 1
         return self.added
 

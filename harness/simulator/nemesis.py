@@ -1,13 +1,13 @@
-"""Runs a schedule in the simulated world, through the same scheduler that drives real hosts.
+"""Runs a schedule in the simulated world, using the same scheduler that drives real hosts.
 
 Each host applies its part of a fault shortly after the request (`SimulationParameters.fault_latency`), and answers when
-it is done.  `harness.simulator.fault_models` has the effect of each kind of fault.
+it is done. `harness.simulator.fault_models` implements the effect of each fault type.
 
-While the schedule waits for the cluster to converge, the history is consulted every `POLL_MS`.  That draws no random
-number and changes nothing in the world.  So the times that a run recorded lead to the same run as its conditions did.
+While the schedule waits for the cluster to converge, the history is checked every `POLL_MS`. That check uses no random
+number and changes nothing in the world. So replacing the waits with their recorded times gives exactly the same run.
 
-A fault with a trigger starts exactly `after_ms` after the step in which a server reported the event.  Only the first
-server to report it counts.
+A fault with a trigger starts exactly `after_ms` after the step in which a server reported the event. Only the first
+server to report the event counts.
 """
 
 from __future__ import annotations
@@ -33,8 +33,9 @@ from onethrone.harness.simulator.topology import SimulatedHost
 from onethrone.harness.simulator.world import World
 from onethrone.harness.systems.interface import EventLines
 from onethrone.nemesis.fault_types.data import copy_times
-from onethrone.nemesis.faults import FAULT_TYPES, DeclarationError, Fault, ResolvedFault, When
+from onethrone.nemesis.faults import FAULT_TYPES, DeclarationError, FaultSpec, ResolvedFault, When
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.schedule_cursor import START, WAIT, ScheduleCursor, TimelineEntry
 from onethrone.nemesis.scheduler import (
     CHANGE,
     Arm,
@@ -47,17 +48,16 @@ from onethrone.nemesis.scheduler import (
     StopAfter,
 )
 from onethrone.nemesis.targets import ClusterView
-from onethrone.nemesis.timeline import START, WAIT, ScheduleCursor, TimelineEntry
 
 POLL_MS, EVENT_POLL_MS = 50, 5
 """Simulated milliseconds between two checks of a condition, and of whether an event has come."""
 
 _NO_VIEW = ClusterView(())
-"""Only the start of a fault needs a view, to choose its targets."""
+"""A placeholder for steps that need no cluster view. Only starting a fault needs one, to choose its targets."""
 
 
 class _PendingDispatch:
-    """A fault's start or stop that was sent to these hosts `at` this time, and their answers so far."""
+    """A request to start, change or stop a fault, sent to `hosts` at the time `at`, and the answers so far."""
 
     def __init__(self, send: Dispatch, hosts: list[str], at: int) -> None:
         self.send = send
@@ -76,10 +76,12 @@ class _ArmedFault:
         self._seen = dict.fromkeys(arm.hosts, 0)
 
     def reports(self, host: str, line: str) -> bool:
-        """Whether the fault is due with this line of the host."""
+        """Matches a host's event line against the trigger, and returns True if the fault should start now."""
         if host not in self._seen:
             return False
-        self._seen[host] += all(text in line for text in self._lines[self._seen[host] % len(self._lines)])
+        expected_texts = self._lines[self._seen[host] % len(self._lines)]
+        if all(text in line for text in expected_texts):
+            self._seen[host] += 1
         return self._seen[host] == self.when.nth * len(self._lines)
 
 
@@ -98,7 +100,7 @@ class SimulatedNemesis:
         detect_s: float,
     ) -> None:
         self.due: int | None = None
-        """When the schedule takes its next step, in nanoseconds of the world; None before it begins and after it."""
+        """The simulated time of the schedule's next step, or None before it begins and after it ends."""
         self._world = world
         self._schedule = schedule
         self._cursor = ScheduleCursor(schedule)
@@ -106,7 +108,9 @@ class SimulatedNemesis:
         self._watched = 0
         """Number of ops that the watch was fed."""
         self._zero = 0
+        """The simulated time at which the schedule began."""
         self._place = 0
+        """The schedule's reserved place among simultaneous events."""
         self._parameters = parameters
         self._record = record
         self._observer = observer
@@ -123,6 +127,7 @@ class SimulatedNemesis:
         self._models = {name: model(context) for name, model in models.items()}
 
     def reseed(self, seed: int) -> None:
+        """Reseeds the random generator of the nemesis and its fault models."""
         self._random.seed(f"nemesis {seed}")
 
     def begin(self) -> None:
@@ -133,11 +138,11 @@ class SimulatedNemesis:
             self._world.at(self._zero + round(at_s * SECOND), self._context.copy_disks, at_s)
 
     def recorded(self) -> Schedule:
-        """The schedule as it ran; as it was given, if the run ended early."""
+        """Returns the schedule with its recorded waits, or the original schedule if the run ended early."""
         return self._cursor.recorded() if self._cursor.next is None else self._schedule
 
     def _queue(self, waited_ms: int) -> None:
-        """Queue the timeline's next entry.  If that is a wait, it has lasted this long by then."""
+        """Queues the timeline's next entry `waited_ms` after its planned time, and updates `due`."""
         entry = self._cursor.next
         if entry is None:
             self.due = None
@@ -147,6 +152,7 @@ class SimulatedNemesis:
         self._world.event_queue.add_as(call, self._place)
 
     def _step(self, entry: TimelineEntry) -> None:
+        """Executes a timeline entry, such as a fault's start or a new phase, and queues the next entry."""
         view = self._observer.view(self._scheduler.broken) if entry.step == START else _NO_VIEW
         self._apply(self._scheduler.on_due(entry, view))
         if entry.phase:
@@ -155,6 +161,7 @@ class SimulatedNemesis:
         self._queue(0)
 
     def _poll(self, entry: TimelineEntry, waited_ms: int) -> None:
+        """Continues the timeline if this wait is over, and otherwise queues another check."""
         if self._scheduler.is_armed(entry.awaited_trigger):
             self._queue(waited_ms + EVENT_POLL_MS)
         elif entry.awaited_trigger or self._has_converged(entry):
@@ -164,7 +171,10 @@ class SimulatedNemesis:
             self._queue(waited_ms + POLL_MS)
 
     def _has_converged(self, entry: TimelineEntry) -> bool:
-        """Whether this wait is over, if only because the bound has passed."""
+        """Returns True if the cluster has converged or the deadline for that has passed.
+
+        In either case, it also tells the scheduler how the wait ended.
+        """
         ops = self._record.ops
         self._watch.feed(ops[self._watched :])
         self._watched = len(ops)
@@ -174,6 +184,7 @@ class SimulatedNemesis:
         return bool(outcome)
 
     def _apply(self, todo: Commands) -> None:
+        """Executes the scheduler's commands: records ops, sends requests, arms triggers and sets timers."""
         for action in todo:
             if isinstance(action, RecordOp):
                 self._record.note(action.process, action.type, action.f, action.value, error=action.error, at=action.at)
@@ -189,14 +200,17 @@ class SimulatedNemesis:
                 raise AssertionError("a simulated host never fails to stop a fault")
 
     def _change(self, resolved: ResolvedFault) -> None:
+        """Tells the scheduler that a fault's middle step is due, and executes the resulting commands."""
         self._apply(self._scheduler.on_change_due(resolved.fault.id))
 
     def _stop_triggered(self, resolved: ResolvedFault) -> None:
+        """Tells the scheduler that a triggered fault's time is up, so that the fault is stopped."""
         self._apply(self._scheduler.on_timer(resolved.fault.id))
 
     # ---- faults that wait for an event -------------------------------------------------------------------------------
 
     def _arm(self, arm: Arm) -> None:
+        """Starts watching for the event that triggers a fault, and schedules the trigger's timeout."""
         when = arm.fault.when
         assert when is not None
         lines = synonyms.SynonymDict(self._events)[when.event]
@@ -204,7 +218,7 @@ class SimulatedNemesis:
         self._world.at(self._world.now + round(when.within_s * SECOND), self._expire, armed)
 
     def reported(self, host: str, f: str, value: Any) -> None:
-        """Match a server's event against the armed triggers."""
+        """Matches a server's event against the armed triggers, and schedules the faults that it starts."""
         if not self._armed:
             return
         line = msgspec.json.encode({"f": f, "value": value}).decode()
@@ -226,19 +240,21 @@ class SimulatedNemesis:
             self._models[_model_name(resolved.fault)].inject(resolved, world.hosts[name], done)
 
     def _expire(self, armed: _ArmedFault) -> None:
+        """Disarms a trigger whose event did not occur in time, and reports that to the scheduler."""
         if self._armed.get(armed.arm.fault.id) is armed:
             del self._armed[armed.arm.fault.id]
             error = f"the event did not occur within {armed.when.within_s:g} s"
             self._report_trigger(armed.arm, {host: HostAnswer(False, {}, error) for host in armed.arm.hosts})
 
     def _report_trigger(self, arm: Arm, answers: dict[str, HostAnswer]) -> None:
+        """Tells the scheduler that a trigger fired or expired, and executes the resulting commands."""
         view = self._observer.view(self._scheduler.broken)
         self._apply(self._scheduler.on_trigger(arm.fault.id, answers, view))
 
     # ---- requests to hosts -------------------------------------------------------------------------------------------
 
     def _send(self, send: Dispatch) -> None:
-        """Send the request to each host, with a latency of its own."""
+        """Sends a fault request to each of its hosts that has not done it yet, each with a random latency."""
         world, resolved = self._world, send.resolved
         hosts = [host for host in resolved.hosts if host not in send.done]
         pending = _PendingDispatch(send, hosts, world.now)
@@ -249,6 +265,7 @@ class SimulatedNemesis:
             world.at(world.now + latency, self._arrive, pending, world.hosts[name])
 
     def _arrive(self, pending: _PendingDispatch, host: SimulatedHost) -> None:
+        """Handles a request that has reached a host, by injecting, advancing or undoing the fault there."""
         model = self._models[_model_name(pending.send.resolved.fault)]
         done = partial(self._done, pending, host.name, self._world.now)
         if pending.send.step == START:
@@ -259,22 +276,25 @@ class SimulatedNemesis:
             model.undo(pending.send.resolved, host, done)
 
     def _done(self, pending: _PendingDispatch, host: str, began: int, evidence: Evidence) -> None:
+        """Records one host's answer to a request, and completes the request once all hosts have answered."""
         pending.answers[host] = HostAnswer(True, evidence, "", False, began, self._world.now, 0)
         if len(pending.answers) == len(pending.hosts):
             self._answered(pending)
 
     def _answered(self, pending: _PendingDispatch) -> None:
+        """Passes all answers to a request to the scheduler, and executes the resulting commands."""
         in_order = {host: pending.answers[host] for host in pending.hosts}
         took_ms = (self._world.now - pending.at) / 1e6
         self._apply(self._scheduler.on_answers(pending.send.resolved.fault.id, in_order, took_ms))
 
 
-def _model_name(fault: Fault) -> str:
+def _model_name(fault: FaultSpec) -> str:
+    """Returns the name of the fault model that simulates this fault, or "" if it cannot be simulated."""
     return FAULT_TYPES[fault.type].simulation_of(fault.params)
 
 
 def models_of(schedule: Schedule) -> dict[str, type[FaultModel]]:
-    """The fault models that the schedule needs, by their names.  Raises UsageError if a fault has none."""
+    """Returns the fault models that the schedule needs, by name. Raises UsageError if a fault has no model."""
     known, needed = fault_models(), {}
     for fault in schedule.faults:
         name = _model_name(fault)

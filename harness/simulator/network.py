@@ -1,24 +1,25 @@
-"""Connections as TCP has them, in virtual time.
+"""Simulates TCP connections in virtual time.
 
-The model.  Between two hosts there is a `Path` for each direction, and faults and background noise change what it does.
-A connection is a `SimulatedLink` with two `Pipe`s, one for each direction.  A message takes its path's delay, and never
-overtakes the one before it on its pipe.  The rules, as in TCP over a network that loses packets:
+Between two hosts there is a `Path` for each direction, which faults and background noise can degrade. A connection is a
+`SimulatedLink` with one `Pipe` for each direction. A message takes its path's delay, and never overtakes the previous
+message on its pipe. The rules follow TCP over a network that loses packets:
 
-1.  A message that the path drops when it would arrive (a partition, loss, a policed rate) *stalls* its pipe: nothing
-    behind it arrives either.  It is tried again after 200, 400, 800 ms ..., and when it gets through, all that waited
-    follows.
-2.  A path that is cut takes the acknowledgements of the other direction with it.  Ten messages more get through
-    there (the initial window of RFC 6928), then that direction stalls too.
-3.  On the election port a sender whose data stays unacknowledged for tickTime x syncLimit loses the connection
-    (`node.agent.links` sets TCP_USER_TIMEOUT); the other end is not notified, so the connection is half open.
-4.  A connection that is cut (a reset) loses everything in flight, and delivers nothing more.  Each end is notified
-    once, at once or when it next sends, if at all.
-5.  The kernel accepts connections even for a paused server.  The server learns of a connection with its first
-    complete message, and closes one on which no message arrived in time.
-6.  What arrives for an end that was closed is answered with a reset.
-7.  Each dial looks its peer's name up.  A failed lookup ends it at once; silence or a stale address, at its deadline.
-8.  The kernel of a killed server closes its connections.  A host that dies closes nothing: its peers learn of that only
-    when they send something, and the host is back to answer with a reset.
+1.  If the path drops a message when it would arrive (a partition, loss, or a rate limit), the pipe *stalls*, and no
+    later message arrives either. The message is retransmitted after 200, 400, 800 ms and so on. Once it gets through,
+    the waiting messages follow.
+2.  A blocked path also drops the acknowledgments for the opposite direction. Ten more messages get through in that
+    direction (the initial window of RFC 6928), and then it stalls too.
+3.  On the election port, a sender loses the connection if its data stays unacknowledged for tickTime x syncLimit
+    (`node.agent.links` sets TCP_USER_TIMEOUT). The other end is not notified, so the connection is half open.
+4.  A connection that is reset loses everything in flight, and delivers nothing more. Each end is notified at most once,
+    either immediately or when it next sends.
+5.  The kernel accepts connections even for a paused server. The server learns of a connection with its first complete
+    message, and closes a connection on which no message arrived in time.
+6.  A message that arrives at a closed end is answered with a reset.
+7.  Each connection attempt (a *dial*) looks up the peer's name. A failed lookup ends the attempt immediately. With no
+    DNS answer or a stale address, the attempt times out.
+8.  When a server is killed, the kernel closes its connections. A host that dies closes nothing. Its peers find out only
+    when they send something after the host has restarted, and get a reset.
 """
 
 from __future__ import annotations
@@ -44,15 +45,19 @@ from onethrone.node.wire.messages import ELECTION, Message, QuorumPacket, Snapsh
 
 RTO_FIRST, RTO_LONGEST = 200 * MS, 120 * SECOND
 WINDOW = 10
+"""How many messages a sender may have unacknowledged before it stalls."""
 HEADERS = 66
 """Bytes of Ethernet, IP and TCP around a message."""
 RESETS_FOR = 4 * SECOND
-"""Random resets pause once no write has succeeded for this long.  Each can cost an election, and the checkers know of
-none, so a row of them would convict a correct server."""
+"""Random resets pause once no write has succeeded for this long.
+
+Each reset can cause an election, and the checker does not know about them, so many in a row would fail a correct
+server.
+"""
 
 
 class WrongDnsAnswer:
-    """What a fault makes of one host's lookups of another, and how many it has met.  `delay` is in nanoseconds."""
+    """A DNS fault's answer, with its `delay` in nanoseconds and the number of lookups that it has affected."""
 
     def __init__(self, answer: str, delay: int) -> None:
         self.answer = answer
@@ -66,7 +71,10 @@ class Network:
     def __init__(
         self, world: Topology, parameters: SimulationParameters, seed: int, timeout_ns: int, syn_retry_ns: int
     ) -> None:
-        """`timeout_ns` is tickTime x syncLimit. A dial repeats its SYN after `syn_retry_ns`."""
+        """Creates the paths between all hosts, each with a random base delay.
+
+        `timeout_ns` is tickTime x syncLimit. A connection attempt repeats its SYN after `syn_retry_ns`.
+        """
         self.world = world
         self.timeout_ns = timeout_ns
         self.syn_retry_ns = syn_retry_ns
@@ -81,20 +89,25 @@ class Network:
             for b in names
             if a != b
         }
-        self._shape = _shape(parameters.delay_tail, rng)
+        self._shape = _delay_factors(parameters.delay_tail, rng)
         self._parameters = parameters
         self._noise = random.Random(f"weather {seed}")  # another label would change every seed's run
         self._links: dict[SimulatedLink, None] = {}
         self.wrong_dns_answers: dict[tuple[str, str], list[WrongDnsAnswer]] = {}
-        """By the host that asks, and the one that it looks up."""
+        """The active DNS faults for each (asking host, host being looked up)."""
 
     def reseed(self, seed: int) -> None:
+        """Reseeds the random generators for message delays and background noise."""
         self._delays.seed(f"network {seed}")
         self._noise.seed(f"weather {seed}")
 
     # ---- messages --------------------------------------------------------------------------------------------------
 
     def send(self, pipe: Pipe, message: Message | LinkEnd) -> None:
+        """Queues a message on the pipe, and schedules its arrival unless the pipe is stalled.
+
+        On a dead connection the message is dropped. If the connection died silently, the sender gets a reset.
+        """
         link = pipe.link
         if link.dead:
             if link.silently and pipe.open:
@@ -106,6 +119,7 @@ class Network:
             self.schedule(pipe, message)
 
     def schedule(self, pipe: Pipe, message: Message | LinkEnd) -> None:
+        """Schedules a message's arrival after a random delay, but never before the pipe's previous message."""
         world, path = self.world, pipe.path
         if path.disturbed:
             arrives = self.disturbed_arrival(path, message)
@@ -117,12 +131,13 @@ class Network:
         world.event_queue.add(_Arrival(arrives, self, pipe))
 
     def delay(self, path: Path) -> int:
-        """Draw the delay of a single packet, such as a SYN or a reset."""
+        """Returns a random delay in nanoseconds for a single packet on this path, such as a SYN or a reset."""
         if path.delay:
             path.hit += 1
         return path.base * self._shape[int(self.random() * 256)] // 1024 + path.delay
 
     def disturbed_arrival(self, path: Path, message: Message | LinkEnd) -> int:
+        """Returns when a message sent now arrives over a degraded path, with its queueing and jitter."""
         now = self.world.now
         leaves = max(now, path.held_until)
         if path.delay or path.slow or path.reorder[0]:
@@ -137,7 +152,10 @@ class Network:
         return arrives
 
     def gets_through(self, path: Path, port: str, message: Message | LinkEnd | None) -> bool:
-        """Whether a packet that is due now arrives."""
+        """Returns False if a fault drops a packet that is due now, and counts that packet as affected.
+
+        A packet that gets through uses up part of the path's rate limit. `message` is None for a packet without data.
+        """
         if path.blocked:
             path.hit += 1
             return False
@@ -156,7 +174,7 @@ class Network:
         return True
 
     def deliver(self, pipe: Pipe) -> None:
-        """Deliver the first message of the pipe, unless a fault drops it."""
+        """Delivers the pipe's first message. Stalls the pipe instead if a fault drops it or the window is full."""
         if pipe.stalled or not pipe.queue or pipe.link.dead:
             return
         path = pipe.path
@@ -175,6 +193,10 @@ class Network:
         self.hand_to_peer(pipe, pipe.pop())
 
     def hand_to_peer(self, pipe: Pipe, message: Message | LinkEnd) -> None:
+        """Gives an arrived message, FIN or reset to the process at the other end of the pipe.
+
+        The first message also tells that process about the connection. A closed end answers with a reset.
+        """
         link, to = pipe.link, pipe.other
         if isinstance(message, LinkEnd):
             self.lose(to, message.reason)
@@ -190,7 +212,9 @@ class Network:
         self.messages += 1
         if not to.conn:
             if self.world.now > link.accepted_at + self.timeout_ns:
-                to.process = None  # given up long ago; not `shut`, since seeds depend on what `abandon` draws for it
+                # The server gave up on this connection long ago. Do not call `shut`: `abandon` would then use fewer
+                # random numbers, which would change the runs of existing seeds.
+                to.process = None
                 self.hand_to_peer(pipe, message)
                 return
             to.conn = process.new_accepted(to)
@@ -201,18 +225,21 @@ class Network:
     # ---- stalls ----------------------------------------------------------------------------------------------------
 
     def stall(self, pipe: Pipe) -> None:
+        """Stops deliveries on the pipe, and schedules the first retransmission."""
         pipe.stalled = True
         pipe.rto = RTO_FIRST
         self.world.at(self.world.now + pipe.rto, self.retry, pipe)
         self.begin_waiting(pipe)
 
     def begin_waiting(self, pipe: Pipe) -> None:
+        """Notes that the pipe has unacknowledged data. On the election port, starts the TCP user timeout."""
         if not pipe.since:
             pipe.since = self.world.now
             if pipe.link.port == ELECTION:
                 self.world.at(self.world.now + self.timeout_ns, self.user_timeout, pipe, pipe.since)
 
     def retry(self, pipe: Pipe) -> None:
+        """Retransmits a stalled pipe's first message. If it gets through, the rest follow. If not, backs off."""
         if pipe.link.dead or not pipe.stalled:
             return
         if not pipe.queue:  # everything was delivered when the path was released
@@ -234,7 +261,10 @@ class Network:
             self.schedule(pipe, message)
 
     def user_timeout(self, pipe: Pipe, since: int) -> None:
-        """Drop a connection whose data has been unacknowledged for too long (rule 3)."""
+        """Drops the connection if its data has been unacknowledged ever since `since` (TCP_USER_TIMEOUT).
+
+        Only the sender is notified.
+        """
         link = pipe.link
         if pipe.since == since and not link.dead and (pipe.stalled or pipe.loses_acks()):
             self.kill(link, silently=True)
@@ -246,7 +276,10 @@ class Network:
         path.holds += 1
 
     def release_held(self, path: Path) -> None:
-        """Deliver all held packets, even those of connections that their sender has closed."""
+        """Ends one hold on the path. After the last one, delivers the held packets unless it is blocked.
+
+        That includes the packets of connections that their sender has closed in the meantime.
+        """
         path.blocked -= 1
         path.holds -= 1
         if path.holds:
@@ -263,7 +296,7 @@ class Network:
                     self.world.at(now + self.delay(path), self.retry, pipe)
 
     def drop_queue(self, path: Path) -> None:
-        """The link is fast again.  What waits in its queue is dropped, and TCP sends it again after `RTO_FIRST`."""
+        """Drops the queue of a path that is no longer slow. TCP retransmits the messages after `RTO_FIRST`."""
         now = self.world.now
         path.busy_until = min(path.busy_until, now)
         for link in self._links:
@@ -273,6 +306,7 @@ class Network:
                     self.stall(pipe)
 
     def arrive_late(self, pipe: Pipe, messages: list[Message | LinkEnd]) -> None:
+        """Delivers the held messages of a dead connection, as long as the receiving end is still open."""
         for message in messages:
             if pipe.other.open:
                 self.hand_to_peer(pipe, message)
@@ -280,6 +314,7 @@ class Network:
     # ---- connections -----------------------------------------------------------------------------------------------
 
     def dial(self, process: SimulatedProcess, dial: Dial) -> None:
+        """Starts a connection attempt for the process. DNS faults may delay it, fail it, or make it time out."""
         target = self.world.at_address[dial.address[0]]
         source = process.host.name
         wrong = self.wrong_dns_answers.get((source, target))
@@ -303,7 +338,7 @@ class Network:
             self.world.at(answered, self.lose, link.dialer, "Name or service not known")
 
     def syn(self, link: SimulatedLink, target: str, deadline: int) -> None:
-        """One attempt of a dial, and the next one if there is no answer."""
+        """Sends a SYN and schedules the next one, until the connection is up or the attempt times out at `deadline`."""
         if not link.dialer.open or link.up:
             return
         now = self.world.now
@@ -314,6 +349,7 @@ class Network:
         self.world.at(min(now + self.syn_retry_ns, deadline), self.syn, link, target, deadline)
 
     def syn_arrives(self, link: SimulatedLink, target: str) -> None:
+        """Accepts a SYN at the target host, or refuses it if no server is running. A fault may drop or hold it."""
         forward, back = link.dialer.path, link.acceptor.path
         if not link.dialer.open or link.up:
             return
@@ -333,10 +369,12 @@ class Network:
         self.world.at(answer_at, self.connected, link)
 
     def refuse(self, link: SimulatedLink) -> None:
+        """Tells the connecting process that its connection was refused, unless it is already established."""
         if not link.up:
             self.lose(link.dialer, "Connection refused")
 
     def connected(self, link: SimulatedLink) -> None:
+        """Completes the handshake and notifies the connecting process, or resets it if the link has died."""
         process = link.dialer.process
         if link.up or process is None:
             return
@@ -352,6 +390,7 @@ class Network:
         self.close(pipe, FIN)
 
     def close(self, pipe: Pipe, ending: LinkEnd) -> None:
+        """Closes this end of a connection, and sends `ending` (a FIN or a reset) if the connection is up."""
         link = pipe.link
         pipe.shut()
         if link.up and not link.dead:
@@ -360,6 +399,10 @@ class Network:
             link.dead = True
 
     def kill(self, link: SimulatedLink, silently: bool = False) -> None:
+        """Marks a connection as dead and discards its messages, except held ones. Neither end is notified.
+
+        If `silently` is true, the next end that sends gets a reset.
+        """
         link.dead = True
         link.silently = silently
         for pipe in (link.dialer, link.acceptor):
@@ -377,7 +420,7 @@ class Network:
                 self.world.at(self.world.now + self.delay(end.back), self.lose, end, RESET.reason)
 
     def lose(self, pipe: Pipe, reason: str) -> None:
-        """Notify the process at this end that its connection is lost."""
+        """Closes this end of a connection, and tells its process that the connection was lost for this reason."""
         process = pipe.process
         if process is None:
             return
@@ -395,7 +438,7 @@ class Network:
             self.close(pipe, FIN if intact else RESET)
 
     def forget_connections(self, host: str) -> None:
-        """The host has died, and with it all that its kernel still had to send, such as the FINs of `abandon`."""
+        """Discards everything that a dead host had yet to send, including the FINs from `abandon`."""
         outgoing = [path for (source, _), path in self.paths.items() if source == host]
         for link in list(self._links):
             for pipe in (link.dialer, link.acceptor):
@@ -408,7 +451,7 @@ class Network:
     # ---- background noise ------------------------------------------------------------------------------------------
 
     def start_noise(self) -> None:
-        """Stall paths and reset connections at random, until the storm is over."""
+        """Starts stalling paths and resetting connections at random, until the fault phase ends."""
         for rate, action in (
             (self._parameters.stalls, self.stall_random_path),
             (self._parameters.resets, self.reset_random_link),
@@ -417,26 +460,34 @@ class Network:
                 self._schedule_noise(rate, action)
 
     def _schedule_noise(self, rate: float, action: Any) -> None:
+        """Schedules `action` after a random delay, so that it occurs `rate` times per second on average."""
         at = self.world.now + max(1, round(self._noise.expovariate(rate) * SECOND))
         self.world.at(at, self._make_noise, rate, action)
 
     def _make_noise(self, rate: float, action: Any) -> None:
+        """Calls `action` and schedules its next occurrence, unless the fault phase has ended."""
         if self.world.in_fault_phase:
             action()
             self._schedule_noise(rate, action)
 
     def stall_random_path(self) -> None:
+        """Holds back the new packets on a random path for up to 400 ms."""
         path = self.paths[self._noise.choice(list(self.paths))]
         path.held_until = self.world.now + round(self._noise.uniform(0.01, 0.4) * SECOND * self.world.pace)
         path.disturbed = True
         self.world.at(path.held_until, self.end_stall, path, path.held_until)
 
     def end_stall(self, path: Path, held_until: int) -> None:
+        """Ends a path's random stall, unless a newer stall has replaced it."""
         if path.held_until == held_until:
             path.held_until = 0
             path.combine_faults()
 
     def reset_random_link(self) -> None:
+        """Resets a random connection, sometimes without notifying one or both ends.
+
+        Does nothing if no write has succeeded recently (see `RESETS_FOR`).
+        """
         if not self._links or self.world.now - self.world.last_write > RESETS_FOR * self.world.pace:
             return
         link = self._noise.choice(list(self._links))
@@ -449,6 +500,8 @@ class Network:
 
 
 class _Arrival(Event):
+    """The event in which the next message of a pipe is due at its receiver."""
+
     __slots__ = ("network", "pipe")
 
     def __init__(self, when: int, network: Network, pipe: Pipe) -> None:
@@ -457,11 +510,12 @@ class _Arrival(Event):
         self.pipe = pipe
 
     def fire(self) -> None:
+        """Tries to deliver the pipe's first message."""
         self.network.deliver(self.pipe)
 
 
-def _shape(tail: str, rng: random.Random) -> list[int]:
-    """A table of 256 delays to draw from, in 1024ths of the median."""
+def _delay_factors(tail: str, rng: random.Random) -> list[int]:
+    """Returns 256 random delay factors to pick from, in 1024ths of the median, for a narrow, wide or heavy `tail`."""
     if tail == "narrow":
         return [round(1024 * rng.uniform(0.8, 1.2)) for _ in range(256)]
     if tail == "wide":
@@ -470,11 +524,13 @@ def _shape(tail: str, rng: random.Random) -> list[int]:
 
 
 def size_of(message: Message | LinkEnd | None) -> int:
-    """The approximate size in bytes on the wire. None stands for a packet without data."""
+    """Returns a message's approximate size on the wire in bytes. None means a packet without data."""
     if isinstance(message, QuorumPacket):
         data = message.data
         return HEADERS + 20 + (len(data) if data else 0)
     if isinstance(message, SnapshotStream):
         return HEADERS + len(message.stream)
     config = getattr(message, "config", None)
-    return HEADERS + (44 + len(config) if config else 30 if message is not None else 0)
+    if config:
+        return HEADERS + 44 + len(config)
+    return HEADERS if message is None else HEADERS + 30

@@ -1,12 +1,12 @@
-"""The writes that a server has not synced, which a power cut loses.
+"""Tracks the writes that a server has not synced, which a power cut loses.
 
-The correct server syncs all that it writes before it continues (`node.agent.storage`), so it loses nothing.
-Some planted bugs do not (`Core.unsynced`).  The rules are those that Linux gives for any file system:
+The correct server syncs every write before it continues (`node.agent.storage`), so it loses nothing. Some planted bugs
+skip a sync (`Core.unsynced`). The rules are what Linux guarantees for any file system:
 
-1.  Without a sync, a write is on the disk when the kernel has written it by itself, `WRITEBACK_S` later.
-2.  A file that was renamed over another is durable once the folder is synced.  Until then a power cut brings the
-    old file back, and all that was appended to the new one is lost with it, synced or not.
-3.  The death of a process loses nothing.
+1.  Without a sync, a write reaches the disk when the kernel writes it back, `WRITEBACK_S` seconds later.
+2.  A file that was renamed over another is durable once the folder is synced. Until then, a power cut restores the old
+    file, and everything that was appended to the new file is lost, whether it was synced or not.
+3.  Killing a process loses nothing.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ class PageCache:
         self._unsynced = unsynced
         self._on_disk = Disk(Durable(0, 0, 0, b"", ()))
         self._waiting: dict[str, list[tuple[int, StorageEffect]]] = {}
-        """By file: what is not on the disk yet, and since when."""
+        """For each file, the writes that have not reached the disk yet, each with its time."""
 
     def write(self, now: int, effect: StorageEffect) -> None:
+        """Records a write. It reaches the disk now if the server syncs it, and otherwise after `WRITEBACK_S`."""
         file = effect.name if isinstance(effect, StoreEpoch) else LOG
         waiting = self._waiting.setdefault(file, [])
         waiting.append((now, effect))
@@ -48,12 +49,12 @@ class PageCache:
         return self._on_disk.copy(), lost
 
     def reset_to(self, disk: Disk) -> None:
-        """Replace the disk's contents, as a disk does that lied about its syncs."""
+        """Replaces the durable contents with a copy of `disk`, and forgets all unsynced writes."""
         self._on_disk = disk.copy()
         self._waiting.clear()
 
     def _syncs(self, effect: StorageEffect, waiting: list[tuple[int, StorageEffect]]) -> bool:
-        """Whether the server brings the effect to the disk, and with it whatever waits for the same file."""
+        """Returns True if the server makes this write durable, along with the file's other `waiting` writes."""
         if isinstance(effect, AppendTxns):
             return UNSYNCED_LOG not in self._unsynced and all(isinstance(other, AppendTxns) for _, other in waiting)
         if isinstance(effect, StoreEpoch) and UNSYNCED_EPOCHS in self._unsynced:
@@ -61,5 +62,6 @@ class PageCache:
         return UNSYNCED_DIRECTORY not in self._unsynced
 
     def _write_back(self, waiting: list[tuple[int, StorageEffect]], until: int) -> None:
+        """Moves the `waiting` writes that were made up to the time `until` to the disk."""
         while waiting and waiting[0][0] <= until:
             self._on_disk.perform(waiting.pop(0)[1])

@@ -1,15 +1,14 @@
-"""Simulation parameters: how hostile the environment of a run is.
+"""Simulation parameters, which determine how hostile the environment of a run is.
 
-The model.  This is swarm testing (Groce et al., 2012).  Many environments, each with a few severe problems, find more
-bugs than one with a little of every problem.  So each seed draws every parameter independently, and many come out as
-zero.
+This is swarm testing (Groce et al., 2012). Many environments that each have a few severe problems find more bugs than
+one environment with a little of every problem. So each seed picks every parameter independently, and many are zero.
 
-The parameters describe background noise, not faults: they are in no schedule, and no checker knows about them.  So the
-noise must stay within what the promises allow.  After the storm no connection is reset and no disk hangs, and all
-delays shrink in an ensemble with a short tick (`pace`).
+The parameters describe background noise, not faults. They are not in the schedule, and the checker does not know about
+them, so the noise must stay within what the guarantees allow. After the fault phase, no connection is reset and no disk
+hangs. In a cluster with a short tick, all delays shrink (`pace`).
 
-Example: a seed might draw 3 ms between servers with a long tail, no stalls, syncs that take 0.4 ms and sometimes 200
-ms, servers that crash between two effects, and only five kinds of faults.
+For example, a seed might get 3 ms between servers with a long tail, no stalls, syncs that take 0.4 ms and sometimes
+200 ms, servers that crash between two effects, and only five fault types.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ class Branch(NamedTuple):
 
 
 class SimulationParameters(msgspec.Struct, frozen=True):
-    """Times are in nanoseconds, rates are per second, and probabilities are from 0 to 1."""
+    """The background noise of a run. Times are in nanoseconds, and rates are per second."""
 
     delay: int = 500 * US
     """The median time of a message on the wire; each direction of each link has its own, around this."""
@@ -64,25 +63,25 @@ class SimulationParameters(msgspec.Struct, frozen=True):
     start_latency: int = 50 * MS
     """The maximum time that a server takes to start."""
     client_rate: float = 5.0
-    """Operations a second of all clients together."""
+    """Operations per second of all clients together."""
     workers: int = 3
     fault_types: tuple[str, ...] = ()
-    """The kinds of fault that a schedule is drawn from; empty is all."""
+    """The fault types that a generated schedule may use. Empty means all."""
     snap_count: int = 0
     """Approximate number of transactions between snapshots, which replace the older ones; 0 is the default."""
     observers: int = 0
     """Number of observers (the last servers), if the settings leave that to the seed."""
     branches: tuple[Branch, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The points at which the run is reseeded, in time order. Seeds draw none; only recorded cases have them."""
+    """The points at which the run is reseeded, in time order. Only saved cases have any."""
 
 
 def pace(tick_ms: int) -> float:
-    """The factor by which the environment's delays shrink in an ensemble with this tick."""
+    """Returns the factor, at most 1, by which the environment's delays shrink in a cluster with this tick."""
     return min(1.0, tick_ms / REFERENCE_TICK_MS)
 
 
 def paced(parameters: SimulationParameters, tick_ms: int) -> SimulationParameters:
-    """Scale the parameters to this tick. The world scales stalls and slow syncs itself."""
+    """Returns the parameters with their delays scaled to this tick. The world scales stalls and slow syncs itself."""
     factor = pace(tick_ms)
     return msgspec.structs.replace(
         parameters,
@@ -93,11 +92,11 @@ def paced(parameters: SimulationParameters, tick_ms: int) -> SimulationParameter
 
 
 def generate_parameters(seed: int, fault_types: tuple[str, ...] = ()) -> SimulationParameters:
-    """Draw the parameters of a seed. `fault_types` overrides the kinds of fault that it would draw."""
+    """Generates the parameters for a seed. If given, `fault_types` replaces the seed's own choice."""
     rng = random.Random(f"knobs {seed}")  # another label would change every seed's run
 
     def sometimes(probability: float, low: float, high: float) -> float:
-        """With this probability a log-uniform value between the bounds, otherwise zero."""
+        """Returns a log-uniform value from `low` to `high` with this probability, and otherwise 0."""
         value = math.exp(rng.uniform(math.log(low), math.log(high)))
         return value if rng.random() < probability else 0.0
 
@@ -117,7 +116,7 @@ def generate_parameters(seed: int, fault_types: tuple[str, ...] = ()) -> Simulat
         client_rate=rng.choice((1.0, 2.0, 4.0, 8.0)),
         workers=rng.choice((1, 3, 5)),
     )
-    parameters = msgspec.structs.replace(parameters, fault_types=fault_types or _swarm(rng))
+    parameters = msgspec.structs.replace(parameters, fault_types=fault_types or _pick_fault_types(rng))
     shape = random.Random(f"shape {seed}")
     return msgspec.structs.replace(
         parameters,
@@ -127,18 +126,18 @@ def generate_parameters(seed: int, fault_types: tuple[str, ...] = ()) -> Simulat
 
 
 def simulated_fault_types(where: DefaultUse = DefaultUse.SERVERS) -> list[str]:
-    """Those of the `default_fault_types` that simulated seeds draw.
+    """Returns the default fault types for this use that a simulated seed may pick.
 
-    Slow syncs and stalls are among their parameters.
+    Slow syncs and stalls are covered by the simulation parameters instead.
     """
     in_swarms = default_fault_types(DefaultUse.SWARM | DefaultUse.SWARM_DEPOSING)
     return [name for name in default_fault_types(where) if FAULT_TYPES[name].simulation and name in in_swarms]
 
 
-def _swarm(rng: random.Random) -> tuple[str, ...]:
-    """Choose all kinds for a third of the seeds, otherwise a random subset.
+def _pick_fault_types(rng: random.Random) -> tuple[str, ...]:
+    """Returns a random subset of the fault types, or () (which means all of them) for a third of the seeds.
 
-    The subset always has a kind that deposes the leader, because a run without a change of leader shows nothing.
+    The subset always has a type that deposes the leader, because a run without a leader change shows nothing.
     """
     if rng.random() < 1 / 3:
         return ()

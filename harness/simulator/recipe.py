@@ -24,10 +24,14 @@ class RunRecipe(NamedTuple):
     parameters: SimulationParameters | None = None
 
     def run(self, save_to: Path | None = None) -> SimulatedRun:
+        """Simulates the run, and saves it in the empty folder `save_to` if that is given."""
         return simulate(**self._asdict(), save_to=save_to)
 
     def run_and_save(self, results: Path, name: str) -> tuple[SimulatedRun, Path]:
-        """The run, and its new folder below `results`.  Raises UsageError, or HarnessError if it cannot be saved."""
+        """Simulates the run and saves it in a new folder below `results`. Returns the run and the folder.
+
+        Raises UsageError, or HarnessError if the run cannot be saved.
+        """
         folder = folders.create(results, name)
         with folder.in_progress():
             try:

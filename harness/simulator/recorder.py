@@ -9,7 +9,7 @@ from onethrone.checker.history import Op, OpType
 
 
 class MemoryRecorder:
-    """The same ops as `harness.results.recorder.Recorder` writes; `now` gives the world's time in nanoseconds."""
+    """Keeps in a list the ops that `harness.results.recorder.Recorder` would write. `now` is in nanoseconds."""
 
     def __init__(self, now: Callable[[], int]) -> None:
         self.now = now
@@ -18,14 +18,14 @@ class MemoryRecorder:
     def note(
         self, process: int | str, kind: OpType, f: str, value: Any, *, error: str | None = None, at: int | None = None
     ) -> None:
-        """An op of this very moment, or dated back to a time `at`."""
+        """Records an op at the current time, or at the earlier time `at` if that is given."""
         when = self.now() if at is None else at
         self.ops.append(Op(len(self.ops), when, process, kind, f, value, None, None, None, error))
 
     def append_report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int
     ) -> int:
-        """What a host reported.  Returns the index of the op."""
+        """Records an event that a host reported, and returns the index of its op."""
         self.ops.append(Op(len(self.ops), controller_ns, host, "info", f, value, host_time, error_ns))
         return len(self.ops) - 1
 

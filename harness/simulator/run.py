@@ -4,7 +4,7 @@
     simulate(7, bug="half-quorum")     ->  the same world with the bug in every server
     simulate(7, schedule=load(path))   ->  these faults, in the world of seed 7
 
-The rule: everything in a `SimulatedRun` is a function of the arguments, byte for byte.
+The same arguments always give the same `SimulatedRun`, byte for byte.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import verdict
-from onethrone.checker.facts.loading import load
 from onethrone.checker.history import Op
+from onethrone.checker.loading import load
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.plan import generated_schedule
 from onethrone.harness.results import run_op
@@ -42,7 +42,7 @@ from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 from onethrone.nemesis.script import SUPPORTING
 from onethrone.node import bugs
-from onethrone.node.config import OBSERVER, PARTICIPANT, SNAP_COUNT, Config, Member
+from onethrone.node.config import OBSERVER, PARTICIPANT, SNAP_COUNT, EnsembleMember, ServerConfig
 from onethrone.node.protocol.server import Server
 
 START_S, READ_S = 30.0, 30.0
@@ -53,6 +53,7 @@ class _Quiet:
     """Discards progress messages."""
 
     def log(self, text: str) -> None:
+        """Ignores the message."""
         pass
 
 
@@ -67,21 +68,21 @@ def simulate(
     save_to: Path | None = None,
     server_class: type[Server] | None = None,
 ) -> SimulatedRun:
-    """Simulate one run, and judge it.
+    """Simulates one run, checks its history, and returns the result.
 
     Args:
         seed: Determines everything that the other arguments leave open.
         servers: Number of servers, including observers. Default: the schedule's, or 5.
-        schedule: The faults to inject. Default: drawn from the seed.
+        schedule: The faults to inject. Default: generated from the seed.
         bug: The name of a bug to plant in every server.
-        settings: The ensemble's configuration.
-        parameters: How hostile the environment is. Default: drawn from the seed.
+        settings: The cluster's configuration.
+        parameters: How hostile the environment is. Default: generated from the seed.
         save_to: An empty folder, which becomes an ordinary run folder.
         server_class: Runs instead of the correct server or the planted bug.
 
     Raises:
         KeyError: No planted bug has that name.
-        ScheduleError: The ensemble is too small to draw a schedule for.
+        ScheduleError: The cluster is too small to generate a schedule for.
     """
     settings = settings or SimulatorSettings()
     servers = servers or (schedule.servers + settings.observers if schedule is not None else 5)
@@ -110,11 +111,12 @@ def simulate(
 
 
 def _has_default_fault_types(seed: int, parameters: SimulationParameters) -> bool:
+    """Returns True if the parameters have the fault types that this seed picks by itself."""
     return parameters.fault_types == generate_parameters(seed).fault_types
 
 
 def _with_observers(settings: SimulatorSettings, servers: int, parameters: SimulationParameters) -> SimulatorSettings:
-    """Add the seed's observers, if the settings allow that and three voters remain."""
+    """Returns the settings with the seed's number of observers, if they allow that. Three voters always remain."""
     if not settings.swarm or settings.observers or settings.groups:
         return settings
     return msgspec.structs.replace(settings, observers=max(0, min(parameters.observers, servers - 3)))
@@ -123,7 +125,7 @@ def _with_observers(settings: SimulatorSettings, servers: int, parameters: Simul
 def schedule_for_seed(
     seed: int, servers: int, settings: SimulatorSettings, parameters: SimulationParameters
 ) -> tuple[Schedule, SimulatorSettings]:
-    """The schedule and the settings that a seed is simulated with when none is given, without a planted bug."""
+    """Returns the schedule and the settings that `simulate` uses for a seed if given no schedule or bug."""
     settings = _with_observers(settings, servers, parameters)
     return generate_schedule(seed, servers, settings, parameters, run_value(seed, servers, "", settings)), settings
 
@@ -131,13 +133,16 @@ def schedule_for_seed(
 def generate_schedule(
     seed: int, servers: int, settings: SimulatorSettings, parameters: SimulationParameters, value: dict[str, Any]
 ) -> Schedule:
-    """The schedule of a seed, of the seed's own kinds.  Raises ScheduleError."""
+    """Generates a seed's schedule from the fault types in `parameters`. Raises ScheduleError.
+
+    `value` is the result of `run_value`.
+    """
     for fault_type in parameters.fault_types:
         if fault_type in FAULT_TYPES and not FAULT_TYPES[fault_type].simulation:
             raise ScheduleError(f"{fault_type} faults cannot be simulated; use `onethrone run` instead")
     system, _ = _system(servers, "", settings)
     generator.check_fault_types(parameters.fault_types, BACKENDS)
-    # Kinds that the seed left out are missing from its storm only; those that the user left out never come.
+    # Fault types that the seed left out may still appear as supporting faults. Types that the user left out never do.
     is_default = _has_default_fault_types(seed, parameters)
     context = generated_schedule.context(
         value, system.profile().timing, parameters.fault_types or simulated_fault_types()
@@ -157,13 +162,13 @@ def generate_schedule(
 
 
 def run_value(seed: int, servers: int, bug: str, settings: SimulatorSettings) -> dict[str, Any]:
-    """The value of the op `run`."""
+    """Returns the value of the history's first op, `run`, which describes the simulated cluster."""
     system, ensemble = _system(servers, bug, settings)
     return run_op.run_value(NAME, seed, system, ensemble, simulated=True)
 
 
 def _system(servers: int, bug: str, settings: SimulatorSettings) -> tuple[Onethrone, Ensemble]:
-    """The system under test and its ensemble: n1 is server 1, and so on."""
+    """Returns the system under test and its ensemble, in which n1 is server 1, and so on."""
     name_of = {sid: f"n{sid}" for sid in range(1, servers + 1)}
     ensemble = Ensemble(
         {name: Node(name, sid, address_of(sid)) for sid, name in name_of.items()},
@@ -176,16 +181,17 @@ def _system(servers: int, bug: str, settings: SimulatorSettings) -> tuple[Onethr
 
 
 def address_of(sid: int) -> str:
+    """Returns the simulated IP address of the server with this id."""
     return f"10.42.{sid >> 8}.{sid & 255}"
 
 
 def check_ops(ops: Iterable[Op], folder: Path | None = None) -> Verdict:
-    """The verdict on a history in memory: that of `checker.verdict.check` on its file."""
+    """Checks a history in memory, with the same result as `checker.verdict.check` on its file."""
     return verdict.check_table(load(ops), (folder or Path("simulated")) / "history.jsonl")
 
 
 class _Simulation:
-    """A run in progress."""
+    """A simulated run in progress, which connects the world, the clients, the nemesis and the recorder."""
 
     def __init__(
         self,
@@ -201,11 +207,11 @@ class _Simulation:
         parameters = paced(parameters, settings.tick_ms)
         ensemble = value["ensemble"]
         members = tuple(
-            Member(e["sid"], e["address"], 2888, 3888, OBSERVER if e["role"] == "observer" else PARTICIPANT)
+            EnsembleMember(e["sid"], e["address"], 2888, 3888, OBSERVER if e["role"] == "observer" else PARTICIPANT)
             for e in ensemble.values()
         )
         configs = {
-            name: Config(
+            name: ServerConfig(
                 e["sid"],
                 members,
                 tick_ms=settings.tick_ms,
@@ -234,7 +240,7 @@ class _Simulation:
         """Whether the run is still waiting for its first leader."""
 
     def run(self, save_to: Path | None) -> SimulatedRun:
-        """Execute the run, and judge it.  The servers' logs go to `save_to`."""
+        """Executes and checks the run. If `save_to` is given, the servers' logs are written there."""
         world = self.world
         for branch in self.parameters.branches or ():  # first, so that each precedes all other events of its time
             world.at(branch.at, self.reseed, branch.seed)
@@ -259,11 +265,13 @@ class _Simulation:
         )
 
     def reseed(self, seed: int) -> None:
+        """Reseeds the random generators of the world, the clients and the nemesis."""
         self.world.reseed(seed)
         self.clients.random.seed(f"clients {seed}")
         self.nemesis.reseed(seed)
 
     def report(self, host: str, f: str, value: Any) -> None:
+        """Records a host's event, matches it against the triggers, and notices the first convergence."""
         now = self.world.now
         self.observer.report(host, f, value, controller_ns=now, host_time=now, error_ns=0)
         self.nemesis.reported(host, f, value)
@@ -271,6 +279,7 @@ class _Simulation:
             self.waiting = False
 
     def on_phase(self, name: str) -> None:
+        """Reacts to the start of a phase by starting or stopping the background noise and the clients."""
         world = self.world
         if name == "calm":
             world.network.start_noise()
@@ -281,7 +290,7 @@ class _Simulation:
             self.clients.stop()
 
     def execute(self) -> None:
-        """Run from start to end, and record every op."""
+        """Starts the servers, runs the schedule and stops the servers, recording every op."""
         world, record = self.world, self.record
         record.note("controller", "info", "run", self.value)
         for host in world.hosts.values():
@@ -297,8 +306,11 @@ class _Simulation:
         end = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
         record.note("controller", "info", "end", end)
 
-    def run_schedule(self) -> str:
-        """Elect a leader, inject the faults and read the final state. Return why the run ended early, or ""."""
+    def run_schedule(self) -> str | None:
+        """Waits for the first leader, injects the faults, and reads the final state.
+
+        Returns the reason if the run ended early, and otherwise None.
+        """
         world = self.world
         world.run_while(lambda: self.waiting, round(START_S * SECOND))
         if self.waiting:
@@ -309,4 +321,4 @@ class _Simulation:
             world.run(due)
         world.run(world.now + 1)
         self.clients.read_everything(world.now + round(READ_S * SECOND))
-        return ""
+        return None

@@ -9,23 +9,27 @@ import msgspec
 from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan, TimePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.report import report_run
+from onethrone.harness.report.incident_hooks import NO_INCIDENTS
 from onethrone.harness.results import verdict_file
 from onethrone.harness.simulator.simulated_run import INPUTS, NAME, RunInputs, SimulatedRun
 
 
 def save_run(run: SimulatedRun, folder: Path) -> None:
-    """Write everything but the servers' journals and logs, which the world writes during the run. Raises OSError."""
+    """Writes the run's plan, schedule, inputs, history, verdict and report into `folder`. Raises OSError.
+
+    The servers' journals and logs are written by the world during the run.
+    """
     (folder / "plan.toml").write_text(plan_of(run).to_toml(), encoding="utf-8")
     run.schedule.save(folder / "schedule.json")
     inputs = RunInputs(run.seed, run.servers, run.bug, run.settings, run.parameters)
     (folder / INPUTS).write_bytes(msgspec.json.format(msgspec.json.encode(inputs), indent=1) + b"\n")
     (folder / "history.jsonl").write_bytes(run.history())
     verdict_file.write(run.verdict, folder / "results.json")
-    report_run(folder, run.verdict)
+    report_run(folder, run.verdict, NO_INCIDENTS)
 
 
 def plan_of(run: SimulatedRun) -> Plan:
-    """A plan with which `onethrone run` injects the same faults on a lab."""
+    """Returns a plan with which `onethrone run` injects the same faults in a lab."""
     settings = run.settings
     return Plan(
         name=NAME,

@@ -12,7 +12,7 @@ from onethrone.checker.history import JSON_ERRORS, Op, describe_json_error, enco
 from onethrone.checker.results import Valid
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.nemesis import SEED_MAX
@@ -24,7 +24,7 @@ NAME = "simulated"
 
 
 class SimulatorSettings(msgspec.Struct, frozen=True):
-    """An ensemble's configuration. The defaults are those of a lab."""
+    """The configuration of a simulated cluster. The defaults are the same as in a lab."""
 
     tick_ms: int = 500
     init_limit: int = 4
@@ -33,16 +33,16 @@ class SimulatorSettings(msgspec.Struct, frozen=True):
     observers: int = 0
     """How many servers, the last ones, are observers."""
     duration_s: float = DURATION_S
-    """The length of a schedule that is drawn."""
+    """The length of a generated schedule."""
     groups: tuple[tuple[int, ...], ...] = ()
-    """Hierarchical quorums: each group's sids, every participant in one of them; empty is majority quorums."""
+    """For hierarchical quorums, the server ids in each group. Empty means majority quorums."""
     weights: dict[int, int] = {}
-    """In hierarchical quorums: a server's weight, 1 where it is not named."""
+    """For hierarchical quorums, the weight of each server id. The default weight is 1."""
     swarm: bool = True
-    """Whether a seed whose schedule is drawn for the correct server may turn some of the servers into observers."""
+    """Whether a seed may turn some servers into observers, if it has no given schedule and no bug."""
 
     def server_settings(self) -> ZooKeeperSettings:
-        """The equivalent configuration for a server on a host."""
+        """Returns the equivalent configuration for a server on a real host."""
         return ZooKeeperSettings(self.tick_ms, self.init_limit, self.sync_limit, self.max_notification_interval_ms)
 
 
@@ -61,23 +61,24 @@ class SimulatedRun:
     """The effective settings, including the observers that the seed chose."""
     ops: list[Op] = field(repr=False)
     failures: list[str]
-    """Cores that raised, and disks that did not load."""
+    """One message for each server whose protocol code raised an exception or whose disk did not load."""
     seconds: float
     """The length of the run in simulated time."""
     messages: int
     """Number of messages delivered between servers."""
 
     def history(self) -> bytes:
-        """The history file."""
+        """Returns the contents of the run's `history.jsonl`."""
         return b"".join(map(encode, self.ops))
 
     @property
     def valid(self) -> Valid:
+        """The verdict: True (passed), False (failed) or "unknown" (inconclusive)."""
         return self.verdict.valid
 
     @property
     def violated(self) -> list[str]:
-        """The promises that were broken."""
+        """The names of the guarantees that the run violated."""
         return self.verdict.violated
 
 
@@ -105,7 +106,7 @@ class RunInputs(msgspec.Struct, frozen=True):
             raise UsageError(f"{file}: cannot be read: {error.strerror}") from None
         except JSON_ERRORS as error:
             raise UsageError(describe_json_error(error), where=str(file), remedy="Restore the original file.") from None
-        for key, (low, high) in _BOUNDS.items():
+        for key, (low, high) in _VALID_RANGES.items():
             number = attrgetter(key)(inputs)
             if not low <= number <= high:
                 raise UsageError(
@@ -124,7 +125,7 @@ class RunInputs(msgspec.Struct, frozen=True):
         return inputs
 
 
-_BOUNDS = {
+_VALID_RANGES = {
     "seed": (0, SEED_MAX),
     "servers": (SERVERS_MIN, SERVERS_MAX),
     "settings.tick_ms": (1, 60_000),

@@ -15,12 +15,13 @@ import msgspec
 from onethrone.checker import catalog, synonyms
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import Option, UsageError, joined
-from onethrone.harness.common import files, toml
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.filesystem import files
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.checks import voter_problems
-from onethrone.harness.plan.generated_schedule import by_times, check_events
+from onethrone.harness.plan.generated_schedule import check_events, with_recorded_times
 from onethrone.harness.results import run_op
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
@@ -44,16 +45,16 @@ class SourceRun(msgspec.Struct, frozen=True):
     settings: SimulatorSettings = SimulatorSettings()
     bug: str = ""
     violated: tuple[str, ...] = ()
-    """The promises that the run broke, the earliest violation first."""
+    """The guarantees that the run violated, in the order of their first violations."""
     parameters: SimulationParameters | None = None
-    """None unless the run was simulated. After shrinking they differ from those that the seed draws."""
+    """None unless the run was simulated. After shrinking, they differ from the seed's own parameters."""
     is_run: bool = False
     """Whether the schedule is part of a run folder."""
     ignored: tuple[str, ...] = ()
     """The keys of the run's plan that the simulator does not support."""
 
     def differences(self, bug: str) -> list[str]:
-        """Warnings on how simulated runs with this planted bug ("" for none) differ from this run."""
+        """Returns warnings about how a simulation with this planted bug ("" for none) differs from this run."""
         differences = []
         if self.is_run and bug != self.bug:
             differences.append(
@@ -74,21 +75,29 @@ class SourceRun(msgspec.Struct, frozen=True):
         time_limit_s: float | None = None,
         bug: str | None = None,
     ) -> SourceRun:
-        """The same with the options that are given; the bug "none" is no bug.  Raises UsageError."""
+        """Returns a copy with the options that are not None applied. The bug "none" removes the planted bug.
+
+        Raises UsageError if the resulting cluster is invalid.
+        """
         changes = {"observers": observers, "groups": groups, "weights": weights, "duration_s": time_limit_s}
-        changes |= {} if observers is None else {"swarm": False}
+        if observers is not None:
+            changes["swarm"] = False  # the seed must not override the user's number of observers
         given = {key: value for key, value in changes.items() if value is not None}
         settings, servers = msgspec.structs.replace(self.settings, **given), servers or self.servers or 5
         check_ensemble(servers, settings)
-        bug = self.bug if bug is None else "" if bug == "none" else synonyms.canonical(bug)
+        if bug is None:
+            bug = self.bug
+        else:
+            bug = "" if bug == "none" else synonyms.canonical(bug)
         return msgspec.structs.replace(self, servers=servers, settings=settings, bug=bug)
 
     def parameters_for(self, seed: int) -> SimulationParameters | None:
-        """The parameters for this seed; None if it should draw its own."""
+        """Returns the run's saved parameters if this is its seed, or None if the seed should generate them."""
         return self.parameters if seed == self.seed else None
 
 
 def _describe_server(bug: str) -> str:
+    """Returns a phrase for what is tested, such as "the planted bug X". `bug` may also be "" or "all"."""
     return {"": "the server without planted bugs", "all": "each planted bug"}.get(bug, f"the planted bug {bug}")
 
 
@@ -100,7 +109,7 @@ def load_source_run(path: Path, repeat: str | None = None) -> SourceRun:
     file = written_schedule.file_of(path)
     schedule = written_schedule.load(file)
     if repeat == "times":
-        schedule = by_times(schedule, written_schedule.name_of(file))
+        schedule = with_recorded_times(schedule, written_schedule.name_of(file))
     source = _read_folder(file.parent, schedule)
     if schedule.duration_s > DURATION_MAX_S:
         raise UsageError(
@@ -136,6 +145,7 @@ def _read_folder(folder: Path, schedule: Schedule) -> SourceRun:
 
 
 def _not_simulated(folder: Path, system: str, *options: str) -> UsageError:
+    """Returns the error for a run of a system that cannot be simulated. `options` go into the suggested command."""
     command = shlex.join(["onethrone", "run", "--schedule", str(folder), *options])
     return UsageError(
         f"this run tested {system}, but the simulator supports only the built-in server",
@@ -179,7 +189,7 @@ def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
 
 
 def violated_guarantees(path: Path) -> tuple[str, ...] | None:
-    """The broken promises in a results.json, the earliest violation first; None if it holds no verdict."""
+    """Returns the violated guarantees in a results.json, earliest first, or None if it has no verdict."""
     try:
         results = json.loads(files.read_saved(path, "results.json"))["results"]
         violated = {name: result for name, result in results.items() if result.get("checked", True)}
@@ -191,15 +201,17 @@ def violated_guarantees(path: Path) -> tuple[str, ...] | None:
 
 
 def check_ensemble(servers: int, settings: SimulatorSettings) -> None:
-    """Raises UsageError for an ensemble that no server could lead, with every reason."""
+    """Raises UsageError, with all reasons, if the voters, groups or weights leave no server able to lead."""
     sids = range(1, servers + 1)
     observers = sids[servers - settings.observers :]
     problems = voter_problems(sids, observers, settings.groups, settings.weights)
-    toml.refuse("", [Problem("", "", joined(": ", [key and Option(key), message])) for key, message in problems])
+    toml.raise_problems(
+        "", [Problem("", "", joined(": ", [key and Option(key), message])) for key, message in problems]
+    )
 
 
 def settings_from_plan(plan: plans.Plan) -> SimulatorSettings:
-    """The simulator's settings for the ensemble of a plan.
+    """Returns the simulator's settings for the cluster of a plan.
 
     Observers come last; the other servers keep their order, on which elections depend. A system whose configuration
     differs from ours gets the default settings.

@@ -1,19 +1,20 @@
-"""Many seeds on many cores: batches of simulated runs on an executor of `concurrent.futures`.
+"""Simulates many seeds on many cores, in batches on a `concurrent.futures` executor.
 
-The model.  A sweep submits batches of seeds and counts the results.  The executor is a pool of processes here,
-or Dask's on a cluster.  Little data travels: a `SweepSpec` and seeds go out, and a `SeedResult` comes back for each.  A
-run is a function of its seed, so a failing one is simply run again here to save its folder.  The rules:
+A sweep submits batches of seeds and counts the results. The executor is a local process pool or a Dask cluster. Little
+data is transferred: a `SweepSpec` and seeds go out, and one `SeedResult` per seed comes back. A run is determined by
+its seed, so a failing seed is simply run again locally to save its folder. The rules:
 
-1.  Every seed is counted once.  A batch whose worker died is submitted again.
-2.  A batch that keeps killing its workers is halved, and tried by itself, until the seed that does it is found; that
-    seed is `unknown`, and the sweep with it.
-3.  A cluster that is gone (no scheduler, or no worker left) ends the sweep: it reports its counts so far, and is
-    `unknown`.
-4.  Invalid beats unknown beats valid.  A run in which a server failed is unknown at best, as in a campaign.
-5.  The canary.  A planted bug is run over some of the seeds (`CANARY`).  If it is not found, the harness is blind, and
-    the verdict is unknown, whatever else was seen.
+1.  Every seed is counted once. A batch whose worker died is submitted again.
+2.  A batch that keeps killing its workers is run alone and halved until the responsible seed is found. That seed is
+    inconclusive, and so is the sweep.
+3.  If the Dask cluster loses its scheduler or all its workers, the sweep ends, reports its counts so far, and is
+    inconclusive.
+4.  A failed run outweighs an inconclusive run, which outweighs a passed run. As in a campaign, a run in which a server
+    crashed on its own is inconclusive at best.
+5.  As a self-test, some seeds also run with a planted bug, the *canary* (`CANARY`). If it is not found, real bugs could
+    be missed too, so the sweep cannot pass.
 
-Example: `Sweep(SweepSpec(), range(1000), jobs=2).run()` is a thousand chaotic minutes, judged.
+For example, `Sweep(SweepSpec(), range(1000), jobs=2).run()` simulates and checks a thousand one-minute runs.
 """
 
 from __future__ import annotations
@@ -35,11 +36,11 @@ from onethrone.checker.group_results import combine
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.checker.summary import LongestTimes
-from onethrone.harness.common import signals
+from onethrone.harness.process import signals
 from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.worker import make_processes
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
 BATCH = 8
@@ -52,7 +53,7 @@ LISTED_MAX = 100
 """Maximum number of failing seeds to list. The rest are only counted."""
 
 CONNECT_S = 20
-"""For the scheduler of a cluster to answer."""
+"""Seconds to wait for a Dask scheduler to answer."""
 SILENCE_S = 20.0
 """Seconds without a result before we check that the cluster is still there."""
 
@@ -66,9 +67,9 @@ CANARY_SCHEDULE = Schedule(
     majority_at_s=10.0,
     full_recovery_at_s=11.0,
     duration_s=12.0,
-    faults=(Fault("f1", "kill", 2.0, 1.0, "leader"), Fault("f2", "kill", 7.0, 1.0, "all")),
+    faults=(FaultSpec("f1", "kill", 2.0, 1.0, "leader"), FaultSpec("f2", "kill", 7.0, 1.0, "all")),
 )
-"""The bug needs a restart, and a drawn storm may lack one that shows it."""
+"""A fixed schedule for the canary. The bug needs a restart, which a generated schedule may lack."""
 
 
 class SweepSpec(NamedTuple):
@@ -80,6 +81,7 @@ class SweepSpec(NamedTuple):
     settings: SimulatorSettings = SimulatorSettings()
 
     def recipe(self, seed: int) -> RunRecipe:
+        """Returns the inputs of this sweep's run with this seed."""
         return RunRecipe(seed, self.servers, self.schedule, self.bug, self.settings)
 
 
@@ -89,13 +91,13 @@ class SeedResult(NamedTuple):
     seed: int
     valid: Valid
     violated: tuple[str, ...]
-    """The promises that it broke."""
+    """The guarantees that the run violated."""
     summary: str
     seconds: float
     """Simulated time."""
     messages: int
     failures: tuple[str, ...]
-    """Cores that raised, disks that did not load, or the simulator's own failure."""
+    """Errors from servers that raised or could not load their disk, or from the simulator itself."""
     codes: tuple[str, ...] = ()
     """The distinct codes of its violations."""
     longest: LongestTimes = LongestTimes()
@@ -112,6 +114,8 @@ class Batch(NamedTuple):
 
 
 class BatchResult(NamedTuple):
+    """The result of each seed in a batch, and the CPU seconds that the batch took."""
+
     results: tuple[SeedResult, ...]
     took_s: float
 
@@ -130,8 +134,8 @@ def run_batch(batch: Batch) -> BatchResult:
 
 
 def classify(run: SimulatedRun) -> tuple[Valid, str]:
-    """The verdict of a run for a sweep, and the reason if it is not valid."""
-    if run.verdict.valid_among_many is not True:
+    """Returns the verdict that a sweep counts for this run, and the reason ("" if it passed)."""
+    if run.verdict.valid_in_campaign is not True:
         return run.valid, run.verdict.summary
     if run.failures:
         return "unknown", "no guarantee was violated, but a server crashed on its own"
@@ -139,6 +143,7 @@ def classify(run: SimulatedRun) -> tuple[Valid, str]:
 
 
 def _run_seed(spec: SweepSpec, seed: int) -> SeedResult:
+    """Simulates one seed, and returns a summary that is small enough to send between processes."""
     run = spec.recipe(seed).run()
     valid, reason = classify(run)
     return SeedResult(
@@ -161,11 +166,11 @@ class SweepTally:
 
     counts: Counter[Valid] = field(default_factory=Counter)
     failing: list[SeedResult] = field(default_factory=list)
-    """The first `LISTED_MAX` seeds that were not valid."""
+    """Up to `LISTED_MAX` of the seeds that failed or were inconclusive."""
     violated: Counter[str] = field(default_factory=Counter)
-    """Promise to the number of runs that broke it."""
+    """For each guarantee, the number of runs that violated it."""
     codes: Counter[str] = field(default_factory=Counter)
-    """Code to the number of runs with such a violation."""
+    """For each violation code, the number of runs with such a violation."""
     seconds: float = 0.0
     messages: int = 0
     failovers: int = 0
@@ -178,20 +183,23 @@ class SweepTally:
     deaths: int = 0
     """Workers that died."""
     problems: list[str] = field(default_factory=list)
-    """Reasons, other than the runs' verdicts, why the sweep is unknown at best."""
+    """Reasons, other than the runs' verdicts, why the sweep is inconclusive at best."""
 
     @property
     def runs(self) -> int:
+        """The number of finished runs, not counting the canary's."""
         return sum(self.counts.values())
 
     @property
     def valid(self) -> Valid:
+        """The worst verdict of any run. It is at best "unknown" if the sweep had problems or no runs."""
         verdict = combine(self.counts)
         if verdict is not False and (self.problems or not self.runs):
             return "unknown"
         return verdict
 
     def add(self, batch: Batch, done: BatchResult) -> None:
+        """Adds a batch's results to the totals. A canary batch counts only for the self-test and the CPU time."""
         self.core_s += done.took_s
         if batch.canary:
             self.canary_runs += len(done.results)
@@ -208,13 +216,13 @@ class SweepTally:
             if result.valid is not True:
                 self.failing.append(result)
         if len(self.failing) > LISTED_MAX:
-            # Those that broke a promise first; results come in any order, and the lowest seeds are named.
+            # Keep violations first, and then the lowest seeds, since results arrive in any order.
             self.failing.sort(key=lambda result: (result.valid is not False, result.seed))
             del self.failing[LISTED_MAX:]
 
 
 class Sweep:
-    """`run` returns when all seeds are done, the time is up, or it is interrupted."""
+    """Simulates many seeds in parallel, and totals their results in `tally`."""
 
     def __init__(
         self,
@@ -226,7 +234,14 @@ class Sweep:
         scheduler: str = "",
         watch: Callable[[SweepTally], None] = lambda tally: None,
     ) -> None:
-        """`scheduler`: the address of a Dask scheduler, in place of `jobs` processes; `watch` receives the progress."""
+        """Prepares a sweep.
+
+        Args:
+            jobs: The number of workers.
+            until_s: No new batch starts after this many seconds.
+            scheduler: The address of a Dask scheduler to use instead of local processes.
+            watch: Receives the totals regularly, to show progress.
+        """
         self.tally = SweepTally()
         self._spec = spec
         self._seeds = iter(seeds)
@@ -239,6 +254,7 @@ class Sweep:
         self._fresh = self._batches()
 
     def run(self) -> SweepTally:
+        """Runs until all seeds are done, the time is up, or the sweep is interrupted, and returns the totals."""
         tally = self.tally
         started = last_result_at = time.monotonic()
         pool = make_pool(self._workers, self._scheduler)
@@ -267,13 +283,14 @@ class Sweep:
         except DaskClusterGone as error:
             tally.problems.append(f"the Dask cluster is unavailable: {error}")
         else:
-            self._check_canary()  # a sweep that ended early is unknown anyway, and its canary may not have run
+            self._check_canary()  # a sweep that ended early is inconclusive anyway, and may lack a canary run
         finally:
             pool.close()
             tally.wall_s = time.monotonic() - started
         return tally
 
     def _check_canary(self) -> None:
+        """Adds a problem to the totals if the self-test never found its planted bug."""
         tally = self.tally
         if tally.runs and not self._spec.bug and not tally.canary_found:
             runs = plural(tally.canary_runs, "run")
@@ -284,7 +301,7 @@ class Sweep:
     # ---- batches ---------------------------------------------------------------------------------------------------
 
     def _batches(self) -> Iterator[Batch]:
-        """The batches of the sweep, with the canary's among them."""
+        """Yields the batches of seeds, with occasional canary batches. Each worker's first batch has one seed."""
         canary = SweepSpec(CANARY_SCHEDULE.servers, CANARY_SCHEDULE, CANARY)
         for number in itertools.count():
             seeds = tuple(itertools.islice(self._seeds, BATCH if number >= self._workers else 1))
@@ -295,7 +312,7 @@ class Sweep:
             yield Batch(self._spec, seeds)
 
     def _submit(self, executor: Executor, time_is_up: bool) -> bool:
-        """Keep the workers busy. Return False when no batch is left to submit."""
+        """Submits batches, retries first, until the workers have enough. Returns False if no batch is left."""
         while True:
             suspect = bool(self._retries) and self._retries[0].deaths >= 2
             room = 1 if suspect or self._suspect_in_flight() else self._workers * (1 + BATCHES_WAITING)
@@ -317,11 +334,17 @@ class Sweep:
                 return True
 
     def _suspect_in_flight(self) -> bool:
-        """Whether a batch that may kill its worker is running. It runs alone, so no other is blamed."""
+        """Returns True if a batch that was running when workers died at least twice is running now.
+
+        Such a batch runs alone, so that no other batch is blamed.
+        """
         return any(batch.deaths >= 2 for batch in self._in_flight.values())
 
     def _collect(self, future: Future[BatchResult], batch: Batch) -> bool:
-        """Count a batch's results. Return True if its worker died instead."""
+        """Adds a finished batch to the totals, or queues a retry if its worker died.
+
+        Returns True if the pool is broken and must be replaced.
+        """
         try:
             done = future.result()
         except (BrokenProcessPool, CancelledError):
@@ -336,6 +359,10 @@ class Sweep:
         return False
 
     def _retry(self, batch: Batch) -> None:
+        """Queues a batch again after its worker died, and halves it from the third death on.
+
+        A single seed that keeps killing workers is eventually recorded as inconclusive.
+        """
         self.tally.deaths += 1
         batch = batch._replace(deaths=batch.deaths + 1)
         middle = len(batch.seeds) // 2
@@ -347,7 +374,7 @@ class Sweep:
         else:
             self._retries.append(batch)
 
-    def _restart(self, pool: Pool) -> Pool:
+    def _restart(self, pool: WorkerPool) -> WorkerPool:
         """Replace a pool in which a process died, and queue its unfinished batches again."""
         for future, batch in list(self._in_flight.items()):
             del self._in_flight[future]
@@ -363,11 +390,14 @@ class Sweep:
 
 
 class DaskClusterGone(Exception):
-    """The cluster cannot be reached, or has no worker: nothing more will come of it."""
+    """The Dask cluster cannot be reached or has no workers, so no more results will arrive."""
 
 
-class Pool(NamedTuple):
-    """`check` raises DaskClusterGone when nothing can come back any more; `abandon` ends what is under way at once."""
+class WorkerPool(NamedTuple):
+    """An executor of local processes or Dask workers, with the functions that manage it.
+
+    `check` raises DaskClusterGone if no more results can arrive. `abandon` kills the running tasks of local workers.
+    """
 
     executor: Executor
     close: Callable[[], None]
@@ -375,32 +405,35 @@ class Pool(NamedTuple):
     abandon: Callable[[], None] = lambda: None
 
 
-def make_pool(jobs: int, scheduler: str = "") -> Pool:
-    """Processes of this machine, or the workers of a Dask cluster (DaskClusterGone: there is none there)."""
+def make_pool(jobs: int, scheduler: str = "") -> WorkerPool:
+    """Returns a pool of `jobs` local processes, or of the Dask cluster at `scheduler`. Raises DaskClusterGone."""
     if not scheduler:
         executor = make_processes(jobs)
-        return Pool(executor, lambda: executor.shutdown(wait=True, cancel_futures=True), lambda: None, _kill)
+        return WorkerPool(
+            executor, lambda: executor.shutdown(wait=True, cancel_futures=True), lambda: None, _kill_workers
+        )
     client = connect(scheduler)
     # pure=False: two batches are two tasks, also where their arguments are the same.
-    return Pool(client.get_executor(pure=False), client.close, lambda: _check(client))
+    return WorkerPool(client.get_executor(pure=False), client.close, lambda: _count_worker_threads(client))
 
 
-def _kill() -> None:
-    """A worker is deaf to Ctrl-C, and may be at a batch, or at its own start, for seconds."""
+def _kill_workers() -> None:
+    """Kills all local worker processes, which ignore Ctrl-C and could otherwise take seconds to finish."""
     for process in multiprocessing.active_children():
         process.kill()
 
 
 def workers_of(scheduler: str) -> int:
-    """How many tasks a Dask cluster runs at once.  Raises DaskClusterGone, and ImportError: Dask is not installed."""
+    """Returns how many tasks the Dask cluster can run at once. Raises DaskClusterGone, or ImportError without Dask."""
     client = connect(scheduler)
     try:
-        return _check(client)
+        return _count_worker_threads(client)
     finally:
         client.close()
 
 
-def _check(client: Any) -> int:
+def _count_worker_threads(client: Any) -> int:
+    """Returns a Dask cluster's number of threads. Raises DaskClusterGone if it has none or is unreachable."""
     try:
         threads = int(sum(client.nthreads().values()))
     except (OSError, RuntimeError, TimeoutError) as error:
@@ -411,7 +444,7 @@ def _check(client: Any) -> int:
 
 
 def connect(scheduler: str) -> Any:
-    """A Dask client.  Raises DaskClusterGone, and ImportError: Dask is not installed."""
+    """Returns a client for the Dask scheduler at this address. Raises DaskClusterGone, or ImportError without Dask."""
     from distributed import Client
 
     try:
@@ -420,11 +453,11 @@ def connect(scheduler: str) -> Any:
         raise DaskClusterGone(str(error)) from None
 
 
-# ---- figures ---------------------------------------------------------------------------------------------------------
+# ---- statistics ------------------------------------------------------------------------------------------------------
 
 
 def wilson(hits: int, total: int) -> tuple[float, float]:
-    """Wilson's 95 % confidence interval for a proportion. It stays within 0 and 1 even for few runs."""
+    """Returns Wilson's 95 % confidence interval for `hits` out of `total`. It always stays between 0 and 1."""
     if not total:
         return 0.0, 1.0
     from scipy.stats import binomtest  # lazily: the import takes about a second

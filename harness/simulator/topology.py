@@ -12,9 +12,9 @@ from typing import Any
 from onethrone.harness.simulator.clock import SimulatedClock
 from onethrone.harness.simulator.event_queue import Call, Event, EventQueue
 from onethrone.harness.simulator.page_cache import PageCache
-from onethrone.node.agent.journal import Journal
+from onethrone.node.agent.journal import ServerJournalWriter
 from onethrone.node.agent.storage import Disk, StorageEffect
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.events import Durable, Effect
 from onethrone.node.protocol.events import Event as CoreEvent
 from onethrone.node.protocol.server import Server
@@ -69,7 +69,9 @@ class Path:
         self.blocked_ports: tuple[str, ...] = ()
         """The ports on whose connections it drops all packets."""
         self.delay = self.jitter = self.rate = self.slow = 0
+        """Added delay and jitter in nanoseconds. Traffic above `rate` bytes/s is dropped, and above `slow` queued."""
         self.reorder: tuple[float, int] = (0.0, 0)
+        """The share of packets that overtake the others, and the delay of those others."""
         self.busy_until = 0
         self.held_until = 0
         self.holds = 0
@@ -115,13 +117,15 @@ class Pipe:
         """The time since which data has been unacknowledged, or 0."""
         self.unacked = 0
         self.rto = 0
+        """The current retransmission timeout."""
 
     @property
     def open(self) -> bool:
+        """Whether a process still owns this end of the connection."""
         return self.process is not None
 
     def loses_acks(self) -> bool:
-        """Whether a fault drops the acknowledgements of what it sends."""
+        """Returns True if a fault on the return path drops the acknowledgments for what this end sends."""
         back = self.back
         return back.blocked > 0 or (back.disturbed and self.link.port in back.blocked_ports)
 
@@ -130,14 +134,16 @@ class Pipe:
         if len(self.queue) > 1:
             return self.queue.pop(0)
         only = self.queue[0]
-        self.queue.clear()  # a list that `pop` empties asks the C library for memory, and again when it is filled
+        self.queue.clear()  # faster than `pop`, which reallocates the list when it empties and when it refills
         return only
 
     def open_for(self, process: SimulatedProcess) -> None:
+        """Makes the process the owner of this end of the connection."""
         self.process = process
         process.pipes[self] = None
 
     def shut(self) -> None:
+        """Detaches this end of the connection from its process, without notifying anyone."""
         if self.process is not None:
             del self.process.pipes[self]
             self.process = None
@@ -169,9 +175,9 @@ class ClientRead:
 
 
 class SimulatedHost:
-    """A machine.  `address` is what servers dial."""
+    """A simulated machine with its clock, disk, server process and active faults."""
 
-    def __init__(self, name: str, config: Config, address: str, clock: SimulatedClock) -> None:
+    def __init__(self, name: str, config: ServerConfig, address: str, clock: SimulatedClock) -> None:
         self.name = name
         self.config = config
         self.address = address
@@ -182,7 +188,7 @@ class SimulatedHost:
         self.unsynced: PageCache | None = None
         """The writes that a power cut would lose; None if the server syncs every write."""
         self.loses_power = False
-        """Its server dies with the whole host."""
+        """Whether the host also loses power when its server dies."""
         self.lost_writes = False
         """Whether the disk has lost writes since the server last started."""
         self.process: SimulatedProcess | None = None
@@ -192,7 +198,7 @@ class SimulatedHost:
         self.paused: dict[str, None] = {}
         """Faults that hold its server paused."""
         self.without_clients: dict[str, None] = {}
-        """Faults that cut its clients off."""
+        """The ids of the faults that isolate the server from its clients."""
         self.unwritable: dict[str, str] = {}
         """Faults that make disk writes fail, each with its error message."""
         self.disk_delay = 0
@@ -200,10 +206,10 @@ class SimulatedHost:
         self.clock_faults: dict[str, dict[str, Any]] = {}
         """Active clock faults with their parameters. The latest one applies."""
         self.starting = False
-        """Its server is to start when it is no longer paused."""
+        """Whether the server should start as soon as the host is no longer paused."""
         self.events = 0
         """Number of events that its server and its injector have reported."""
-        self.journal: Journal | None = None
+        self.journal: ServerJournalWriter | None = None
         self.log: Any = None
 
     def write(self, now: int, effect: StorageEffect) -> None:
@@ -263,7 +269,9 @@ class SimulatedProcess:
         self.wakes: dict[str, Event] = {}
         """The next event that checks each timer."""
         self.next = 2
+        """The id of the next accepted connection."""
         self.last = 0
+        """The latest clock reading that the server has seen. It never gets an earlier one."""
         self.effects_until_crash = -1
         """Number of effects left before the server crashes; -1 if no crash is scheduled."""
         self.crash_at_write = ""
@@ -271,6 +279,7 @@ class SimulatedProcess:
         self.on_death: list[Callable[[], None]] = []
 
     def new_accepted(self, pipe: Pipe) -> int:
+        """Registers an accepted connection, and returns its new id, which is always even."""
         conn = self.next
         self.next += 2
         self.conns[conn] = pipe
@@ -292,7 +301,7 @@ class Topology:
         """When a client's write was last acknowledged."""
 
     def at(self, when: int, callback: Callable[..., None], *arguments: Any) -> None:
-        """Schedule a call of `callback` with these arguments."""
+        """Schedules a call of `callback` with these arguments at the simulated time `when`, in nanoseconds."""
         self.event_queue.add(Call(when, callback, arguments))
 
     def notify(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:

@@ -1,16 +1,16 @@
-"""The simulated world: it runs each server's process, with its clock, timers and disk.
+"""The simulated world, which runs each server's process with its clock, timers and disk.
 
-The model.  A `SimulatedProcess` receives events and steps the core, whose effects are performed one by one, in order
-(see the rules in `node.protocol.events`).
+A `SimulatedProcess` receives events and passes them to the server's protocol code (the *core*). The core returns
+effects, such as sending a message, which are performed one by one and in order (see `node.protocol.events`).
 
-1.  A suspended server (it is paused, or waits for its disk) executes nothing.  Its events wait, in order.
-2.  A sync takes time.  A server that dies during one finds the old or the new content, never a mix: a torn log record
-    and a file that was not renamed yet are discarded at startup (see the crash rules in `node.agent.storage`).
+1.  A server that is paused or waiting for its disk is *suspended*, and executes nothing. Its events wait in order.
+2.  A sync takes time. A server that dies during a sync later finds either the old or the new content, never a mix,
+    because a torn log record and a file that was not yet renamed are discarded at startup (see `node.agent.storage`).
     Unsynced writes, which some planted bugs leave, are lost only if the host loses power (`page_cache`).
-3.  A crash can be scheduled: after a given number of effects, or just before or after the next disk write.
-4.  A server exits if its core raises or its disk does not load (fail-stop), as in the agent.
-5.  Timers are set and fire by the server's own clock.
-6.  A step takes no time.  `TooManySteps` stops servers that multiply their messages without end.
+3.  A crash can be scheduled after a given number of effects, or just before or after the next disk write.
+4.  A server exits if its core raises an exception or its disk does not load (fail-stop), as it does on a real host.
+5.  Timers are set and fired by the server's own clock.
+6.  A step takes no time. `TooManySteps` ends a run in which servers multiply their messages endlessly.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from onethrone.harness.simulator.page_cache import PageCache
 from onethrone.harness.simulator.parameters import SimulationParameters, pace
 from onethrone.harness.simulator.topology import ClientRead, SimulatedHost, SimulatedProcess, Topology
 from onethrone.node.agent.agent import EXIT_DISK, code_version
-from onethrone.node.agent.journal import Journal
+from onethrone.node.agent.journal import ServerJournalWriter
 from onethrone.node.agent.storage import Disk, StorageEffect, StorageError
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.events import (
     Accepted,
     Connected,
@@ -62,12 +62,12 @@ class TooManySteps(Exception):
 
 
 class World(Topology):
-    """An ensemble on its hosts. `report(host, f, value)` receives the events of servers and injectors."""
+    """A simulated cluster on its hosts. `report(host, f, value)` receives the events of servers and injectors."""
 
     def __init__(
         self,
         seed: int,
-        configs: dict[str, Config],
+        configs: dict[str, ServerConfig],
         addresses: dict[str, str],
         parameters: SimulationParameters,
         server_class: type[Server],
@@ -79,9 +79,9 @@ class World(Topology):
         self.reply: Callable[[SimulatedProcess, Reply], None] = lambda process, reply: None
         self.stopped_serving: Callable[[SimulatedProcess], None] = lambda process: None
         self.start_burst: Callable[[str, int, int], Callable[[], dict[str, int]]] = lambda host, sessions, writes: dict
-        """Returns the function that stops the burst, and gives its counts."""
+        """Starts extra client writes, and returns a function that stops them and returns their counts."""
         self.failures: list[str] = []
-        """Cores that raised, and disks that did not load."""
+        """One message for each server whose core raised an exception or whose disk did not load."""
         self.steps = 0
         self.second = self.steps_before_second = 0
         """The current second, and the number of steps at its start."""
@@ -103,7 +103,7 @@ class World(Topology):
         self._disk = random.Random(f"disks {seed}")
 
     def reseed(self, seed: int) -> None:
-        """Reseed the random generators. Earlier draws, such as link delays and clock drifts, stay."""
+        """Reseeds the random generators. Values picked earlier, such as link delays and clock drifts, are kept."""
         self.random.seed(f"world {seed}")
         self._disk.seed(f"disks {seed}")
         self.network.reseed(seed)
@@ -111,7 +111,7 @@ class World(Topology):
     # ---- time ------------------------------------------------------------------------------------------------------
 
     def run(self, until: int) -> None:
-        """Fire all events up to this time."""
+        """Fires all events up to the time `until`, and advances the simulated time to it."""
         while (event := self.event_queue.pop(until)) is not None:
             self.now = event.when
             event.fire()
@@ -164,16 +164,20 @@ class World(Topology):
         self.perform(process, effects)
 
     def emit(self, host: SimulatedHost, f: str, value: Any) -> None:
+        """Reports an event of this host, which becomes an op with this `f` and `value` in the history."""
         host.events += 1
         self.report(host.name, f, value)
 
     def cut_power(self, host: SimulatedHost) -> None:
-        """The host, whose server is already dead, loses its connections and its unsynced writes."""
+        """Makes a host whose server is already dead lose its connections and its unsynced writes."""
         self.network.forget_connections(host.name)
         host.cut_power(self.now)
 
     def die(self, process: SimulatedProcess, value: dict[str, Any]) -> None:
-        """End the process. Effects that it has not performed are lost."""
+        """Ends the process, closes its connections, and reports a `stopped` event with `value`.
+
+        Effects that it has not performed yet are lost. A write in progress reaches the disk half of the time.
+        """
         if not process.alive:
             return
         host = process.host
@@ -191,16 +195,18 @@ class World(Topology):
         self.emit(host, "stored", {"accepted_epoch": epochs["acceptedEpoch"], "current_epoch": epochs["currentEpoch"]})
         for callback in process.on_death:
             callback()
-        process.on_death.clear()  # they refer to it
+        process.on_death.clear()  # the callbacks refer to the process, which would form a reference cycle
 
     def kill(self, process: SimulatedProcess) -> None:
+        """Ends the process as SIGKILL does."""
         self.die(process, {"how": "signal", "code": 9})
 
     def stop(self, process: SimulatedProcess) -> None:
-        """SIGTERM: no further effect is performed."""
+        """Ends the process as SIGTERM does, with exit code 0. It performs no further effects."""
         self.die(process, {"how": "exit", "code": 0, "reason": "signal 15"})
 
     def fail(self, process: SimulatedProcess, error: Exception) -> None:
+        """Records that the server's protocol code raised `error`, and ends the process with exit code 1."""
         self.failures.append(f"{process.host.name}: the protocol code crashed: {traceback.format_exc()}")
         at = traceback.extract_tb(error.__traceback__)[-1]
         where = f"{Path(at.filename).name}:{at.lineno} ({at.name})"  # the same in any folder
@@ -213,14 +219,16 @@ class World(Topology):
             process.effects_until_crash = self.random.randrange(12)
         else:
             process.crash_at_write = self.random.choice(("before", "after"))
-            process.effects_until_crash = 1 << 30
+            process.effects_until_crash = 1 << 30  # never reached: the write or the timer below comes first
         self.at(self.now + self.random.randrange(1, CRASH_DELAY_MAX), self.kill, process)
 
     def pause(self, host: SimulatedHost) -> None:
+        """Suspends the host's server, if it is running. Its events queue up until it resumes."""
         if host.process is not None:
             host.process.suspended = True
 
     def resume(self, host: SimulatedHost) -> None:
+        """Lets the host's server continue or start, unless a fault still pauses it or it is waiting for its disk."""
         if host.paused:
             return
         if host.starting:
@@ -229,6 +237,7 @@ class World(Topology):
             self.unblock(host.process)
 
     def unblock(self, process: SimulatedProcess) -> None:
+        """Ends a suspension: performs the process's remaining effects, and then handles its queued events."""
         process.suspended = False
         rest, process.rest = process.rest, []
         self.perform(process, rest)
@@ -237,12 +246,17 @@ class World(Topology):
     # ---- events ----------------------------------------------------------------------------------------------------
 
     def notify(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
+        """Gives the process an event now, or queues the event if the process is suspended."""
         if process.suspended:
             process.backlog.append(event)
         elif process.alive:
             self.step(process, event)
 
     def step(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
+        """Passes one event to the server's protocol code, and performs the resulting effects.
+
+        A client's read is answered directly. Raises TooManySteps if the servers take too many steps in one second.
+        """
         if isinstance(event, ClientRead):
             event.answer(process)
             return
@@ -272,7 +286,7 @@ class World(Topology):
         backlog = process.backlog
         while backlog and process.alive and not process.suspended:
             event = backlog.popleft()
-            if isinstance(event, str):
+            if isinstance(event, str):  # the name of a timer, from `woken`
                 self.timer(process, event)
             elif not isinstance(event, (Received, Connected, Accepted)) or event.conn in process.conns:
                 self.step(process, event)
@@ -300,6 +314,7 @@ class World(Topology):
                 return
 
     def _perform_other(self, process: SimulatedProcess, effect: Effect) -> None:
+        """Performs a client reply, state report, hang-up, connection attempt or log message."""
         if isinstance(effect, Reply):
             self.reply(process, effect)
         elif isinstance(effect, Report):
@@ -338,16 +353,18 @@ class World(Topology):
         return True
 
     def sync_time(self) -> int:
+        """Returns a random duration for a disk sync in nanoseconds, without the delay that faults add."""
         if self.slow_syncs and self.in_fault_phase and self._disk.random() < self.slow_syncs:
             return round(self._disk.uniform(50, 400) * MS * self.pace)
         return round(self.sync * (0.3 + (3 - 0.3) * self._disk.random())) if self.sync else 0
 
     def end_sync_in(self, process: SimulatedProcess, duration: int) -> None:
-        """Set when the process's current sync returns, in place of any earlier plan."""
+        """Makes the process's current sync finish `duration` nanoseconds from now, replacing any earlier time."""
         process.synced_at = self.now + duration
-        self.at(process.synced_at, self.synced, process)
+        self.at(process.synced_at, self.on_sync_done, process)
 
-    def synced(self, process: SimulatedProcess) -> None:
+    def on_sync_done(self, process: SimulatedProcess) -> None:
+        """Completes the pending disk write if it is due. The process then continues, or crashes as planned."""
         if not process.alive or process.busy is None or self.now < process.synced_at:
             return
         effect, rest = process.busy
@@ -361,11 +378,13 @@ class World(Topology):
             self.unblock(process)
 
     def write_log(self, host: SimulatedHost, effect: Log) -> None:
+        """Appends a message to the host's `server.log`, with the simulated time."""
         host.log.write(f"{self.now / SECOND:12.6f} {effect.level:5s} {effect.text}\n")
 
     # ---- timers ----------------------------------------------------------------------------------------------------
 
     def set_timer(self, process: SimulatedProcess, name: str, due: int | None) -> None:
+        """Sets a server's timer to fire at `due` on the host's clock, or cancels it if `due` is None."""
         if due is None:
             process.timers.pop(name, None)
             return
@@ -383,7 +402,11 @@ class World(Topology):
             waking = process.wakes[name] = _Waking(when, self, process, name)
             self.event_queue.add(waking)
 
-    def woken(self, process: SimulatedProcess, name: str, when: int) -> None:
+    def on_timer_check(self, process: SimulatedProcess, name: str, when: int) -> None:
+        """Handles the timer check that was scheduled for `when`, unless it was superseded or the timer was canceled.
+
+        If the process is suspended, the check is queued until it resumes.
+        """
         planned = process.wakes.get(name)
         if not process.alive or planned is None or planned.when != when:
             return
@@ -396,6 +419,7 @@ class World(Topology):
             self.timer(process, name)
 
     def timer(self, process: SimulatedProcess, name: str) -> None:
+        """Fires the server's timer if it is due on the host's clock, and otherwise schedules another check."""
         due = process.timers.get(name)
         if due is None:
             return
@@ -406,6 +430,7 @@ class World(Topology):
         self.step(process, TimerDue(name))
 
     def clock_changed(self, host: SimulatedHost) -> None:
+        """Reschedules all timers of the host's server after its clock has jumped or changed its rate."""
         if host.process is not None:
             host.process.wakes.clear()
             for name, due in list(host.process.timers.items()):
@@ -414,14 +439,15 @@ class World(Topology):
     # ---- a run's folder --------------------------------------------------------------------------------------------
 
     def open_logs(self, folder: Path) -> None:
-        """Write each server's journal and log into this folder."""
+        """Opens a journal and a log file for each server, in one subfolder of `folder` per host."""
         self.code_version = code_version()
         for host in self.hosts.values():
             (folder / host.name).mkdir(exist_ok=True)
-            host.journal = Journal(str(folder / host.name / "journal.jsonl"))
+            host.journal = ServerJournalWriter(str(folder / host.name / "journal.jsonl"))
             host.log = (folder / host.name / "server.log").open("w", encoding="utf-8")
 
     def close(self) -> None:
+        """Closes the journals and log files that `open_logs` opened."""
         for host in self.hosts.values():
             if host.journal is not None:
                 host.journal.close()
@@ -430,6 +456,8 @@ class World(Topology):
 
 
 class _Waking(Event):
+    """The event that checks whether a server's timer is due."""
+
     __slots__ = ("name", "process", "world")
 
     def __init__(self, when: int, world: World, process: SimulatedProcess, name: str) -> None:
@@ -439,4 +467,5 @@ class _Waking(Event):
         self.name = name
 
     def fire(self) -> None:
-        self.world.woken(self.process, self.name, self.when)
+        """Makes the world check the timer."""
+        self.world.on_timer_check(self.process, self.name, self.when)

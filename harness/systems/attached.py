@@ -1,15 +1,15 @@
-"""Attaching to servers that somebody else runs.  We parse their logs and inject faults, but never write to them.
+"""Tests servers that are already running. Onethrone parses their logs and injects faults, but never writes to them.
 
-The model.  A plan's `[attach]` table says how to find the server on each host.  The harness finds it as a
-`RunningServer`.  A system that `SupportsAttach` reads the rest (members, addresses, timeouts) from the servers' own
-configuration.  `AttachedSystem` then wraps that system for the run.
+A plan's `[attach]` table says how to find the server on each host, and the harness represents what it finds as a
+`RunningServer`. A system that implements `SupportsAttach` reads the rest (members, addresses, timeouts) from the
+servers' own configuration. `AttachedSystem` then wraps that system for the run.
 
-The rules:
+An attached run differs from a normal run in three ways:
 
-1.  A command follows each server's log, and the system's own parser reads its output.  The log's time zone is unknown,
-    so lines are dated by when they appeared.
-2.  Clients do not write, so `durability` is not judged.  Neither is a promise that needs more than the default log.
-3.  A fault that cannot be undone is refused: we do not kill a server that we cannot restart.
+1.  A command follows each server's log, and the system's own parser reads the output. The log's time zone is unknown,
+    so each line gets the time at which it appeared.
+2.  Clients do not write, so `durability` is not checked. Neither is a guarantee that needs more than the default log.
+3.  Faults that cannot be undone are refused. For example, we do not kill a server that we cannot restart.
 """
 
 from __future__ import annotations
@@ -46,17 +46,17 @@ LOG = "server.log"
 LOG_MAX = 256 << 20
 """Maximum number of bytes that a run copies from a server's log."""
 NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "restarts", "internals", "clients"})
-"""What a promise may need, and a server's default log does not provide."""
+"""The kinds of evidence that some guarantees need, but that an attached server's default log does not provide."""
 
 PORTS_MAX = 16
-"""Maximum number of a server's ports that are tried."""
+"""Maximum number of a server's ports that `RunningServer.find_port` tries."""
 
 
 Response = TypeVar("Response")
 
 
 class Script(NamedTuple):
-    """A shell command, with the files of its working directory, the programs that it needs, and further variables."""
+    """A shell command to run on a host, with the files, programs and extra environment variables that it needs."""
 
     command: str
     files: Mapping[str, bytes]
@@ -106,7 +106,7 @@ class RunningServer:
         return f"{self.host}: {self.label} (process {self.pid}, {self.argv[0][:60]})"
 
     def find_port(self, request: str, kind: type[Response], likely: int) -> tuple[int, Response] | None:
-        """Find the port at which the server answers an HTTP request with JSON.
+        """Finds the port on which the server answers an HTTP request with JSON.
 
         Args:
             request: The text of the request.  It may be sent to any of the server's ports.
@@ -175,14 +175,14 @@ class SupportsAttach(Protocol):
 
 
 class AttachedSystem:
-    """A system whose servers are already running.  What we start on each host only follows the server's log.
+    """Wraps a system whose servers are already running. The process that it starts on a host only follows the log.
 
     Args:
-        system: The servers' own system, with the settings of `configured`.
-        ensemble: Who they are.
-        running: Their processes, by host.
-        configured: What their configuration says.
-        warnings: What a run should say first, such as that their release is too old.
+        system: The servers' own system, created with the settings in `configured`.
+        ensemble: The members of the cluster.
+        running: The server processes, by host.
+        configured: What was read from the servers' own configuration.
+        warnings: Messages to print when the run starts, such as that the servers' release is too old.
     """
 
     Settings: Any = None
@@ -203,13 +203,16 @@ class AttachedSystem:
         self.leader_groups = configured.leader_groups
 
     def profile(self) -> Profile:
-        """It has no clients, and lists only the ports on which the servers reach each other."""
+        """Returns the wrapped system's profile, without clients and with only the ports that peers connect to.
+
+        Guarantees that need more than the default log are not enforced.
+        """
         profile = self._system.profile()
         reason = "attached servers do not log enough data to check it"
         ports = tuple(map(ServerPort, sorted(self._configured.peer_ports)))
         return dataclasses.replace(
             profile,
-            guarantees=only_reported(profile.guarantees, NOT_PROVIDED, reason),
+            guarantees=with_unenforced(profile.guarantees, NOT_PROVIDED, reason),
             ports=ports or tuple(port for port in profile.ports if port.peers),
             client_port=profile.default_port,
             clients=None,
@@ -218,7 +221,7 @@ class AttachedSystem:
         )
 
     def server(self, host: str) -> ServerSpec:
-        """Takes from the server's own system only what changes nothing on its host."""
+        """Returns a spec that follows the server's log instead of starting a server."""
         server, node = self._system.server(host), self._ensemble.nodes[host]
         name = self._configured.addresses.get(host, "")
         return ServerSpec(
@@ -240,7 +243,7 @@ class AttachedSystem:
         )
 
     def other_settings(self) -> Iterator[NumericSetting]:
-        """Implements `HasOtherSettings`: those that the servers have."""
+        """Returns the numeric settings that were read from the running servers. Implements `HasOtherSettings`."""
         settings = self._configured.settings
 
         def system_with(key: str, value: float) -> System:
@@ -249,10 +252,11 @@ class AttachedSystem:
         return numeric_settings(msgspec.structs.asdict(settings), system_with, self._configured.setting_names)
 
     def backlog(self, host: str) -> Sequence[str]:
-        """The last lines of the server's own log."""
+        """Returns the most recent lines of the server's own log."""
         return self._running[host].backlog()
 
     def _unsupported_faults(self, host: str) -> Mapping[str, str]:
+        """Returns the fault types that must not be injected into this attached server, each with the reason."""
         reasons = {name: fault_type.not_attached for name, fault_type in FAULT_TYPES.items() if fault_type.not_attached}
         irreversible = self._running[host].irreversible
         for name, fault_type in FAULT_TYPES.items():
@@ -263,9 +267,14 @@ class AttachedSystem:
         return reasons
 
     def current_states(self, parsers: Mapping[str, LogParser]) -> dict[str, Sequence[StateReport]]:
-        """By host, the server's state in each group: from its response, or from the end of its log.  Maybe none."""
+        """Returns each server's current state in each of its groups, by host. Unknown states are left out.
+
+        The state comes from the server's answer to a query if there was one. Otherwise the host's parser in `parsers`
+        is fed the end of the server's log.
+        """
         backlogs = {host: self.backlog(host) for host in parsers if host not in self._configured.states}
-        for host, lines in backlogs.items():  # a server may name a peer by a name that only the peer's log has
+        # Parse all logs once beforehand: a server may refer to a peer by a name that only the peer's log reveals.
+        for host, lines in backlogs.items():
             _last_states(self.server(host).parser(), lines)
         answers = {
             host: [states] if isinstance(states, StateReport) else states
@@ -274,14 +283,17 @@ class AttachedSystem:
         return answers | {host: _last_states(parsers[host], lines) for host, lines in backlogs.items()}
 
     def injector_spec(self, host: str) -> dict[str, Any]:
-        """What the host's injector needs to know about the server."""
+        """Returns what the host's injector needs in order to find and restart the server, and to watch its log."""
         return {**self._running[host].attach, "log": f"{self._ensemble.nodes[host].directory}/{LOG}"}
 
 
-def only_reported(
+def with_unenforced(
     guarantees: Iterable[GuaranteeSpec], lacking: Collection[Need], why: str
 ) -> tuple[GuaranteeSpec, ...]:
-    """The claims, except that no promise is judged which needs something that is lacking."""
+    """Returns `guarantees`, changed so that no guarantee is enforced that needs any of the evidence in `lacking`.
+
+    `why` is recorded as the reason.
+    """
     by_name = {spec.guarantee: spec for spec in guarantees}
     for name, guarantee in catalog.guarantees_of(AMONG_SERVERS).items():
         if any(need in lacking for need in guarantee.needs):
@@ -292,6 +304,7 @@ def only_reported(
 
 
 def _is_address(text: str) -> bool:
+    """Returns True if the text is an IPv4 or IPv6 address, as opposed to a hostname."""
     try:
         ipaddress.ip_address(text)
     except ValueError:
@@ -300,7 +313,7 @@ def _is_address(text: str) -> bool:
 
 
 def _last_states(parser: LogParser, lines: Iterable[str]) -> Sequence[StateReport]:
-    """The last state of each group in a log, without its time."""
+    """Parses the log lines, and returns the last state reported for each group, with its timestamp removed."""
     reports = (report for line in lines for report in parser.parse(line))
     states = {report.group: report for report in reports if isinstance(report, StateReport)}
     return [dataclasses.replace(state, at=HostTime()) for state in states.values()]

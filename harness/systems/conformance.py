@@ -1,10 +1,9 @@
-"""Checks that a plug-in fits `harness.systems.interface`, so that a mistake in one is a sentence and not a traceback.
+"""Checks that a plug-in implements `harness.systems.interface`, so that mistakes give a message, not a traceback.
 
-The rules:
-
-1.  A class is checked when it is loaded: its settings, and the signatures of its methods.
-2.  What its methods return is checked against the annotations of `Profile` and `ServerSpec`, before any host exists.
-3.  Every error is a UsageError.  For an exception in the plug-in's code, it names the line that raised it.
+1.  A class's settings and method signatures are checked when it is loaded.
+2.  The results of its methods are checked against the annotations of `Profile` and `ServerSpec`, before any host
+    exists.
+3.  Every error is a UsageError. For an exception in the plug-in's code, it names the line that raised the exception.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from typing import Any, TypeVar
 
 from onethrone.checker.schema import KnownLimit
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.systems.interface import Profile, ServerSpec, System, SystemSettings
 from onethrone.nemesis.fault_types.interface import FaultType
 from onethrone.nemesis.fault_types.members import MembershipFaultType
@@ -41,7 +40,7 @@ _NOUNS: dict[Any, str] = {
     float: "a number",
     types.NoneType: "None",
 }
-"""What an error calls the types that it does not call by their names."""
+"""How error messages describe these types. Any other type is called by its name."""
 
 Value = TypeVar("Value")
 
@@ -50,7 +49,10 @@ _hints: Callable[[type], dict[str, Any]] = cache(typing.get_type_hints)
 
 @contextlib.contextmanager
 def user_code(what: str, module: str) -> Iterator[None]:
-    """Turn an unexpected exception into a UsageError that says `what` failed, and at which line of the module."""
+    """Converts an unexpected exception in the block into a UsageError that says `what` failed.
+
+    The message names the innermost line of the traceback that is in `module`, the user's module.
+    """
     try:
         yield
     except (UsageError, HarnessError):
@@ -62,18 +64,22 @@ def user_code(what: str, module: str) -> Iterator[None]:
         raise UsageError(f"{what} failed{place}: {describe_unexpected(error)}") from None
 
 
-def _leaves_gray(fault_type: FaultType) -> bool:
-    removes = isinstance(fault_type, MembershipFaultType) and fault_type.removes  # a removed server may go on
+def _can_be_gray_failure(fault_type: FaultType) -> bool:
+    """Returns True if the fault type can leave a server running but degraded, instead of just down or paused."""
+    removes = isinstance(fault_type, MembershipFaultType) and fault_type.removes  # it may keep running
     return fault_type.effect not in ("down", "paused", "-") or fault_type.moves or removes
 
 
 def limit_problems(limits: Sequence[KnownLimit] | None, table: str = "") -> Iterator[Problem]:
-    """What keeps the `known_limits` of a plan or a system file from ever matching a fault."""
+    """Yields a problem for each mistake that would keep an entry of `known_limits` from ever matching a fault.
+
+    `table` is the TOML table that contains `known_limits`, or "" at the top level.
+    """
     for number, limit in enumerate(limits or (), 1):
         at = f"{table}{'.' if table else ''}known_limits {number}"
         if limit.type not in FAULT_TYPES:
             yield Problem(at, "type", f"unknown fault type {limit.type!r}{fault_type_hint(limit.type)}")
-        elif not _leaves_gray(FAULT_TYPES[limit.type]):
+        elif not _can_be_gray_failure(FAULT_TYPES[limit.type]):
             yield Problem(at, "type", f"{limit.type} is not a gray failure, so it cannot be a known limit")
         elif FAULT_TYPES[limit.type].shaped and limit.shape not in SHAPES:
             yield Problem(at, "shape", f"must be the shape of the {limit.type} fault, one of: {', '.join(SHAPES)}")
@@ -86,7 +92,10 @@ def limit_problems(limits: Sequence[KnownLimit] | None, table: str = "") -> Iter
 
 
 def check_class(name: str, plug_in: type) -> None:
-    """Raises UsageError, with one line for each thing that the class lacks.  `name` is what the user calls it."""
+    """Raises UsageError, with one line per problem, unless the class has the methods and settings of a plug-in.
+
+    `name` is the user's name for the plug-in.
+    """
     problems = [problem for method in _METHODS if (problem := _method_problem(plug_in, method))]
     settings = getattr(plug_in, "Settings", None)
     if not (isinstance(settings, type) and issubclass(settings, SystemSettings)):
@@ -99,7 +108,8 @@ def check_class(name: str, plug_in: type) -> None:
         )
 
 
-def _method_problem(plug_in: type, method: str) -> str:
+def _method_problem(plug_in: type, method: str) -> str | None:
+    """Returns a message if the plug-in's method is missing or has the wrong signature, and None otherwise."""
     parameters = ("self", *_METHODS[method])
     wanted, function = f"{method}({', '.join(parameters)})", getattr(plug_in, method, None)
     if not inspect.isfunction(function):
@@ -108,16 +118,19 @@ def _method_problem(plug_in: type, method: str) -> str:
         inspect.signature(function).bind(*parameters)
     except TypeError:
         return f"its method {method} must have the signature {wanted}"
-    return ""
+    return None
 
 
 def check_profile(system: System) -> None:
-    """Raises UsageError if `profile` fails, or returns something else than it should."""
+    """Raises UsageError if `system.profile()` fails or does not return a well-typed `Profile`."""
     _check_result(system, "profile()", system.profile, Profile)
 
 
 def check_servers(system: System, hosts: Sequence[str]) -> None:
-    """The same for `server` on these hosts, and for the first one's log parser."""
+    """Raises UsageError if `system.server()` fails or does not return a well-typed `ServerSpec` for one of the hosts.
+
+    It also creates the first server's log parser, and checks that the parser has the required attributes.
+    """
     servers = [_check_result(system, f"server({host!r})", partial(system.server, host), ServerSpec) for host in hosts]
     name = type(system).__name__
     for server in servers[:1]:
@@ -129,6 +142,10 @@ def check_servers(system: System, hosts: Sequence[str]) -> None:
 
 
 def _check_result(system: System, call: str, method: Callable[[], Value], kind: type[Value]) -> Value:
+    """Calls a plug-in's method and returns the result. Raises UsageError unless that is a well-typed `kind`.
+
+    `call` is how errors refer to the call, such as "profile()".
+    """
     what = f"{type(system).__name__}.{call}"
     with user_code(what, type(system).__module__):
         value = method()
@@ -140,7 +157,7 @@ def _check_result(system: System, call: str, method: Callable[[], Value], kind: 
 
 
 def _field_problems(value: Any) -> Iterator[str]:
-    """Each field of a dataclass that does not have its type.  The items of lists and dicts are not checked."""
+    """Yields a message for each dataclass field whose value has the wrong type. List and dict items are not checked."""
     for field in dataclasses.fields(value):
         content, hint = getattr(value, field.name), _hints(type(value))[field.name]
         choices = typing.get_args(hint) if typing.get_origin(hint) in (typing.Union, types.UnionType) else (hint,)
@@ -153,10 +170,12 @@ def _field_problems(value: Any) -> Iterator[str]:
 
 
 def _has_type(value: object, kind: Any) -> bool:
+    """Returns True if the value fits the type. Any collection counts as a list, and an int counts as a float."""
     if kind in (Collection, Sequence, tuple):  # a str is a sequence, too, but never what is meant
         return isinstance(value, Collection) and not isinstance(value, str | bytes)
     return kind is typing.Literal or isinstance(value, (int, float) if kind is float else kind)
 
 
 def _type_name(value: object) -> str:
+    """Returns the name of the value's type for an error message, or "None" for None."""
     return "None" if value is None else type(value).__name__

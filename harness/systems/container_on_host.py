@@ -1,30 +1,29 @@
-"""Runs a server in its container with crun, and commands beside it.  Standard library only, Python 3.9.
+"""Runs a server in a container with crun, and runs other commands in it. Standard library only, Python 3.9.
 
-    python3 container_on_host.py run [ARGV]      starts the container, and ends as its process 1 does
-    python3 container_on_host.py exec ARGV       runs a command in it, like `docker exec`
-    python3 container_on_host.py follow ...      prints a log file that it writes, like `tail -F`
-    python3 container_on_host.py relay           copies its output to the log, like `cat`
+    python3 container_on_host.py run [ARGV]      starts the container, and exits the way its process 1 does
+    python3 container_on_host.py exec ARGV       runs a command in the container, like `docker exec`
+    python3 container_on_host.py follow ...      prints a log file that the container writes, like `tail -F`
+    python3 container_on_host.py relay           copies the container's output to the log, like `cat`
 
-The model.  A container has its own files, processes and hostname, and the network of its host.  Its processes descend
-from this program, the *launcher*, so faults find them like those of any server
-(`nemesis.injector.server.process_tree`).
+A container has its own files, processes and hostname, but uses its host's network. Its processes descend from this
+program, the *launcher*, so faults find them like those of any other server (`nemesis.injector.server.process_tree`).
 
     container.json            what to run (`harness.systems.containers`)
     programs/NAME/rootfs      the image, a read-only layer
-    container/data            what outlives a restart: the writable `layer`, and the `volumes`
-    container/fixed           the volumes that are read-only, or single files.  They are no data
+    container/data            what survives a restart: the writable `layer`, and the `volumes`
+    container/fixed           read-only and single-file volumes, which do not count as data
     container/status.json     for the injector (`nemesis.injector.container`)
 
-The rules:
+Design:
 
-1.  Every mount is in a namespace of the launcher's own, so it is gone with the last process, however that ends.
-2.  The image is not trusted.  Its links are resolved inside it, and its devices do not work.
-3.  The container's output is a pipe, as in Docker, or `echo > /dev/stdout` would empty the log.  No fault reaches the
-    process that empties the pipe.  A terminal is passed on as it is.  What would exceed LOG_BYTES_MAX is dropped.
-    Long before that, a `Flood` is thinned out, so that a server which logs in a loop does not get there.
-4.  A program that the image lacks gives the status 127, or 126.  Any other failure to start is ours.
-5.  A command of `exec` dies with its caller, and with the container.
-6.  A container sees what it would see in Docker.  docs/compose.md lists the differences that remain, and
+1.  All mounts are in the launcher's own namespace, so they disappear with the last process, however that ends.
+2.  The image is not trusted. Its symlinks are resolved inside the image, and its device nodes do not work.
+3.  The container's output is a pipe, as in Docker; otherwise `echo > /dev/stdout` would truncate the log. Faults do not
+    affect the process that drains the pipe. A terminal is passed through unchanged. Output beyond LOG_BYTES_MAX is
+    dropped. Long before that, `Flood` drops repeated lines, so that a server that logs in a loop stays below the limit.
+4.  A program that is missing from the image gives exit status 127 or 126. Any other failure to start is Onethrone's.
+5.  A command that was started with `exec` dies with its caller, and with the container.
+6.  A container sees what it would see in Docker. docs/compose.md lists the remaining differences, and
     tests/harness/systems/compose/test_like_docker.py compares the two.
 """
 
@@ -49,27 +48,30 @@ from typing import Any, NoReturn
 PROGRAM, CONFIGURATION, FOLDER = "container_on_host.py", "container.json", "container"
 DATA_DIR = f"{FOLDER}/data"
 SHARED = "/run/onethrone-shared"
-"""Holds the volumes that have a name.  All hosts of a lab see this folder (`harness.hosts.provision.lab_host`)."""
+"""The folder for named volumes. All hosts of a lab share it (`harness.hosts.provision.lab_host`)."""
 FAILED, NOT_EXECUTABLE, NOT_FOUND = 125, 126, 127
-"""Docker's exit statuses for what did not start."""
+"""Docker's exit statuses for a container or command that could not be started."""
 NOT_STARTED = "the container cannot be started: "
-"""Begins the line that says why."""
+"""The start of the line that explains why a container could not be started."""
 HOST_VARIABLES = "ONETHRONE_HOST_VARIABLES"
-"""The names of the variables that a shell on the host started with.  Those that it adds reach the container."""
+"""The variable that lists the variables a host shell started with. Any others are passed into the container."""
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 LINKS_MAX = 40
 FILE_BYTES_MAX = 16 << 20
-"""Maximum number of bytes that are read of one of the image's files."""
+"""Maximum number of bytes that are read from one file of the image."""
 LOG_BYTES_MAX = 260 << 20
-"""A little more than the size at which a server is killed (`commands_on_host.LOG_MAX`).  Nothing kills a service."""
+"""The limit on a log's size. It is a little more than the size at which a server is killed.
+
+That size is `commands_on_host.LOG_MAX`. Supporting services are never killed, so they need this limit.
+"""
 FLOOD_BYTES = 8 << 20
-"""The size from which a log loses the lines that repeat too often."""
+"""The log size above which lines that repeat too often are dropped."""
 REPEATS_MAX, REPEATS_PERIOD_S = 500, 10.0
 """Maximum number of lines that differ only in their digits, in a period of this many seconds."""
 CHUNK_BYTES = 1 << 16
 FOLLOW_PERIOD_S = 0.02
 PREDECESSOR_S = 20.0
-"""Maximum seconds to wait for the end of the container's last start."""
+"""Maximum seconds to wait for the container's previous launcher to exit."""
 
 DEFAULT_CAPABILITIES = {
     **{"CHOWN": 0, "DAC_OVERRIDE": 1, "FOWNER": 3, "FSETID": 4, "KILL": 5, "SETGID": 6, "SETUID": 7, "SETPCAP": 8},
@@ -81,7 +83,11 @@ ALLOWED_CAPABILITIES = {**DEFAULT_CAPABILITIES, "IPC_LOCK": 14}
 
 
 def _calls_with(name: str, arguments: dict[int, int], mask: int = 0xFFFFFFFF) -> dict[str, Any]:
-    """A seccomp rule for the calls with these arguments, by position.  The kernel ignores the upper half of an int."""
+    """Returns a seccomp rule that matches the system call `name` when its arguments have these values, by position.
+
+    Only the bits in `mask` are compared. By default that is the lower half, since the kernel ignores the rest of an
+    int.
+    """
     masked = {"op": "SCMP_CMP_MASKED_EQ", "value": mask}
     return {"names": [name], "args": [{**masked, "index": at, "valueTwo": value} for at, value in arguments.items()]}
 
@@ -118,13 +124,14 @@ IPV6_HOSTS = [
 MASKED = [f"/proc/{name}" for name in ("acpi", "asound", "kcore", "keys", "sched_debug", "scsi", "timer_list")]
 READ_ONLY = [f"/proc/{name}" for name in ["bus", "fs", "irq", "sys", "sysrq-trigger"]]
 
+# Faults spare any process whose file lock limit is HELPER_MARK (`nemesis.injector.server.process_tree`).
 RLIMIT_LOCKS, HELPER_MARK = 10, 0x6F6E6574
 _SIOCGIFADDR, _PR_CAPBSET_READ = 0x8915, 23
 _CLONE_NEWNS, _MS_NODEV, _MS_REC, _MS_SLAVE, _PR_SET_CHILD_SUBREAPER = 0x20000, 4, 1 << 14, 1 << 19, 36
 
 
 class NotStarted(Exception):
-    """The message says why."""
+    """The container could not be started. The message says why, and `status` is the exit status to use."""
 
     def __init__(self, message: str, status: int = FAILED) -> None:
         super().__init__(message)
@@ -135,7 +142,10 @@ class NotStarted(Exception):
 
 
 def resolve(root: str, path: str) -> str:
-    """Where `path` leads for a process whose root is `root`.  The result has no links, and need not exist."""
+    """Resolves the symlinks in `path` as if `root` were the root directory, and returns the path on the host.
+
+    The result is always inside `root`, and need not exist.
+    """
     done: list[str] = []
     pending, links = path.split("/")[::-1], 0
     while pending:
@@ -155,7 +165,7 @@ def resolve(root: str, path: str) -> str:
 
 
 def read(root: str, path: str) -> bytes:
-    """The content of a regular file below this root; empty if there is none."""
+    """Returns the content of the regular file at `path` inside `root`, or b"" if there is no such readable file."""
     with contextlib.suppress(OSError):
         if os.path.isfile(real := resolve(root, path)):
             with open(real, "rb") as file:
@@ -163,14 +173,19 @@ def read(root: str, path: str) -> bytes:
     return b""
 
 
-def account(root: str, user: str, group_add: Sequence[str] = ()) -> tuple[dict[str, Any], str]:
-    """The ids and the home of `USER[:GROUP]` with more groups, as Docker finds them.  Raises NotStarted."""
+def look_up_user(root: str, user: str, group_add: Sequence[str] = ()) -> tuple[dict[str, Any], str]:
+    """Looks up `USER[:GROUP]` and the extra groups in the image's /etc/passwd and /etc/group, as Docker does.
+
+    Returns the `user` object of an OCI configuration, and the home directory. Raises NotStarted for an unknown name.
+    """
 
     def table(path: str) -> list[list[str]]:
+        """Returns the rows of a file like /etc/passwd that have a numeric ID, padded with empty fields."""
         rows = [[*line.split(":"), *[""] * 6] for line in read(root, path).decode(errors="replace").splitlines()]
         return [row for row in rows if row[2].isdecimal()]
 
     def find(rows: list[list[str]], key: str, kind: str) -> list[str]:
+        """Returns the row with this name or ID. A number or "root" needs no row, and gets a made-up one."""
         row = next((row for row in rows if key in (row[0], row[2])), None)
         if row is None and not key.isdecimal() and key != "root":
             raise NotStarted(f"the image has no {kind} {key}", NOT_EXECUTABLE)
@@ -178,14 +193,17 @@ def account(root: str, user: str, group_add: Sequence[str] = ()) -> tuple[dict[s
 
     (name, _, group), groups = user.partition(":"), table("/etc/group")
     row = find(table("/etc/passwd"), name or "0", "user")
-    gid = int(find(groups, group, "group")[2]) if group else int(row[3]) if row[3].isdecimal() else 0
+    if group:
+        gid = int(find(groups, group, "group")[2])
+    else:
+        gid = int(row[3]) if row[3].isdecimal() else 0
     others = [] if group or not row[0] else [int(one[2]) for one in groups if row[0] in one[3].split(",")]
     others += [int(find(groups, added, "group")[2]) for added in group_add]
     return {"uid": int(row[2]), "gid": gid, "additionalGids": [gid, *others], "umask": 0o022}, row[5] or "/"
 
 
 def signal_number(name: str) -> int:
-    """The number of `SIGINT`, `int`, `2` or `SIGRTMIN+3`.  Raises NotStarted."""
+    """Returns the number of a signal that is written like `SIGINT`, `int`, `2` or `SIGRTMIN+3`. Raises NotStarted."""
     base, _, offset = name.upper().removeprefix("SIG").partition("+")
     try:
         return (int(base) if base.isdecimal() else signal.Signals[f"SIG{base}"]) + int(offset or 0)
@@ -202,7 +220,7 @@ _BUILT_IN = ("cd", "echo", "false", "kill", "printf", "pwd", "test", "true")
 
 
 class Setup:
-    """A container's configuration, together with its image's.  `base` is the run's folder.  Raises OSError."""
+    """A container's configuration, merged with that of its image. `base` is the run's folder. Raises OSError."""
 
     def __init__(self, base: str) -> None:
         self.base, self.folder = base, os.path.join(base, FOLDER)
@@ -216,33 +234,39 @@ class Setup:
         self.cwd = os.path.join("/", self.config["working_dir"] or self.image.get("WorkingDir") or "")
 
     def has(self, program: str) -> bool:
-        """Whether the image has this program."""
+        """Returns True if the image contains this program, which is a path or a name on the container's PATH."""
         folders = [""] if "/" in program else self.environment["PATH"].split(":")
         with contextlib.suppress(OSError):
             return any(os.path.isfile(resolve(self.rootfs, os.path.join(self.cwd, at, program))) for at in folders)
         return False
 
     def is_entrypoint(self, program: str) -> bool:
-        """The image's own name stands for its entrypoint, unless one of its programs has that name."""
+        """Returns True if `program` stands for the entrypoint: it is the image's name, and no program has that name."""
         return program == self.config["name"] and not self.has(program)
 
     def arguments(self, argv: Sequence[str]) -> list[str]:
-        """What process 1 executes."""
+        """Returns the command line of the container's process 1.
+
+        That is `argv`, unless it is empty or begins with the image's name. Then it is the entrypoint, followed by the
+        rest of `argv` or by the default command.
+        """
         if argv and not self.is_entrypoint(argv[0]):
             return list(argv)
         entrypoint, command = self.config["entrypoint"], argv[1:] or self.config["command"]
         if entrypoint is None:
             entrypoint, command = self.image.get("Entrypoint"), self.image.get("Cmd") if command is None else command
-        return [*(() if entrypoint in (None, [""]) else entrypoint), *(command or ())]
+        if entrypoint in (None, [""]):  # [""] is Docker's way to clear an entrypoint
+            entrypoint = ()
+        return [*entrypoint, *(command or ())]
 
     def volumes(self) -> list[dict[str, Any]]:
-        """Its own and the image's."""
+        """Returns the configured volumes and the image's volumes. For the same target, the configured volume wins."""
         of_image = [{"target": target} for target in self.image.get("Volumes") or ()]
         by_target = {_absolute(volume["target"]): volume for volume in [*of_image, *self.config["volumes"]]}
         return [{**by_target[target], "target": target} for target in by_target if target != "/"]
 
     def etc_files(self) -> dict[str, bytes]:
-        """The files of /etc that Docker generates at each start, by name."""
+        """Returns the contents of the files in /etc that Docker generates at each start, by name."""
         names = self.hostname
         if self.config["domainname"]:
             names = f"{self.hostname}.{self.config['domainname']} {self.hostname}"
@@ -257,14 +281,16 @@ class Setup:
         }
 
     def follower(self, folder: str, name: str, offset: int) -> list[str]:
-        """The command that prints a file from this offset on.  `folder` is a real path that ends in a slash."""
+        """Returns the command that follows a file from a byte offset. `folder` is a real path that ends in a slash."""
         return [*launcher(self.base, "follow"), folder, name, str(offset)]
 
     def shell(self, script: str, verb: str) -> list[str]:
-        """The command that runs a shell script, with the image's programs in the container.
+        """Returns the command that runs a shell script so that the image's programs run in the container.
 
-        The image's shell interprets it, unless there is none, or the script names a program that only the host has.
-        Then the host's shell does, and sends each of the image's programs into the container.
+        A simple command needs no shell. Otherwise the image's shell interprets the script, unless the image has no
+        shell or the script names a program that only the host has. In that case the host's shell interprets it, and
+        each of the image's programs is started through the launcher. `verb` is the launcher's subcommand, `run` or
+        `exec`.
         """
         import shlex
         import shutil
@@ -286,7 +312,7 @@ class Setup:
 
 
 def _lab_addresses() -> list[str]:
-    """The current address of this host, if it belongs to a lab.  Other hosts may have many interfaces."""
+    """Returns this lab host's current IPv4 address in a list. Empty on other hosts, which may have many interfaces."""
     import socket
 
     if not os.path.isdir(SHARED):
@@ -298,27 +324,30 @@ def _lab_addresses() -> list[str]:
 
 
 def _blanked(quoted: re.Match[str]) -> str:
-    """A text of the same length, in which the shell would find no program."""
+    """Returns filler of the same length as a quoted string, escape or comment, so that no program is found in it."""
     return (" " if quoted[0].startswith(("#", "\\\n")) else "%") * len(quoted[0])
 
 
 def _absolute(path: str) -> str:
+    """Returns the path normalized, with exactly one leading slash."""
     return "/" + os.path.normpath(f"/{path}").lstrip("/")
 
 
 def _load(path: str) -> Any:
+    """Reads a JSON file."""
     with open(path, encoding="utf-8") as file:
         return json.load(file)
 
 
 def _save(path: str, value: object) -> None:
+    """Writes a JSON file atomically."""
     with open(f"{path}.new", "w", encoding="utf-8") as file:
         json.dump(value, file)
     os.replace(f"{path}.new", path)
 
 
 def _write(files: dict[str, str | None], root: str) -> str:
-    """Make files from Base64, and folders from None.  Returns `root`."""
+    """Creates the files below `root`, and returns `root`. Each content is Base64, or None for a folder."""
     for name, content in files.items():
         path = os.path.normpath(os.path.join(root, name))
         os.makedirs(path if content is None else os.path.dirname(path), exist_ok=True)
@@ -329,18 +358,21 @@ def _write(files: dict[str, str | None], root: str) -> str:
 
 
 def launcher(base: str, verb: str) -> list[str]:
-    """This program with a verb.  Python keeps the bytecode of a module, but not that of a script."""
+    """Returns the command that runs this program with the subcommand `verb`, for the run folder `base`.
+
+    The command imports this file, because Python caches the bytecode of a module but not of a script.
+    """
     code = "import sys; sys.path.insert(0, sys.argv[1]); import container_on_host as c; c.main(*sys.argv[1:])"
     return ["python3", "-I", "-S", "-c", code, base, verb]
 
 
 def layers(base: str, name: str) -> tuple[str, str]:
-    """The writable layer, and the image with this name."""
+    """Returns the paths of the container's writable layer, and of the root file system of the image `name`."""
     return f"{base}/{DATA_DIR}/layer", f"{base}/programs/{name}/rootfs"
 
 
 def added_variables() -> dict[str, str]:
-    """What a shell on the host has set for the command."""
+    """Returns the environment variables that a shell on the host added for this command, to pass into the container."""
     known = {*os.environ.get(HOST_VARIABLES, " ".join(os.environ)).split(), HOST_VARIABLES}
     known |= {"PWD", "OLDPWD", "SHLVL", "_", "LC_CTYPE"}  # the shell and Python set these themselves
     return {name: value for name, value in os.environ.items() if name not in known}
@@ -350,23 +382,32 @@ def added_variables() -> dict[str, str]:
 
 
 def _libc(function: str, *arguments: Any) -> None:
+    """Calls a function of the C library, and raises OSError if it fails."""
     if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments) < 0:
         raise OSError(ctypes.get_errno(), f"{function}: {os.strerror(ctypes.get_errno())}")
 
 
 def _mount(kind: str, target: str, flags: int = 0, options: str = "") -> None:
+    """Mounts a file system of the type `kind` on `target`."""
     _libc("mount", kind.encode(), os.fsencode(target), kind.encode(), ctypes.c_ulong(flags), os.fsencode(options))
 
 
 def keep_mounts_private() -> None:
-    """Rule 1.  crun also wants a tmpfs in place of the cgroups, which only the machine's root could use."""
+    """Moves this process into a new mount namespace, so that its mounts disappear with its last descendant.
+
+    It also covers /sys/fs/cgroup with a tmpfs for crun, because only the machine's real root could use the cgroups.
+    """
     _libc("unshare", _CLONE_NEWNS)
     _mount("none", "/", _MS_REC | _MS_SLAVE)
     _mount("tmpfs", "/sys/fs/cgroup")
 
 
 def _spawn(argv: Sequence[str], streams: dict[int, int], is_helper: bool = False) -> int:
-    """Start a program of the host.  `streams` says what replaces its descriptors."""
+    """Starts a program of the host, and returns its process ID.
+
+    `streams` maps the child's descriptor numbers to the descriptors that replace them. With `is_helper`, the child gets
+    its own session, and the mark by which faults know to leave it alone.
+    """
     pid = os.fork()
     if pid:
         return pid
@@ -376,7 +417,8 @@ def _spawn(argv: Sequence[str], streams: dict[int, int], is_helper: bool = False
         if is_helper:
             resource.setrlimit(RLIMIT_LOCKS, (HELPER_MARK, resource.getrlimit(RLIMIT_LOCKS)[1]))
             os.setsid()
-        for number in (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT):  # Python or the injector ignore
+        # Python or the injector ignores these signals, and the program would inherit that.
+        for number in (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT):
             signal.signal(number, signal.SIG_DFL)
         os.execvpe(argv[0], list(argv), {"PATH": f"{os.environ.get('PATH', '')}:{PATH}", "LC_ALL": "C"})
     except OSError as error:
@@ -386,35 +428,43 @@ def _spawn(argv: Sequence[str], streams: dict[int, int], is_helper: bool = False
 
 
 def _wait(pid: int) -> int:
-    """The exit status, or minus the signal."""
+    """Waits for a child process, and returns its exit status, or the negated number of the signal that killed it."""
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 
 def _stat(pid: int) -> list[bytes]:
+    """Returns the fields of /proc/PID/stat that follow the command name."""
     with open(f"/proc/{pid}/stat", "rb") as file:
         return file.read().rpartition(b")")[2].split()
 
 
 def _identity(pid: int) -> list[int]:
+    """Returns the process's ID and start time, which together identify it even if the ID is reused."""
     return [pid, int(_stat(pid)[19])]
 
 
 def _crun(folder: str, program: str = "crun") -> list[str]:
+    """Returns the start of a crun command that keeps its state in `folder`, and does not use cgroups."""
     return [program, "--root", f"{folder}/crun", "--cgroup-manager", "disabled"]
 
 
 def _bind(source: str, target: str, *, read_only: bool) -> dict[str, Any]:
+    """Returns the OCI mount entry that bind-mounts `source` on `target`."""
     # A writable folder comes with the mounts below it, such as the small file system that `disk-full` fills.
     options = ["bind", "nodev", "ro"] if read_only else ["rbind", "nodev", "rw"]
     return {"destination": target, "type": "bind", "source": source, "options": options}
 
 
 def _file_system(kind: str, target: str, *options: str) -> dict[str, Any]:
+    """Returns the OCI mount entry for a new file system of the type `kind`, such as proc or tmpfs."""
     return {"destination": target, "type": kind, "source": kind, "options": ["nosuid", *options]}
 
 
 def _tmpfs(target: str, options: Sequence[str], covered: str) -> dict[str, Any]:
-    """A tmpfs with Docker's defaults, except for its size.  It gets the mode of the folder that it covers."""
+    """Returns the OCI mount entry for a tmpfs with Docker's defaults, except that the default size is 1 GB.
+
+    It gets the mode of `covered`, the folder that the mount hides.
+    """
     mode = stat.S_IMODE(os.stat(covered).st_mode) if os.path.isdir(covered) else 0o1777
     values = {"mode": f"{mode:o}", "size": "1g", **dict(option.split("=") for option in options if "=" in option)}
     flags = ["nodev", "exec" if "exec" in options else "noexec", "ro" if "ro" in options else "rw"]
@@ -422,13 +472,17 @@ def _tmpfs(target: str, options: Sequence[str], covered: str) -> dict[str, Any]:
 
 
 def _are_low_ports_open() -> bool:
+    """Returns True if unprivileged users may listen on all ports, including those below 1024."""
     with contextlib.suppress(OSError), open("/proc/sys/net/ipv4/ip_unprivileged_port_start", "rb") as file:
         return int(file.readline()) == 0
     return False
 
 
 def _capabilities(added: Sequence[str], dropped: Sequence[str]) -> dict[str, list[str]]:
-    """The capability sets of process 1.  A host that is itself a container may lack some, and cannot pass them on."""
+    """Returns the capability sets of process 1, given `cap_add` and `cap_drop`.
+
+    A host that is itself a container may not have some of the requested capabilities, and those are left out.
+    """
     kept = [] if "ALL" in dropped else [name for name in DEFAULT_CAPABILITIES if name not in dropped]
     prctl = ctypes.CDLL(None).prctl
     granted = [
@@ -445,7 +499,7 @@ def _capabilities(added: Sequence[str], dropped: Sequence[str]) -> dict[str, lis
 
 
 def _limits(wanted: dict[str, list[int]]) -> Iterator[dict[str, Any]]:
-    """Nobody in a lab can raise a hard limit, so a higher one becomes the highest that the host allows."""
+    """Yields the OCI entries for these ulimits, capped at the host's hard limits, which nobody in a lab can raise."""
     for name, pair in {"nofile": [-1, -1], **wanted}.items():
         if hasattr(resource, kind := f"RLIMIT_{name.upper()}"):
             highest = resource.getrlimit(getattr(resource, kind))[1] % 2**64
@@ -456,8 +510,8 @@ def _limits(wanted: dict[str, list[int]]) -> Iterator[dict[str, Any]]:
 # ---- one start of the container --------------------------------------------------------------------------------------
 
 
-class Launcher:
-    """Its methods raise NotStarted and OSError."""
+class ContainerLauncher:
+    """Starts a container once, and waits for it to exit. Its methods raise NotStarted and OSError."""
 
     def __init__(self, setup: Setup) -> None:
         self._setup, self._folder = setup, setup.folder
@@ -466,7 +520,7 @@ class Launcher:
         self._streams: dict[int, int] = {}
 
     def run(self, argv: Sequence[str]) -> int:
-        """Returns the status of process 1, or minus its signal."""
+        """Runs the container until process 1 exits. Returns the exit status, or the negated number of the signal."""
         self._await_predecessor()
         relay = self._relay_output()
         self._mount_root()
@@ -487,23 +541,29 @@ class Launcher:
         return status
 
     def _report(self, **fields: Any) -> None:
+        """Adds the fields to status.json, which the injector reads."""
         self._status.update(fields)
         _save(f"{self._folder}/status.json", self._status)
 
     def _await_predecessor(self) -> None:
+        """Waits for the previous launcher to exit, then locks the container's folder and resets status.json."""
         os.makedirs(self._root, exist_ok=True)
         os.chmod(self._folder, 0o700)  # a container can leave setuid programs in there
         lock, until = os.open(self._folder, os.O_RDONLY), time.monotonic() + PREDECESSOR_S
         while time.monotonic() < until:
             with contextlib.suppress(BlockingIOError):
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)  # never closed, so it is held until we exit
                 self._report()
                 return
             time.sleep(0.01)
         raise NotStarted("the container is already running; `start` can run only one of the image's programs at a time")
 
     def _relay_output(self) -> int:
-        """Rule 3.  Returns the process that copies the output to our own, or 0."""
+        """Starts a helper that copies the container's output from a pipe to our log file, and returns its process ID.
+
+        Without the pipe, `echo > /dev/stdout` in the container would truncate the log. Returns 0, and starts nothing,
+        if our output does not go to exactly one regular file.
+        """
         numbers = [number for number in (1, 2) if stat.S_ISREG(os.fstat(number).st_mode)]
         if not numbers or not os.path.sameopenfile(numbers[0], numbers[-1]):
             return 0
@@ -517,6 +577,7 @@ class Launcher:
         return relay
 
     def _call(self, *argv: str) -> None:
+        """Runs a program of the host. If it fails, raises NotStarted with the first line of its standard error."""
         reading, writing = os.pipe()
         pid = _spawn(argv, {2: writing})
         os.close(writing)
@@ -526,20 +587,26 @@ class Launcher:
             raise NotStarted(message.partition("\n")[0] or f"{argv[0]} failed")
 
     def _crun(self, *arguments: str) -> None:
-        """Its standard error is the container's, so its own errors go to a file."""
+        """Runs a crun subcommand on the container, and raises NotStarted if it fails.
+
+        crun's standard error becomes the container's, so crun's own errors are read from a log file.
+        """
         log = f"{self._folder}/crun.log"
         open(log, "w").close()
         options = ["--log", f"file:{log}", "--log-format", "json"]
         if status := _wait(_spawn([*_crun(self._folder), *options, *arguments, "server"], self._streams)):
             with open(log, errors="replace") as lines:
                 message = [f"crun ended with status {status}", *re.findall(r'"msg":"(.*?)","level"', lines.read())][-1]
-            is_missing = "executable file" in message and "not found" in message
-            raise NotStarted(
-                message, NOT_FOUND if is_missing else NOT_EXECUTABLE if "executable" in message else FAILED
-            )
+            if "executable file" in message and "not found" in message:
+                raise NotStarted(message, NOT_FOUND)
+            raise NotStarted(message, NOT_EXECUTABLE if "executable" in message else FAILED)
 
     def _mount_root(self) -> None:
-        os.chdir(self._folder)  # the options of the mount cannot have a comma, which the run's folder may
+        """Mounts the container's root file system: an overlay of the writable layer on the image.
+
+        It first changes to the container's folder, and enters a new mount namespace.
+        """
+        os.chdir(self._folder)  # use relative paths: mount options cannot contain a comma, but this path may
         for name in ("data/layer", "data/work", "data/volumes", "fixed"):
             os.makedirs(name, exist_ok=True)
         keep_mounts_private()
@@ -549,12 +616,12 @@ class Launcher:
             os.close(os.open(f"{self._root}/.dockerenv", os.O_CREAT | os.O_EXCL, 0o755))
 
     def _bundle(self, argv: Sequence[str]) -> dict[str, Any]:
-        """The `config.json` of the OCI runtime specification."""
+        """Returns the container's `config.json` (OCI runtime specification), and creates the volumes that it mounts."""
         setup, arguments = self._setup, self._setup.arguments(argv)
         if not arguments:
             raise NotStarted("the image has no default command, and no command was given", NOT_FOUND)
         config = setup.config
-        user, home = account(self._root, config["user"] or setup.image.get("User") or "", config["group_add"])
+        user, home = look_up_user(self._root, config["user"] or setup.image.get("User") or "", config["group_add"])
         environment = {"HOME": home, **setup.environment, **added_variables()}
         mounts = [*self._usual_mounts(), *(self._volume(volume, user) for volume in setup.volumes())]
         os.makedirs(resolve(self._root, setup.cwd), exist_ok=True)
@@ -590,6 +657,7 @@ class Launcher:
         }
 
     def _usual_mounts(self) -> list[dict[str, Any]]:
+        """Writes the generated files for /etc, and returns the mounts that every container has, such as /proc."""
         config, etc_files = self._setup.config, self._setup.etc_files()
         for name, content in etc_files.items():
             with open(f"{name}.new", "wb") as file:  # the last start may have changed the old file's owner or mode
@@ -606,7 +674,7 @@ class Launcher:
         ]
 
     def _volume(self, volume: dict[str, Any], user: dict[str, Any]) -> dict[str, Any]:
-        """The mount of a volume, which is created if it is not there: at the first start, and after a wipe."""
+        """Returns the OCI mount entry for a volume. Creates the volume at the first start and after a wipe."""
         target, read_only = volume["target"], bool(volume.get("read_only"))
         if not os.path.exists(real := resolve(self._root, target)):
             target = real[len(self._root) :]  # crun does not create what a link leads to
@@ -630,7 +698,11 @@ class Launcher:
         return _bind(os.path.realpath(path), target, read_only=read_only)
 
     def _create(self, path: str, source: str, attributes: dict[str, list[int]] | None, user: dict[str, Any]) -> None:
-        """Copy the source.  Of the user's files, `attributes` has the modes and owners; -1 is the container's user."""
+        """Creates a volume at `path` atomically, as a copy of `source` or else as an empty folder.
+
+        For files that the user supplied, `attributes` maps paths to a mode, UID and GID, where -1 stands for the
+        container's `user`. It is None for files from the image, and empty if the user's source does not exist.
+        """
         partial = f"{path}.{os.uname().nodename}.tmp"
         self._call("rm", "-rf", partial)
         os.makedirs(os.path.dirname(path), exist_ok=True)
@@ -648,21 +720,25 @@ class Launcher:
         try:
             os.rename(partial, path)
         except OSError:
-            if not os.path.exists(path):  # else another host was faster with a volume that they share
+            if not os.path.exists(path):  # otherwise another host created this shared volume first
                 raise
 
 
 def _is_unused(folder: str) -> bool:
-    """Whether it is as `mkdir` left it."""
+    """Returns True if the folder is empty, and still has the owner and mode that root's `mkdir` gave it."""
     status = os.stat(folder)
     return (status.st_uid, status.st_gid, status.st_mode) == (0, 0, stat.S_IFDIR | 0o755) and not os.listdir(folder)
 
 
 def run(base: str, argv: Sequence[str]) -> int:
-    """Start the container.  Rule 4."""
+    """Runs the container, and returns its exit status or the negated number of the signal that killed it.
+
+    If it cannot be started, this prints why. The status is then 127 or 126 if the image does not have what was asked
+    for. For any other failure it is 125, and the reason is also saved in status.json.
+    """
     os.umask(0o022)
     try:
-        return Launcher(Setup(base)).run(argv)
+        return ContainerLauncher(Setup(base)).run(argv)
     except (NotStarted, OSError, ValueError, TypeError, AttributeError) as error:  # an image.json may hold anything
         status = error.status if isinstance(error, NotStarted) else FAILED
         print(f"{NOT_STARTED}{error}", file=sys.stderr, flush=True)
@@ -672,11 +748,11 @@ def run(base: str, argv: Sequence[str]) -> int:
         return status
 
 
-# ---- a command beside the server -------------------------------------------------------------------------------------
+# ---- other commands in the container ---------------------------------------------------------------------------------
 
 
 def _running(base: str) -> dict[str, Any]:
-    """The status of a container that runs.  Raises OSError and KeyError."""
+    """Returns the content of status.json. Raises OSError or KeyError if the container is not running."""
     status: dict[str, Any] = _load(os.path.join(base, FOLDER, "status.json"))
     if _identity(status["init"][0]) != status["init"]:
         raise ProcessLookupError
@@ -684,7 +760,11 @@ def _running(base: str) -> dict[str, Any]:
 
 
 def execute(base: str, argv: Sequence[str]) -> int:
-    """Rule 5.  crun gives the command a session of its own, so a fork of ours waits for our death."""
+    """Runs a command in the running container, like `docker exec`, and returns its exit status.
+
+    The command must die with this process, but crun gives it a session of its own. So a forked watcher kills the
+    command when this process dies.
+    """
     try:
         os.environ["PATH"] = _running(base)["path"]
     except (OSError, KeyError):
@@ -699,7 +779,11 @@ def execute(base: str, argv: Sequence[str]) -> int:
 
 
 def _watch(folder: str, argv: Sequence[str], caller: int) -> int:
-    """We outlive crun, and crun the command: a container cannot end while one of its processes is not reaped."""
+    """Runs the command with `crun exec`, and returns its exit status. Kills it if the pipe `caller` is closed first.
+
+    This process outlives crun, and crun outlives the command, because a container cannot exit while one of its
+    processes has not been reaped.
+    """
     import select
 
     keep_mounts_private()
@@ -727,7 +811,11 @@ def _watch(folder: str, argv: Sequence[str], caller: int) -> int:
 
 
 def follow(base: str, argv: Sequence[str]) -> int:
-    """`tail` would follow a link of the container to any file of the host."""
+    """Prints a growing file forever, like `tail -F`. `argv` is the folder, the file's name, and the starting offset.
+
+    Unlike `tail`, it does not follow a symlink out of the folder, which would let a container expose any file of the
+    host.
+    """
     folder, path, offset, inode = argv[0], argv[0] + argv[1], int(argv[2]), None
     while True:
         with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
@@ -742,7 +830,7 @@ def follow(base: str, argv: Sequence[str]) -> int:
 
 
 class Flood:
-    """Leaves out the lines that repeat too often.  A rare line, such as a change of role, always passes."""
+    """Drops log lines that repeat too often. A rare line, such as a role change, always passes."""
 
     def __init__(self) -> None:
         self._partial = b""
@@ -750,7 +838,7 @@ class Flood:
         self._until = 0.0
 
     def thinned(self, chunk: bytes) -> bytes:
-        """The whole lines that are kept.  An empty chunk ends the output."""
+        """Takes the next chunk of output, and returns the complete lines to keep. An empty chunk flushes the rest."""
         if time.monotonic() > self._until:
             self._counts, self._until = {}, time.monotonic() + REPEATS_PERIOD_S
         *lines, self._partial = (self._partial + chunk).split(b"\n")
@@ -769,7 +857,10 @@ class Flood:
 
 
 def copy_output(base: str, argv: Sequence[str]) -> int:
-    """Rule 3.  It empties the pipe even if the log cannot be written."""
+    """Copies the container's output from standard input to the log, dropping floods and anything over the size limit.
+
+    It keeps draining the pipe even if the log cannot be written, so that the container never blocks.
+    """
     flood, is_open = Flood(), True
     while is_open:
         chunk, size = os.read(0, CHUNK_BYTES), os.fstat(1).st_size
@@ -782,6 +873,7 @@ def copy_output(base: str, argv: Sequence[str]) -> int:
 
 
 def main(base: str, verb: str, *argv: str) -> NoReturn:
+    """Runs the subcommand `verb`, and exits with its status, or dies of the signal that killed its command."""
     status = {"run": run, "exec": execute, "follow": follow, "relay": copy_output}[verb](base, argv)
     sys.stderr.flush()
     if status < 0:  # die of the same signal

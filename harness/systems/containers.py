@@ -1,7 +1,7 @@
-"""A server that runs in a container, as plain values.  The fields have the names and the meanings of Compose's keys.
+"""Describes a server that runs in a container. The fields have the names and meanings of Compose's keys.
 
-The model.  A `Container` is an image and what overrides it.  It runs inside a host, and shares that host's network, so
-a fault of the network needs no change.  A `Service` is a container with its names and its place in the order of starts.
+A `Container` is an image together with overrides. It runs inside a host and shares that host's network, so network
+faults work unchanged. A `Service` is a container with its DNS names and its startup dependencies.
 
     Service(
         name="etcd1",
@@ -9,7 +9,7 @@ a fault of the network needs no change.  A `Service` is a container with its nam
         depends_on={"setup": "service_completed_successfully"},
     )
 
-`container_on_host` runs it there.  A command on that host reaches into it with `exec_command`.
+`container_on_host` runs the container on its host. Other commands on that host enter it with `exec_command`.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ from onethrone.harness.systems.packages import uploads
 Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
 
 
-class File(NamedTuple):
-    """A file, or a folder if `mode` says so.  An owner of -1 is the container's user."""
+class VolumeFile(NamedTuple):
+    """A file in a volume, or a folder if `mode` says so. A UID or GID of -1 stands for the container's user."""
 
     mode: int
     content: bytes = b""
@@ -61,7 +61,7 @@ class Volume:
 
     target: str
     source: str = ""
-    files: Mapping[str, File] = field(default_factory=dict)
+    files: Mapping[str, VolumeFile] = field(default_factory=dict)
     name: str = ""
     read_only: bool = False
     tmpfs: bool = False
@@ -150,22 +150,24 @@ class Container:
     name: str = "image"
 
     def uploads(self) -> dict[str, str]:
-        """The sources of its volumes, by their names among the server's programs."""
+        """Returns the local paths to upload for the volumes, by the name that each gets among the server's programs."""
         return {_upload_name(volume): volume.source for volume in self._mounts() if os.path.exists(volume.source)}
 
     def _mounts(self) -> list[Volume]:
+        """Returns the volumes, plus a read-only mount of the `init` program if there is one."""
         if self.init:
             return [*self.volumes, Volume(target=container_on_host.INIT, source=self.init, read_only=True)]
         return list(self.volumes)
 
     def files(self, environment: Mapping[str, str]) -> dict[str, Callable[[], bytes]]:
-        """What its host needs to run it with these further variables, like `ServerSpec.files`."""
+        """Returns the launcher and its configuration, as `ServerSpec.files`. `environment` has extra variables."""
         return {
             container_on_host.PROGRAM: Path(container_on_host.__file__).read_bytes,
             container_on_host.CONFIGURATION: lambda: json.dumps(self._configuration(environment)).encode(),
         }
 
     def _configuration(self, environment: Mapping[str, str]) -> dict[str, Any]:
+        """Returns the content of container.json, with these extra environment variables."""
         volumes = [asdict(volume) | _origin(volume) for volume in self._mounts()]
         return asdict(self) | {"environment": {**self.environment, **environment}, "volumes": volumes}
 
@@ -194,10 +196,11 @@ class Service:
 
 
 def exec_command(directory: str, argv: Sequence[str]) -> list[str]:
-    """The command with which root, on a server's host, runs `argv` in its container, like `docker exec`.
+    """Returns the command that runs `argv` in a server's container, like `docker exec`. Run it as root on the host.
 
-    It has the server's user, variables and working directory, and passes on the standard streams and the exit status.
-    That is 125 while the container is not running.  Killing it kills what it runs.  No fault reaches it.
+    The program gets the server's user, environment and working directory. Its standard streams and exit status are
+    passed through; the status is 125 if the container is not running. Killing the command kills the program, and faults
+    affect neither.
 
     Args:
         directory: The `Node.directory` of the server.
@@ -207,11 +210,15 @@ def exec_command(directory: str, argv: Sequence[str]) -> list[str]:
 
 
 def _upload_name(volume: Volume) -> str:
+    """Returns the name of the volume's source among the server's programs. It is derived from the source's path."""
     return f"volume-{zlib.crc32(os.fsencode(volume.source)):08x}"
 
 
 def _origin(volume: Volume) -> dict[str, Any]:
-    """An upload loses its modes and owners, so they travel beside it.  Raises UsageError."""
+    """Returns the keys of container.json that give a volume's initial content. Raises UsageError.
+
+    An upload loses its modes and owners, so any unusual ones are listed separately under `attributes`.
+    """
     if volume.files:
         contents = {name: base64.b64encode(file.content).decode() for name, file in volume.files.items()}
         folders = {name: None for name, file in volume.files.items() if stat.S_ISDIR(file.mode)}
@@ -220,7 +227,7 @@ def _origin(volume: Volume) -> dict[str, Any]:
     if not os.path.exists(volume.source):  # Docker makes an empty folder of a source that is missing
         return {"attributes": {}} if volume.source else {}
     source, attributes = Path(volume.source), {}
-    with contextlib.suppress(OSError):  # the upload says what cannot be read
+    with contextlib.suppress(OSError):  # the upload reports unreadable files
         for path in itertools.chain([source], uploads.contents(source) if source.is_dir() else ()):
             status = source.stat() if path is source else path.lstat()
             mode, is_ours = status.st_mode & 0o777, status.st_uid == os.geteuid()

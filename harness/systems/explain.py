@@ -1,6 +1,6 @@
-"""What `system check` can learn of a TOML system, beyond the interface of all systems.
+"""Details of a system file that `system check` shows, beyond the interface that all systems share.
 
-Each function takes any system or parser.  For one that is not from a file, it has nothing to add.
+Each function accepts any system or parser, and returns an empty result for one that does not come from a system file.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _ELECTION_KEY = re.compile(
 _DEPTH_MAX = 8
 
 
-class Match(NamedTuple):
+class PatternMatch(NamedTuple):
     """The keys of the patterns that matched one text, and the values that they captured."""
 
     keys: tuple[str, ...]
@@ -38,6 +38,7 @@ class Match(NamedTuple):
 
     @property
     def has_role(self) -> bool:
+        """Whether one of the matching patterns gives the server's role."""
         return any(key in ROLE_KEYS for key in self.keys)
 
     def __str__(self) -> str:
@@ -45,7 +46,7 @@ class Match(NamedTuple):
 
 
 class PatternUse(NamedTuple):
-    """How often one pattern has matched.  Its `text` has the placeholders filled in."""
+    """How often one pattern has matched. In `text`, the placeholders are filled in."""
 
     table: str
     key: str
@@ -54,25 +55,33 @@ class PatternUse(NamedTuple):
 
 
 class _Poll(msgspec.Struct):
+    """The line that Onethrone writes to `server.log` for a poll. `answer` is None if the poll gave no usable output."""
+
     answer: str | None
 
 
 class _Stored(msgspec.Struct):
+    """The line that Onethrone writes to `server.log` with the output of the `[stored]` command."""
+
     stored: str
 
 
 def has_patterns(parser: LogParser) -> bool:
+    """Returns True if the parser uses the patterns of a system file."""
     return isinstance(parser, PatternLogParser)
 
 
 def assume_ready(parser: LogParser) -> None:
-    """Let a parser report states from the first line on.  A log from elsewhere never says that `ready` succeeded."""
+    """Tells a pattern parser that the server is ready, so that it reports states from the first line on.
+
+    This is needed for a log from outside a run, which never says that the `ready` command succeeded.
+    """
     if has_patterns(parser):
         list(parser.parse(PREFIX + json.dumps({"ready": True})))
 
 
 def split_line(line: str) -> tuple[str, str | None]:
-    """The server's own text in a line of `server.log`, and the output of a poll if the line has one."""
+    """Splits a line of `server.log` into the server's own text, and a poll's output or None if it has no poll."""
     output, _, own_line = line.partition(PREFIX)
     with contextlib.suppress(*JSON_ERRORS):
         return output, msgspec.json.decode(own_line, type=_Poll).answer or ""
@@ -80,27 +89,27 @@ def split_line(line: str) -> tuple[str, str | None]:
 
 
 def is_unanswered_poll(line: str) -> bool:
-    """Whether a line of `server.log` says that a poll was too slow, or printed too much."""
+    """Returns True if a line of `server.log` says that a poll was too slow, or printed too much."""
     with contextlib.suppress(*JSON_ERRORS):
         return msgspec.json.decode(line.partition(PREFIX)[2], type=_Poll).answer is None
     return False
 
 
 def describe_own_line(line: str) -> str:
-    """A line of `server.log` in plain words if it says that the server is ready; any other line as it is."""
+    """Replaces Onethrone's "ready" line in `server.log` with a plain sentence. Returns any other line unchanged."""
     is_ready = line == PREFIX + json.dumps({"ready": True})
     return "(the server is ready, so the state from its earlier lines now takes effect)" if is_ready else line
 
 
 def stored_output(line: str) -> str | None:
-    """What the command of `[stored]` printed, if a line of `server.log` has that."""
+    """Returns the output of the `[stored]` command from a line of `server.log`, or None for any other line."""
     with contextlib.suppress(*JSON_ERRORS):
         return msgspec.json.decode(line.partition(PREFIX)[2], type=_Stored).stored
     return None
 
 
 def election_fields(answer: str) -> str:
-    """The fields of a JSON answer that seem to be about the election, with their paths; "" if there are none.
+    """Returns the fields of a JSON answer that seem to concern the election, with their paths, or "" if none do.
 
     >>> election_fields('{"uptime": 7, "raft": {"state": "Leader", "term": 3}}')
     '... raft.state: "Leader", raft.term: 3 ...'
@@ -111,49 +120,61 @@ def election_fields(answer: str) -> str:
 
 
 def _fields(value: object, path: str, depth: int) -> Iterator[tuple[str, object]]:
+    """Yields the path and value of each scalar in a JSON value, as in ("raft.peers[0]", 3), up to a maximum depth."""
     if not isinstance(value, dict | list):
         yield path.removeprefix("."), value
     elif depth < _DEPTH_MAX:
-        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+        children = value.items() if isinstance(value, dict) else enumerate(value)
+        for key, item in children:
             yield from _fields(item, f"{path}.{key}" if isinstance(key, str) else f"{path}[{key}]", depth + 1)
 
 
 def poll_lines(parser: LogParser, answer: str) -> list[str]:
-    """The lines of `server.log` for a server that keeps giving this answer.  Raises UsageError."""
+    """Returns the lines that `server.log` would get if every poll gave this answer.
+
+    Raises UsageError if the system has no `[poll]` patterns.
+    """
     if not (isinstance(parser, PatternLogParser) and parser.poll):
         raise UsageError(
             "this system has no [poll] patterns", where="--poll", remedy="Pass a log file with --log instead."
         )
-    return [PREFIX + json.dumps({"answer": answer, "at_s": 0, "took_s": 0})] * 2  # a leader counts the second time
+    return [PREFIX + json.dumps({"answer": answer, "at_s": 0, "took_s": 0})] * 2  # a leader needs two polls
 
 
-def last_matches(parser: LogParser) -> list[Match]:
-    """What matched in the line that the parser saw last."""
+def last_matches(parser: LogParser) -> list[PatternMatch]:
+    """Returns the patterns that matched in the last line that the parser saw, with the captured values."""
+    if not isinstance(parser, PatternLogParser):
+        return []
     matches = []
-    for update in parser.updates if isinstance(parser, PatternLogParser) else ():
+    for update in parser.updates:
         values = {"leader": update.leader, "epoch": update.epoch, "alias": update.alias}
         if update.vote is not None:
             values |= {"leader": update.leader or update.vote.leader, "epoch": update.highest_epoch}
         if update.keys:
-            matches.append(Match(update.keys, {name: value for name, value in values.items() if value is not None}))
+            matches.append(
+                PatternMatch(update.keys, {name: value for name, value in values.items() if value is not None})
+            )
     return matches
 
 
 def pattern_uses(parser: LogParser) -> Iterator[PatternUse]:
-    """Every pattern, in the order of the file."""
-    for table in (parser.log, parser.poll, parser.stored) if isinstance(parser, PatternLogParser) else ():
+    """Yields each of the parser's patterns with its number of matches, in the order of the system file."""
+    if not isinstance(parser, PatternLogParser):
+        return
+    for table in (parser.log, parser.poll, parser.stored):
         for key, pattern in table.patterns:
             yield PatternUse(table.name, key, " ... then ".join(pattern.text.strip().splitlines()), pattern.matches)
 
 
 def names(system: System, host: str) -> list[str]:
-    """A server's id, its aliases, and the names that its parsers have found so far."""
+    """Returns all known names of a host's server: its ID, its aliases, and the names found in logs so far."""
     server = system.server(host)
-    return parser.names.of(host) if isinstance(parser := server.parser(), PatternLogParser) else [server.identity]
+    parser = server.parser()
+    return parser.names.of(host) if isinstance(parser, PatternLogParser) else [server.identity]
 
 
-def unknown_names(parser: LogParser, host: str, matches: Iterable[Match]) -> list[str]:
-    """The names in these matches of a host's parser that stand for no server.  A vote for one is never reported."""
+def unknown_names(parser: LogParser, host: str, matches: Iterable[PatternMatch]) -> list[str]:
+    """Returns the leader names in these matches that belong to no server. A vote for such a name is never reported."""
     if not isinstance(parser, PatternLogParser):
         return []
     used = [str(match.values["leader"]) for match in matches if "leader" in match.values]
@@ -161,10 +182,13 @@ def unknown_names(parser: LogParser, host: str, matches: Iterable[Match]) -> lis
 
 
 def unstated(system: object) -> dict[str, str]:
-    """See `TomlSystem.unstated`.  Empty for a system in Python."""
+    """Maps each useful optional key that a system file leaves out to what cannot be tested. Empty for a plug-in."""
     return system.unstated() if isinstance(system, TomlSystem) else {}
 
 
-def guarantee_needs(system: System) -> dict[str, str] | None:
-    """Each promise that a file may claim, with what this file lacks for it or "".  None for any other system."""
+def guarantee_needs(system: System) -> dict[str, str | None] | None:
+    """Maps each guarantee to what the system file still needs in order to check it, or to None if nothing is missing.
+
+    Returns None for a system that does not come from a system file.
+    """
     return system.guarantee_needs() if isinstance(system, TomlSystem) else None

@@ -1,7 +1,7 @@
 """The settings `flags` and `config`, with which users add their own options to a built-in system.
 
-The rule.  An option that could make a verdict false is refused before the run: a timeout from which a bound follows,
-an address that clients and faults rely on, the format of the log.  The error says which setting to use instead.
+An option that could make the verdict wrong is refused before the run. Examples are a timeout from which a deadline is
+derived, an address that clients and faults rely on, and the log format. The error says which setting to use instead.
 
 >>> reserved = {"election-timeout": use("election_ms"), "log*": LOG_IS_PARSED}
 >>> flag_problems("--snapshot-count 10 -election-timeout=500", reserved)
@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
 Reserved = Mapping[str, str]
-"""Why users may not set an option, by its name.  In a name, `*` matches anything."""
+"""Maps each option that users must not set to the reason. In an option's name, `*` matches anything."""
 
 SET_BY_RUN = "Onethrone sets this option itself; remove it"
 LOG_IS_PARSED = "it could change the log, which Onethrone has to parse; remove it"
@@ -24,18 +24,21 @@ PLAIN_CLIENTS = "Onethrone's clients do not use TLS or your credentials; remove 
 
 
 def use(setting: str) -> str:
-    """The reason for an option that has a setting of its own."""
+    """Returns the advice to use this setting, as the reason why an option is reserved."""
     return f"use the setting {setting} instead"
 
 
 def option_problems(setting: str, names: Iterable[str], reserved: Reserved) -> list[str]:
-    """One sentence for each option in this setting that is reserved."""
+    """Returns an error message for each of the option `names` that is reserved. `setting` is where they were given."""
     reasons = ((name, [why for glob, why in reserved.items() if fnmatchcase(name, glob)]) for name in names)
     return list(dict.fromkeys(f"{setting}: {name}: {matches[0]}" for name, matches in reasons if matches))
 
 
 def flag_problems(flags: str, reserved: Reserved) -> list[str]:
-    """What is wrong with the setting `flags`, whose words are quoted as in a shell.  Names have no leading dashes."""
+    """Returns the error messages for the setting `flags`, which is split like a shell command line.
+
+    The names in `reserved` have no leading dashes.
+    """
     try:
         words = shlex.split(flags)
     except ValueError:
@@ -47,5 +50,5 @@ def flag_problems(flags: str, reserved: Reserved) -> list[str]:
 
 
 def recorded(settings: object) -> dict[str, str]:
-    """The extra options that are set, for `Profile.settings`."""
+    """Returns the settings `flags` and `config` by name, if they are not empty, for `Profile.settings`."""
     return {name: text for name in ("flags", "config") if (text := getattr(settings, name, ""))}

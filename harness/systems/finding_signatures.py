@@ -1,6 +1,6 @@
 """The signature of each known bug: the evidence that ties one violation to that bug's mechanism.
 
-A user who reads "known bug" stops looking, so a signature has to be specific.  It is not enough that the damage and the
+A user who reads "known bug" stops looking, so a signature has to be specific.  It is not enough that the impact and the
 bug's trigger are somewhere in the same run.  They must concern the same server and epoch, in the right order.
 For example, a lost write is ZooKeeper's stale-zxid bug only in a run like this:
 
@@ -9,8 +9,8 @@ For example, a lost write is ZooKeeper's stale-zxid bug only in a run like this:
     n3 wins against n2 because of that epoch, although n2 has the higher zxid
     the write is gone from the whole cluster
 
-Most functions here take one violation, and say whether the bug explains it.  Those that take none recognize a bug that
-shows only in the errors that servers log.  If the history lacks a part of the evidence, the answer is no.
+Most functions here take one violation, and return True if the bug explains it. The functions without a violation detect
+a bug that shows only in logged errors. If part of the evidence is missing from the history, the result is False.
 docs/findings.md describes each bug.
 """
 
@@ -20,12 +20,12 @@ from collections.abc import Iterator
 from itertools import pairwise, permutations
 from typing import Any, NamedTuple
 
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.common.lease_leaderships import LeaseLeadership
-from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.common.transitions import Transition
+from onethrone.harness.timeline.leaders import Leadership
+from onethrone.harness.timeline.lease_leaderships import LeaseLeadership
+from onethrone.harness.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.timeline.transitions import ServerTransition
 
 SLACK_NS = 10**9
 """Two events that are this close may have happened in either order."""
@@ -39,44 +39,49 @@ JOURNAL_COMMIT_NS = 5 * 10**9
 _TWO_LEADERS = ("two-leaders", "epoch-reused")
 
 
-class Run(NamedTuple):
-    """The evidence that signatures look at."""
+class SignatureEvidence(NamedTuple):
+    """The verdict and the timeline of one run, in which signatures look for evidence."""
 
     verdict: Verdict
     timeline: Timeline
 
     @property
     def faults(self) -> list[InjectedFault]:
-        """The faults that may have been in force."""
+        """The faults that may have taken effect."""
         return [fault for fault in self.timeline.faults.values() if fault.happened]
 
     @property
     def lease_ns(self) -> int:
-        """The duration of the lease; 0 without one."""
+        """The duration of the lease, or 0 if the system has no lease."""
         return self.timeline.lease.duration_ns if self.timeline.lease else 0
 
-    def violations(self, *codes: str) -> list[Violation]:
-        """The violations that have one of these codes."""
+    def violations(self, *codes: str) -> list[ViolationRecord]:
+        """Returns the violations that have one of these codes."""
         return [violation for violation in self.verdict.violations if violation.code in codes]
 
     def faults_during(self, since: int, until: int) -> list[InjectedFault]:
-        """The faults that may have been in force at some moment between these times."""
+        """Returns the faults that may have been active at some moment between these times, in nanoseconds."""
         return [fault for fault in self.faults if fault.since <= until and self.timeline.until(fault) >= since]
 
-    def states(self, host: str) -> list[Transition]:
-        """The transitions of a server, in the order of time."""
+    def states(self, host: str) -> list[ServerTransition]:
+        """Returns a server's state transitions, oldest first."""
         return self.timeline.transitions.get(host, [])
 
-    def lost_write_times(self, violation: Violation) -> list[int]:
-        """When the lost writes were acknowledged.  A violation names only the first few, and other codes none."""
+    def lost_write_times(self, violation: ViolationRecord) -> list[int]:
+        """Returns when the writes of a `lost-write` violation were acknowledged. Empty for any other violation.
+
+        A violation names only the first few of its lost writes.
+        """
         return self.timeline.acknowledged_at(violation.ops) if violation.code == "lost-write" else []
 
 
 def _separates(fault: InjectedFault, one: str, other: str) -> bool:
+    """Returns True if the fault affects the link between the two hosts, in either direction."""
     return one in fault.links.get(other, ()) or other in fault.links.get(one, ())
 
 
 def _host_evidence(evidence: dict[str, Any], host: str) -> dict[str, Any]:
+    """Returns the part of a fault's evidence that this host recorded, or {} if there is none."""
     own = evidence.get(host)
     return own if isinstance(own, dict) else {}
 
@@ -84,8 +89,8 @@ def _host_evidence(evidence: dict[str, Any], host: str) -> dict[str, Any]:
 # ---- ZooKeeper and etcd ----------------------------------------------------------------------------------------------
 
 
-def stale_follower_wins(violation: Violation, run: Run) -> bool:
-    """The cluster lost writes that a server lacked when it won with the epoch of an unfinished synchronization."""
+def stale_follower_wins(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the writes were lost because a server without them won with the epoch of an unfinished sync."""
     acknowledged = run.lost_write_times(violation)
     if not acknowledged or violation.numbers.get("diverged"):
         return False  # if only some servers lack the writes, no leader has truncated them
@@ -102,8 +107,11 @@ def stale_follower_wins(violation: Violation, run: Run) -> bool:
     return False
 
 
-def _unfinished_sync(states: list[Transition]) -> Transition | None:
-    """The state in which a server stored its present epoch while it synchronized, unless it has served since."""
+def _unfinished_sync(states: list[ServerTransition]) -> ServerTransition | None:
+    """Returns the state in which a follower stored its current epoch while synchronizing.
+
+    Returns None if there is no such state, or if the server has served clients since.
+    """
     for state in reversed(states):
         if state.phase == "broadcast":
             return None
@@ -113,8 +121,8 @@ def _unfinished_sync(states: list[Transition]) -> Transition | None:
     return None
 
 
-def _beat_a_longer_log(winner: Transition, leadership: Leadership, run: Run) -> bool:
-    """Whether a server with a higher zxid followed the winner, which only had the higher epoch."""
+def _beat_a_longer_log(winner: ServerTransition, leadership: Leadership, run: SignatureEvidence) -> bool:
+    """Returns True if a server with a higher zxid but a lower epoch than the winner's followed the winner."""
     if winner.last_zxid is None or winner.current_epoch is None:
         return False
     return any(
@@ -128,14 +136,14 @@ def _beat_a_longer_log(winner: Transition, leadership: Leadership, run: Run) -> 
     )
 
 
-def power_cut_undoes_accepted_epoch(violation: Violation, run: Run) -> bool:
-    """A power cut took back the epoch that a server had just accepted, and the violation is about that epoch."""
+def power_cut_undoes_accepted_epoch(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the violation concerns a newly accepted epoch that a server forgot in a power cut."""
     epoch = violation.numbers.get("previous_epoch", violation.numbers.get("epoch"))
-    for cut in run.faults:
-        if cut.type != "power-cut" or cut.took_effect > violation.time:
+    for power_cut in run.faults:
+        if power_cut.type != "power-cut" or power_cut.took_effect > violation.time:
             continue
-        for host in cut.takes_down:
-            if epoch is None or _undone_epoch(cut, host, run) != epoch:
+        for host in power_cut.takes_down:
+            if epoch is None or _undone_epoch(power_cut, host, run) != epoch:
                 continue
             if violation.code in _TWO_LEADERS:
                 return True  # the server may only have acknowledged both of them
@@ -144,31 +152,34 @@ def power_cut_undoes_accepted_epoch(violation: Violation, run: Run) -> bool:
     return False
 
 
-def _undone_epoch(cut: InjectedFault, host: str, run: Run) -> int | None:
-    """The epoch that the server accepted just before the cut, if the cut has changed its file acceptedEpoch."""
-    evidence = _host_evidence(cut.evidence, host)
+def _undone_epoch(power_cut: InjectedFault, host: str, run: SignatureEvidence) -> int | None:
+    """Returns the epoch that the server accepted just before the power cut, if the file acceptedEpoch may have lost it.
+
+    Returns None otherwise.
+    """
+    evidence = _host_evidence(power_cut.evidence, host)
     files, count = evidence.get("files"), evidence.get("lost_files")
     if not isinstance(files, list):
         return None
-    is_list_cut_short = isinstance(count, int) and count > len(files)  # it has only the largest losses
-    if not (is_list_cut_short or any(str(name).endswith("acceptedEpoch") for name in files)):
+    is_list_truncated = isinstance(count, int) and count > len(files)  # it has only the largest losses
+    if not (is_list_truncated or any(str(name).endswith("acceptedEpoch") for name in files)):
         return None
     accepted_at: dict[int, int] = {}
     for state in run.states(host):
-        if state.time > (cut.started or cut.took_effect):
+        if state.time > (power_cut.started or power_cut.took_effect):
             break
         if state.role == "starting":
-            accepted_at.clear()  # an earlier cut may have taken the same epoch
+            accepted_at.clear()  # an earlier power cut may have undone the same epoch
         elif epoch := state.epoch or state.accepted_epoch:
             accepted_at.setdefault(epoch, state.time)
     newest = max(accepted_at, default=None)
-    if newest is None or cut.took_effect - accepted_at[newest] > JOURNAL_COMMIT_NS + SLACK_NS:
+    if newest is None or power_cut.took_effect - accepted_at[newest] > JOURNAL_COMMIT_NS + SLACK_NS:
         return None
     return newest
 
 
-def waits_for_tcp_retry(violation: Violation, run: Run) -> bool:
-    """No leader came after a long partition, but one did come within the deadline once TCP had retried."""
+def waits_for_tcp_retry(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if an election after a long partition was late, but on time when counted from TCP's retry."""
     if violation.code != "no-leader" or violation.since is None or "recovered_s" not in violation.numbers:
         return False
     for fault in run.faults:
@@ -183,14 +194,17 @@ def waits_for_tcp_retry(violation: Violation, run: Run) -> bool:
 
 
 def _backoff_s(fault: InjectedFault, host: str) -> float:
-    """How far away the latest retry of a host's connections was when the fault ended."""
+    """Returns the longest time in seconds that one of the host's connections still had to wait for a TCP retry.
+
+    This is measured when the fault ended, and is 0 if the host recorded nothing.
+    """
     silent_ms = _host_evidence(fault.stop_evidence, host).get("silent_ms")
     waits_ms = silent_ms.values() if isinstance(silent_ms, dict) else ()
     return max((wait_ms / 1000 for wait_ms in waits_ms if isinstance(wait_ms, int)), default=0)
 
 
-def logs_out_of_order(run: Run) -> bool:
-    """A server's synchronization failed with a NullPointerException, and then it wrote its log out of order."""
+def logs_out_of_order(run: SignatureEvidence) -> bool:
+    """Returns True if a server's sync failed with a NullPointerException, and it then wrote its log out of order."""
     errors = run.verdict.reported_errors
     return any(
         disorder.hosts[0] in failure.hosts and failure.time <= disorder.time
@@ -204,12 +218,13 @@ def logs_out_of_order(run: Run) -> bool:
 # ---- NATS ------------------------------------------------------------------------------------------------------------
 
 
-def _is_same_term(one: Violation, other: Violation) -> bool:
+def _is_same_term(one: ViolationRecord, other: ViolationRecord) -> bool:
+    """Returns True if both violations concern the same term of the same group."""
     return one.group == other.group and one.numbers.get("epoch") == other.numbers.get("epoch")
 
 
-def clears_vote_at_step_down(violation: Violation, run: Run) -> bool:
-    """A server kept its term but lost its vote, after the leader of that term had stepped down."""
+def clears_vote_at_step_down(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a server kept its term but lost its vote, after the leader of that term had stepped down."""
     if violation.code not in ("vote-forgotten", "vote-not-stored", "double-vote"):
         return False
     if run.violations("epoch-decreased", "epoch-not-stored"):
@@ -231,8 +246,8 @@ def clears_vote_at_step_down(violation: Violation, run: Run) -> bool:
     return False
 
 
-def votes_before_storing(violation: Violation, run: Run) -> bool:
-    """A server died without the vote that it had given, and then voted again in the same term of the same group."""
+def votes_before_storing(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the violation arose because a server died before storing its vote, and then voted again."""
     for unstored in run.violations("vote-not-stored"):
         votes_again = any(
             _is_same_term(unstored, double) and double.servers == unstored.servers and double.time >= unstored.time
@@ -254,8 +269,8 @@ def votes_before_storing(violation: Violation, run: Run) -> bool:
 # ---- pysyncobj -------------------------------------------------------------------------------------------------------
 
 
-def forgets_term_at_restart(violation: Violation, run: Run) -> bool:
-    """A server came back from a restart in an earlier term, and the violation follows from that."""
+def forgets_term_at_restart(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a server restarted with an earlier term, and the violation follows from that."""
     for decrease in run.violations("epoch-decreased"):
         if not _spans_a_restart(decrease, run) or decrease.time > violation.time:
             continue
@@ -277,30 +292,33 @@ def forgets_term_at_restart(violation: Violation, run: Run) -> bool:
     return False
 
 
-def _spans_a_restart(violation: Violation, run: Run) -> bool:
+def _spans_a_restart(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if one of the violation's servers restarted between the violation's first and last op."""
     starts = [state.op for host in violation.servers for state in run.states(host) if state.role == "starting"]
     return any(min(violation.ops) < start <= max(violation.ops) for start in starts)
 
 
-def joiner_counts_itself_twice(violation: Violation, run: Run) -> bool:
-    """Only servers that had joined later were left, and they were a majority unless each counts one member more."""
+def joiner_counts_itself_twice(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if no leader was elected by a bare majority of joined servers, which count themselves twice."""
     if violation.code != "no-leader" or violation.since is None:
         return False
     joined = {
         change.step.host
-        for change in run.timeline.roster.changes.values()
+        for change in run.timeline.membership_history.changes.values()
         if change.step.action == "add-voter" and change.has_happened and change.requested <= violation.since
     }
     voters = run.timeline.voters_at(violation.time)
     return set(violation.servers) <= joined and 2 * len(violation.servers) <= len(voters) + 1
 
 
-def removes_two_at_once(violation: Violation, run: Run) -> bool:
-    """A leader removed two servers at once while it was cut off from them, and writes of that time were lost."""
+def removes_two_at_once(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a partitioned leader removed two servers at once, and writes from that time were lost."""
     acknowledged = run.lost_write_times(violation)
-    changes = run.timeline.roster.changes.values()
+    changes = run.timeline.membership_history.changes.values()
     removals = [change for change in changes if change.step.action == "remove" and change.outcome != "fail"]
-    for first, second in pairwise(removals) if acknowledged else ():
+    if not acknowledged:
+        return False
+    for first, second in pairwise(removals):
         if first.decided is not None and first.decided <= second.requested:
             continue
         at, removed = second.requested, (first.step.host, second.step.host)
@@ -318,8 +336,8 @@ def removes_two_at_once(violation: Violation, run: Run) -> bool:
 # ---- Nomad -----------------------------------------------------------------------------------------------------------
 
 
-def leads_after_stuck_handover(violation: Violation, run: Run) -> bool:
-    """A leader has not taken one write, and the same process had lost an earlier term in the middle of a handover."""
+def leads_after_stuck_handover(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a leader accepted no writes after its process had lost an earlier term during a handover."""
     if violation.code != "not-serving":
         return False
     for new in run.timeline.leaderships:
@@ -338,8 +356,8 @@ def leads_after_stuck_handover(violation: Violation, run: Run) -> bool:
     return False
 
 
-def _had_stuck_handover(leadership: Leadership, run: Run) -> bool:
-    """Whether the leader was asked more than once to step down, while a fault kept a follower from answering."""
+def _had_stuck_handover(leadership: Leadership, run: SignatureEvidence) -> bool:
+    """Returns True if the leader was asked more than once to step down during a network fault, an outage or a pause."""
     faults = run.faults_during(leadership.since, run.timeline.until(leadership))
     requests = [fault for fault in faults if fault.type == "step-down" and leadership.host in fault.hosts]
     return len(requests) > 1 and any(
@@ -351,13 +369,13 @@ def _had_stuck_handover(leadership: Leadership, run: Run) -> bool:
 # ---- libraries for leases --------------------------------------------------------------------------------------------
 
 
-def _isolates(fault: InjectedFault, host: str, run: Run) -> bool:
-    """Whether a fault keeps a candidate from talking to every server of the store."""
+def _isolates(fault: InjectedFault, host: str, run: SignatureEvidence) -> bool:
+    """Returns True if the fault separates the candidate on `host` from every server of the lock service."""
     return all(_separates(fault, host, store) for store in run.timeline.voters)
 
 
-def _older_leadership(violation: Violation, run: Run) -> LeaseLeadership | None:
-    """In an overlap that no limit of leases explains, the leadership that should have ended."""
+def _older_leadership(violation: ViolationRecord, run: SignatureEvidence) -> LeaseLeadership | None:
+    """Returns the leadership that should have ended in an unexplained overlap, or None for other violations."""
     if violation.code != "overlap" or violation.explained_by or violation.since is None:
         return None
     older = next((host for host in violation.servers if host != violation.leader), "")
@@ -365,15 +383,17 @@ def _older_leadership(violation: Violation, run: Run) -> LeaseLeadership | None:
     return earlier[-1] if earlier else None
 
 
-def _faults_that_isolate(leadership: LeaseLeadership, fault_type: str, run: Run) -> Iterator[InjectedFault]:
-    """The faults of this type that cut a candidate off from its store while it worked as leader."""
+def _faults_that_isolate(
+    leadership: LeaseLeadership, fault_type: str, run: SignatureEvidence
+) -> Iterator[InjectedFault]:
+    """Yields the faults of this type that isolated the leader from the lock service after its leadership began."""
     for fault in run.faults:
         if fault.type == fault_type and fault.since >= leadership.since and _isolates(fault, leadership.host, run):
             yield fault
 
 
-def _stopped_by_itself(leadership: LeaseLeadership, run: Run) -> bool:
-    """False if the candidate worked until a fault or the end of the run stopped it."""
+def _stopped_by_itself(leadership: LeaseLeadership, run: SignatureEvidence) -> bool:
+    """Returns True if the leader stopped working by itself, and not because of a fault or the end of the run."""
     if leadership.until >= run.timeline.shutdown - SLACK_NS:
         return False
     return not any(
@@ -383,8 +403,8 @@ def _stopped_by_itself(leadership: LeaseLeadership, run: Run) -> bool:
     )
 
 
-def waits_for_answer_past_deadline(violation: Violation, run: Run) -> bool:
-    """The old leader worked all through a partition, and stopped once its pending request could be answered.
+def waits_for_answer_past_deadline(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the old leader worked throughout a partition, and stopped once its pending request was answered.
 
     A candidate that never stops does not listen to its library at all, which is another bug.
     """
@@ -401,8 +421,8 @@ def waits_for_answer_past_deadline(violation: Violation, run: Run) -> bool:
     return False
 
 
-def works_on_after_refusal(violation: Violation, run: Run) -> bool:
-    """The old leader's lease ran out after its connections were refused, and nothing ever stopped its work."""
+def works_on_after_refusal(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the old leader kept working after its connections were refused and its lease expired."""
     old = _older_leadership(violation, run)
     if old is None or _stopped_by_itself(old, run):
         return False
@@ -413,8 +433,8 @@ def works_on_after_refusal(violation: Violation, run: Run) -> bool:
     )
 
 
-def renews_expired_lock(violation: Violation, run: Run) -> bool:
-    """Another candidate took over while the leader was paused.  That one went back to work, and never noticed."""
+def renews_expired_lock(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a candidate took over from a paused leader, which then resumed work and never noticed."""
     if violation.code != "overlap" or violation.explained_by or violation.since is None or len(violation.servers) != 2:
         return False
     leaderships = run.timeline.lease_leaderships
@@ -430,14 +450,14 @@ def renews_expired_lock(violation: Violation, run: Run) -> bool:
     return False
 
 
-def expired_waiter_wins(violation: Violation, run: Run) -> bool:
-    """Two leaderships share a token.  One candidate had been cut off while it waited, until its lease expired."""
+def expired_waiter_wins(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if two leaders shared a token, and one had been isolated while waiting until its lease expired."""
     if violation.code != "token-reused" or len(violation.servers) < 2:
         return False
     for host in violation.servers:
         leaderships = [own for own in run.timeline.lease_leaderships.of(host) if own.since <= violation.time]
         for partition in run.faults:
-            # A lease is renewed when a third of it is over, so a cut of half its length may be enough.
+            # A lease is renewed when a third of it is over, so a partition of half its length may be enough.
             is_long = 2 * (run.timeline.until(partition) - partition.since) >= run.lease_ns
             if not (is_long and partition.since < violation.time and _isolates(partition, host, run)):
                 continue
@@ -450,9 +470,9 @@ def expired_waiter_wins(violation: Violation, run: Run) -> bool:
     return False
 
 
-def _revoked_leaderships(run: Run) -> Iterator[LeaseLeadership]:
-    """The leaderships that lasted all through a long hang of the disk of etcd's leader, and ended when it was over."""
-    complained = {host for error in run.verdict.reported_errors for host in error.hosts}
+def _revoked_leaderships(run: SignatureEvidence) -> Iterator[LeaseLeadership]:
+    """Yields the leaderships that lasted through a long disk hang on etcd's leader, and ended right after it."""
+    hosts_with_errors = {host for error in run.verdict.reported_errors for host in error.hosts}
     for hang in run.faults:
         ended = run.timeline.until(hang)
         was_replaced = any(
@@ -464,17 +484,17 @@ def _revoked_leaderships(run: Run) -> Iterator[LeaseLeadership]:
         for own in run.timeline.lease_leaderships.all:
             ends_with_hang = own.since <= hang.since and -SLACK_NS <= own.until - ended <= run.lease_ns
             is_only_fault = run.faults_during(hang.since, own.until + SLACK_NS) == [hang]
-            if ends_with_hang and is_only_fault and own.host in complained and _stopped_by_itself(own, run):
+            if ends_with_hang and is_only_fault and own.host in hosts_with_errors and _stopped_by_itself(own, run):
                 yield own
 
 
-def revokes_leases_after_hang(run: Run) -> bool:
-    """A candidate lost a lease that it had renewed on time, when the hung sync of etcd's old leader returned."""
+def revokes_leases_after_hang(run: SignatureEvidence) -> bool:
+    """Returns True if a candidate lost a properly renewed lease when a hung fsync in etcd's old leader ended."""
     return any(_revoked_leaderships(run))
 
 
-def overlaps_after_revocation(violation: Violation, run: Run) -> bool:
-    """The next candidate began before the holder of such a lease could notice that it was revoked."""
+def overlaps_after_revocation(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a new leader started before the old one could notice that a hung etcd revoked its lease."""
     return any(
         violation.guarantee in ("mutual-exclusion", "lease-expiry")
         and own.host in violation.servers

@@ -1,24 +1,26 @@
-"""The interface between the harness and a system under test.  Plug-ins import it as `onethrone.systems`.
+"""The interface between the harness and a system under test. Plug-ins import it as `onethrone.systems`.
 
-The model.  A *plug-in* is a class that the harness instantiates for one ensemble: `System(settings, ensemble)`.  It
-runs nothing itself.  It describes the system with two methods:
+A *plug-in* is a class that the harness instantiates for one cluster: `System(settings, ensemble)`. It runs nothing
+itself, but describes the system with two methods:
 
-    profile()       a `Profile`: what the system promises, within which bounds, and how clients write to it
-    server(host)    a `ServerSpec`: how the server on that host starts, and how to parse what it reports
+    profile()       a `Profile`: the system's guarantees and deadlines, and how clients write to it
+    server(host)    a `ServerSpec`: how to start the server on that host, and how to parse what it reports
 
-Both return plain values, so systems compose.  A mixed ensemble takes each host's value from another system (`mixed`).
-A lease takes it from the store or from a candidate (`lease.system`).  Attaching swaps its command (`attached`).
+Both return plain values, so systems can be combined. A mixed cluster takes each host's spec from a different system
+(`mixed`). A lease-based election takes it from the lock service or from a candidate (`lease.system`). Attaching to
+running servers replaces the spec's command (`attached`).
 
-Three protocols are optional: `SupportsAttach`, `SupportsImport` and `Versioned`.  So is the class attribute
+Three protocols are optional: `SupportsAttach`, `SupportsImport` and `Versioned`. So is the class attribute
 `OLDEST_RELEASES`, a tuple of `OldestRelease`.
 
-The rules:
+The contract:
 
-1.  To check a plan or generate a schedule, the harness creates the system before any host exists.  Its nodes then have
-    no address and no directory.  Both methods must still work.
-2.  The harness calls `server` often, so it must be cheap.  Give a function for a file that has to be fetched or built.
-3.  Bounds are in seconds and come from the plug-in.  They go into the history's `run` op: checkers know no formula.
-4.  A promise that the system does not claim is measured and shown, but does not affect the verdict.
+1.  To check a plan or generate a schedule, the harness creates the system before any host exists. Its nodes then have
+    no address and no directory, and both methods must still work.
+2.  The harness calls `server` often, so it must be cheap. Give a function for a file that has to be fetched or built.
+3.  Deadlines are in seconds and come from the plug-in. They go into the history's `run` op, so the checker needs no
+    system-specific formulas.
+4.  A guarantee that is not enforced is measured and shown, but does not affect the verdict.
 5.  Nothing outside `harness/systems/` treats a system specially by its name.
 
 Example: `tests/toys/claimant.py` is a complete plug-in in one file.
@@ -152,7 +154,8 @@ class Ensemble:
             has joined. For any other server, it is the initial membership.
         """
         joined = self.joined.get(host)
-        hosts = {host, *(joined.voters + joined.learners if joined else self.initial_nodes)}
+        members = joined.voters + joined.learners if joined else self.initial_nodes
+        hosts = {host, *members}
         return {other: node for other, node in self.nodes.items() if other in hosts}
 
     def host_at(self, address: str) -> str | None:
@@ -182,7 +185,7 @@ class Ensemble:
         return [self.nodes[host].sid for host in hosts]
 
 
-# ---- what a system promises ------------------------------------------------------------------------------------------
+# ---- what a system guarantees ----------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
@@ -238,10 +241,10 @@ UNCACHED = LookupTimes(cache_s=0, negative_cache_s=0)
 
 
 def longest_lookups(times: Iterable[LookupTimes]) -> LookupTimes:
-    """Combine the lookup times of several systems.
+    """Combines the DNS lookup times of several systems by taking the longest value of each field.
 
     Args:
-        times: Those of each system.
+        times: The lookup times of each system.
 
     Returns:
         The times that hold for all of them.
@@ -299,7 +302,7 @@ class Timing:
 
     @property
     def silence_s(self) -> float:
-        """`detection_s`, or its default."""
+        """The shortest loss of contact that can trip the failure detector: `detection_s`, or half of `detect_s`."""
         return self.detection_s or self.detect_s / 2
 
 
@@ -463,7 +466,7 @@ class Profile:
 
     @property
     def default_port(self) -> int:
-        """`client_port`, or its default; 0 if there is none."""
+        """The port for clients: `client_port`, or else the first TCP port that peers do not use, or else 0."""
         for_clients = (port.number for port in self.ports if port.protocol == "tcp" and not port.peers)
         return next(for_clients, 0) if self.client_port is None else self.client_port
 
@@ -492,9 +495,8 @@ class DesignedExit:
     line: str = ""
 
     def __post_init__(self) -> None:
-        from onethrone.nemesis.faults import (
-            FAULT_TYPES,  # here, because a plug-in with kinds of its own imports this module
-        )
+        # Imported late to avoid a cycle: a plug-in that defines its own fault types imports this module.
+        from onethrone.nemesis.faults import FAULT_TYPES
 
         if self.status is None and not self.line.strip():
             raise ValueError("an expected exit needs a `status` or a `line`; otherwise it would match every crash")
@@ -760,7 +762,10 @@ class ServerSpec:
 
     @property
     def argv(self) -> list[str]:
-        """What the host executes: the wrappers and then the command, or the reverse if the command takes them."""
+        """The full command line that the host executes: the wrappers, the container's launcher if any, and the command.
+
+        A command that `takes_wrappers` comes first instead, with the wrappers as its arguments.
+        """
         wrappers = [word for wrapper in self.wrappers for word in wrapper]
         if self.command.takes_wrappers:
             return [*self.command.argv, *wrappers]
@@ -769,7 +774,11 @@ class ServerSpec:
 
     @property
     def needed_programs(self) -> Sequence[Program]:
-        """`programs`, or by default the program in `command`, unless that is in `files` or on every host."""
+        """The programs to fetch or check for this server: `programs`, plus the container's image and volume sources.
+
+        Without `programs` and a container, this is the program in `command`, unless that is in `files` or on every
+        host.
+        """
         if container := self.container:
             own = [Program(container.name, image=container.image, build=container.build)]
             own += [Program(name, upload=source, is_data=True) for name, source in container.uploads().items()]

@@ -1,4 +1,4 @@
-"""Recognizes Kubernetes manifests and Helm charts, which Onethrone cannot run, in order to say what it can.
+"""Recognizes Kubernetes manifests and Helm charts, which Onethrone cannot run, so that errors can suggest alternatives.
 
 A chart's templates are not valid YAML, so files are searched for keys instead of being parsed.
 """
@@ -16,7 +16,7 @@ from pathlib import Path
 from onethrone.harness import UsageError
 
 HEAD_BYTES = 1 << 20
-"""Maximum number of bytes that are read of a file, after decompression."""
+"""Maximum number of bytes that are read from a file, after decompression."""
 FOLDERS_MAX, FILES_MAX = 50, 200
 """Maximum number of folders that are searched, and of files that are read in them."""
 
@@ -35,12 +35,14 @@ _REMEDY = (
 
 
 def refuse(path: str | Path) -> None:
-    """Raises UsageError if this file or folder is meant for Kubernetes.  It need not exist."""
-    if what := _describe_folder(Path(path)) if os.path.isdir(path) else _describe_file(Path(path)):
+    """Raises UsageError if this file or folder is meant for Kubernetes. The path need not exist."""
+    describe = _describe_folder if os.path.isdir(path) else _describe_file
+    if what := describe(Path(path)):
         raise UsageError(f"this is {what}, which Onethrone cannot run", where=str(path), remedy=_REMEDY)
 
 
 def _describe_folder(folder: Path) -> str:
+    """Returns a phrase like "a folder with a Helm chart (Chart.yaml)", or "" if it has no Kubernetes file."""
     paths = []
     for parent, folders, names in islice(os.walk(folder), FOLDERS_MAX):
         folders[:] = sorted(name for name in folders if not name.startswith("."))
@@ -53,6 +55,7 @@ def _describe_folder(folder: Path) -> str:
 
 
 def _describe_file(path: Path) -> str:
+    """Returns what kind of Kubernetes file this is, such as "a Helm chart", or "" if it is not one."""
     if not os.path.isfile(path):
         return ""
     if path.name in _BY_NAME:
@@ -71,7 +74,10 @@ def _describe_file(path: Path) -> str:
 
 
 def _head(path: Path) -> str:
-    """Empty if the file cannot be read.  The caller's own error then applies."""
+    """Returns the start of a file as text, decompressed if needed.
+
+    Returns "" if the file cannot be read, which leaves it to the caller to report that.
+    """
     opener = gzip.open if path.suffix.endswith("gz") else open
     with contextlib.suppress(OSError, EOFError, zlib.error), opener(path, "rb") as file:
         return file.read(HEAD_BYTES).decode("utf-8-sig", errors="replace")

@@ -1,6 +1,6 @@
-"""How a system changes its members: the value of `ServerSpec.membership`.
+"""How a system makes membership changes: the value of `ServerSpec.membership`.
 
-The model.  A system offers single steps, and the harness builds procedures from them (`harness.runs.member_changes`).
+A system offers single steps, and the harness builds procedures from them (`harness.runs.member_changes`).
 A step adds one server as a voter or as a learner, promotes a learner, or removes a server.  The harness asks a running
 member for it, starts or stops the server concerned, and reads the members back from every server.
 
@@ -51,12 +51,15 @@ class ServerAccess:
 
 
 REFUSED = 3
-"""The exit status by which a command says that it has certainly changed nothing."""
+"""The exit status with which a command reports that it certainly changed nothing."""
 
 
 @contextlib.contextmanager
 def before_sending() -> Iterator[None]:
-    """Wrap what precedes the request for a step, such as connecting.  If that fails, the step is `OperationFailed`."""
+    """Converts errors in the block into `OperationFailed`, which says that the membership change did not happen.
+
+    Use it for everything that precedes the request itself, such as connecting.
+    """
     try:
         yield
     except (OSError, EOFError, HarnessError, OutcomeUnknown) as error:

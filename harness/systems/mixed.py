@@ -1,19 +1,19 @@
-"""A mixed ensemble, such as Apache ZooKeeper on n1 and our own server on n2.  It is a system itself.
+"""A cluster whose hosts run different systems, such as Apache ZooKeeper on n1 and the built-in server on n2.
 
-    create("zookeeper", {"n2": "onethrone"}, None, ensemble)       n2 runs our server, and the others ZooKeeper
+    create("zookeeper", {"n2": "onethrone"}, None, ensemble)       n2 runs the built-in server, and the others ZooKeeper
     create("nats", {"n3": "nats@2.15.1"}, settings, ensemble)      two releases of one system, as in a rolling upgrade
 
-The rules:
+The mixed cluster is a system itself:
 
-1.  Systems can share an ensemble if their profiles have the same protocol, ports and settings.  Releases of one
-    plug-in always can.
+1.  Systems can share a cluster if their profiles have the same protocol, ports and settings. Releases of one plug-in
+    always can.
 2.  Each host's own plug-in says how its server runs.
-3.  For each promise the weakest claim counts: `reported` over `within`, `within` over `always`, and the longest bound.
-4.  The ensemble supports observers or hierarchical quorums if every system does.
+3.  Each guarantee gets its weakest form (`reported`, then `within`, then `always`), and the longest deadline.
+4.  The cluster supports observers or hierarchical quorums if every system does.
 5.  A bug is planted in the servers whose system has that bug.
-6.  A fault can be triggered by an event that every system has.  Each host watches for its own system's lines.
-7.  All systems speak one protocol, so the clients are those of the first host.  There are none if any system has none.
-8.  Members can change if every system supports that.
+6.  A fault can be triggered by an event that every system has. Each host watches for its own system's log lines.
+7.  All systems speak one protocol, so the first host's clients are used. There are no clients if any system has none.
+8.  Membership changes are possible if every system supports them.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ _STRENGTH = ("always", "within", "reported")
 
 
 def name(systems: Iterable[str]) -> str:
-    """The name of an ensemble of these systems, such as "onethrone-zookeeper"."""
+    """Returns the name of a cluster that mixes these systems, such as "onethrone-zookeeper"."""
     return "-".join(sorted(set(map(notation.name_in, systems))))
 
 
 def create(default: str, by_host: Mapping[str, str], settings: SystemSettings | None, ensemble: Ensemble) -> System:
-    """Create the system for an ensemble.  Hosts that are not in `by_host` run `default`.
+    """Creates the system for a cluster, mixed if necessary. Hosts that are not in `by_host` run `default`.
 
     `settings` belong to `default`, and other systems take the fields that they share.  Raises UsageError if a system
     does not exist, or if the systems cannot share an ensemble.
@@ -63,6 +63,10 @@ def create(default: str, by_host: Mapping[str, str], settings: SystemSettings | 
 
 
 def _create_one(text: str, settings: SystemSettings | None, ensemble: Ensemble) -> System:
+    """Creates the system that `text` names, such as "nats@2.15.1", with those of the settings that apply to it.
+
+    The planted bug in `ensemble` is left out if this system does not have it.
+    """
     name, version, _ = notation.parse_for_host(text)
     settings = registry.convert_settings(settings, name)
     if version:
@@ -76,12 +80,12 @@ def _create_one(text: str, settings: SystemSettings | None, ensemble: Ensemble) 
 
 
 class MixedSystem:
-    """The system of an ensemble whose hosts run different systems, or different releases of one."""
+    """A cluster whose hosts run different systems, or different releases of one system."""
 
     Settings = SystemSettings
 
     def __init__(self, systems: Mapping[str, System]) -> None:
-        """`systems`: by host.  Raises UsageError if they cannot share an ensemble."""
+        """Combines the systems, which are given by host. Raises UsageError if they cannot run in the same cluster."""
         self._systems = systems
         first, *others = dict.fromkeys(systems.values())
         self._profiles = [system.profile() for system in (first, *others)]
@@ -90,6 +94,7 @@ class MixedSystem:
                 _check_compatible(self._profiles[0], profile)
 
     def profile(self) -> Profile:
+        """Returns a profile with only the guarantees, timing and features that hold for all of the systems."""
         profiles, weakest = self._profiles, weakest_of(self._profiles)
         timings, features = [profile.timing for profile in profiles], [profile.features for profile in profiles]
         return dataclasses.replace(
@@ -117,25 +122,33 @@ class MixedSystem:
         )
 
     def server(self, host: str) -> ServerSpec:
+        """Returns the spec from the host's own system, without events or membership changes that another cannot do."""
         server = self._systems[host].server(host)
         events = {name: lines for name, lines in server.events.items() if name in self._shared_events}
-        return dataclasses.replace(server, events=events, membership=server.membership if self._all_change else None)
+        return dataclasses.replace(
+            server, events=events, membership=server.membership if self._all_support_membership else None
+        )
 
     @cached_property
-    def _all_change(self) -> bool:
+    def _all_support_membership(self) -> bool:
+        """Whether every host's system supports membership changes."""
         return all(system.server(host).membership for host, system in self._systems.items())
 
     @cached_property
     def _shared_events(self) -> set[str]:
+        """The names of the trigger events that every host's system has."""
         return set.intersection(*(set(system.server(host).events) for host, system in self._systems.items()))
 
     def on(self, host: str) -> System:
-        """The system that a host runs."""
+        """Returns the system that a host runs."""
         return self._systems[host]
 
 
 def weakest_of(profiles: Sequence[Profile]) -> Profile:
-    """The first profile, with claims and times that hold for all.  Servers may be upgraded from one to the others."""
+    """Returns the first profile, weakened so that its guarantees and timing hold for all of the profiles.
+
+    This suits both a mixed cluster and servers that are upgraded from one release to another.
+    """
     return dataclasses.replace(
         profiles[0],
         guarantees=_weakest([profile.guarantees for profile in profiles]),
@@ -153,21 +166,22 @@ def weakest_of(profiles: Sequence[Profile]) -> Profile:
     )
 
 
-def why_no_upgrade(system: System, host: str) -> str:
-    """Why the server on this host cannot be restarted into another release; empty if it can."""
+def why_no_upgrade(system: System, host: str) -> str | None:
+    """Returns why the host's server cannot be restarted with another release, or None if it can."""
     own = system.on(host) if isinstance(system, MixedSystem) else system
     if own.profile().lease:
         return "a lease-based election cannot be mixed with another release"
     has_version = "version" in getattr(getattr(own, "Settings", None), "__struct_fields__", ())
-    return "" if has_version else f"{own.profile().name} has no `version` setting to select a release"
+    return None if has_version else f"{own.profile().name} has no `version` setting to select a release"
 
 
 def _title(profile: Profile) -> str:
+    """Returns the system's display name."""
     return profile.title or profile.name
 
 
 def _check_compatible(one: Profile, other: Profile) -> None:
-    """Raise UsageError if the two systems cannot share an ensemble."""
+    """Raises UsageError if the two systems cannot run in the same cluster."""
     names = f"{one.name} and {other.name} cannot run in the same cluster"
     solitary = [profile.name for profile in (one, other) if not profile.features.protocol]
     if solitary:
@@ -182,13 +196,13 @@ def _check_compatible(one: Profile, other: Profile) -> None:
 
 
 def _common(one: Mapping[str, Any], other: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Each system's values for the settings that both have."""
+    """Returns both mappings, reduced to the keys that they have in common."""
     keys = one.keys() & other.keys()
     return {key: one[key] for key in keys}, {key: other[key] for key in keys}
 
 
 def _weakest(guarantees: Sequence[Sequence[GuaranteeSpec]]) -> tuple[GuaranteeSpec, ...]:
-    """The weakest claim for each promise, with the longest bound."""
+    """Merges the guarantees of several systems. Each guarantee gets its weakest form and its longest deadline."""
     by_guarantee: list[dict[str, GuaranteeSpec]] = [
         {spec.guarantee: spec for spec in system_specs} for system_specs in guarantees
     ]

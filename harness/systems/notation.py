@@ -2,14 +2,14 @@
 
     zookeeper                      an installed system
     nats@2.12.3                    this release, where the system has a setting `version`
-    etcd/election_ms=500           with settings: each value is TOML, or a text without its quotes
+    etcd/election_ms=500           with settings: each value is TOML, or an unquoted string
     ./thing.toml                   a TOML system, which takes a release and settings in the same way
     compose.yaml                   a Compose file; an option may also give its folder
     package.module:Class           a plug-in
-    zookeeper,n3=onethrone         a mixed ensemble: n3 runs another system, or another release
+    zookeeper,n3=onethrone         a mixed cluster: n3 runs another system, or another release
     n1=zookeeper,n2=onethrone      the same, where the other hosts keep the system of the plan
 
-Where a command takes several ensembles, each system without a host begins the next one.
+Where a command takes several clusters, each system without a host starts the next cluster.
 
     >>> parse("nats@2.12.3/streams=2")
     SystemSpec(name='nats', version='2.12.3', settings=('streams=2',))
@@ -28,10 +28,10 @@ from typing import Any, NamedTuple
 from onethrone.harness import UsageError
 
 FILE = ".toml"
-"""The suffix of a TOML system."""
+"""The suffix of a system file."""
 
 COMPOSE_FILES = (".yaml", ".yml")
-"""The suffixes of a Compose file, which stands for a TOML system."""
+"""The suffixes of a Compose file, which can be used wherever a system file can."""
 FILES = (FILE, *COMPOSE_FILES)
 COMPOSE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 """The files that Compose looks for in a folder, in its order."""
@@ -56,7 +56,7 @@ class SystemSpec(NamedTuple):
 
 
 class EnsembleSpec(NamedTuple):
-    """The systems of an ensemble: that of most hosts (None if it is not named), and by host those that differ."""
+    """The systems of one cluster: the default system (None if it is not named), and the exceptions by host."""
 
     default: SystemSpec | None
     by_host: dict[str, str]
@@ -67,17 +67,20 @@ class EnsembleSpec(NamedTuple):
 
 
 def is_file(text: str) -> bool:
-    """Whether the whole text is the path of a TOML system.  A path that contains a comma or `=` must exist."""
+    """Returns True if the whole text is the path of a system file or a Compose file.
+
+    A path that contains a comma or `=` counts only if the file exists.
+    """
     return text.endswith(FILES) and (not {",", "="} & set(text) or os.path.isfile(text))
 
 
 def is_compose_file(path: str | os.PathLike[str]) -> bool:
-    """Whether this is the name of a Compose file.  The file is not opened."""
+    """Returns True if the path has the suffix of a Compose file. The file is not opened."""
     return os.fspath(path).endswith(COMPOSE_FILES)
 
 
 def parse(text: str) -> SystemSpec:
-    """Parse one system.  Raises UsageError."""
+    """Parses one system, such as "nats@2.12.3/streams=2". Raises UsageError."""
     if is_file(text):
         return SystemSpec(text)
     match = _SYSTEM.fullmatch(text)
@@ -91,7 +94,7 @@ def parse(text: str) -> SystemSpec:
 
 
 def parse_for_host(text: str) -> SystemSpec:
-    """Parse the system of a single host, which has no settings of its own.  Raises UsageError."""
+    """Parses the system of a single host. Raises UsageError if it is invalid or has settings."""
     system = parse(text)
     if system.settings:
         raise UsageError(
@@ -101,9 +104,13 @@ def parse_for_host(text: str) -> SystemSpec:
 
 
 def parse_ensembles(text: str) -> list[EnsembleSpec]:
-    """Parse one or more ensembles.  Raises UsageError."""
+    """Parses the systems of one or more clusters. Raises UsageError.
+
+    Each system without a host starts a new cluster.
+    """
     ensembles = [EnsembleSpec(None, {})]
-    for part in [text] if is_file(text) else map(str.strip, text.split(",")):
+    parts = [text] if is_file(text) else [part.strip() for part in text.split(",")]
+    for part in parts:
         match = None if is_file(part) else _HOST.fullmatch(part)
         host, system = (match[1].strip(), match[2].strip()) if match else ("", part)
         if not system or (match and not host):
@@ -121,7 +128,7 @@ def parse_ensembles(text: str) -> list[EnsembleSpec]:
 
 
 def parse_ensemble(text: str) -> EnsembleSpec:
-    """Parse exactly one ensemble.  Raises UsageError."""
+    """Parses the systems of exactly one cluster, such as "zookeeper,n3=onethrone". Raises UsageError."""
     ensemble, *others = parse_ensembles(text)
     if others:
         raise UsageError(f"{text!r} names two systems for the whole cluster; {_EXAMPLE}")
@@ -129,7 +136,7 @@ def parse_ensemble(text: str) -> EnsembleSpec:
 
 
 def name_in(text: str) -> str:
-    """The name of a system without its release and settings; the text itself if it cannot be parsed."""
+    """Returns a system's name without its release and settings, or the text itself if it cannot be parsed."""
     try:
         return parse(text).name
     except UsageError:
@@ -137,18 +144,21 @@ def name_in(text: str) -> str:
 
 
 def file_in(text: str) -> str:
-    """The path in a text that names one TOML system, perhaps with a release and settings.  Otherwise ""."""
+    """Returns the path if the text names a single system file or Compose file, and "" otherwise.
+
+    The path may be followed by a release and settings.
+    """
     name = name_in(text)
     return name if is_file(name) and "," not in text.removeprefix(name) else ""
 
 
 def files_in(text: str) -> list[str]:
-    """The path of each TOML system in a text that names a system or an ensemble."""
+    """Returns the paths of all system files and Compose files in the notation for a system or a cluster."""
     return list(dict.fromkeys(filter(None, (file_in(system) for _, system in _parts(text)))))
 
 
 def with_files(text: str, rename: Callable[[str], str]) -> str:
-    """A text that names a system or an ensemble, with another path for each TOML system.
+    """Returns the notation for a system or a cluster, with the path of each file replaced by `rename(path)`.
 
     >>> with_files("thing.toml,n3=thing.toml@1.2", "/srv/{}".format)
     '/srv/thing.toml,n3=/srv/thing.toml@1.2'
@@ -157,7 +167,7 @@ def with_files(text: str, rename: Callable[[str], str]) -> str:
 
 
 def with_files_of(text: str, path_of: Callable[[SystemSpec], str]) -> str:
-    """Like `with_files`, where the path may depend on a system's settings."""
+    """Returns the notation with each file's path replaced by `path_of(system)`, which can also use the settings."""
 
     def renamed(system: str) -> str:
         file = file_in(system)
@@ -167,14 +177,14 @@ def with_files_of(text: str, path_of: Callable[[SystemSpec], str]) -> str:
 
 
 def _parts(text: str) -> list[tuple[str, str]]:
-    """Each system of an ensemble, after its "HOST=" or ""."""
+    """Splits the notation for a cluster into pairs of a prefix ("HOST=" or "") and a system."""
     parts = [text] if file_in(text) else [part.strip() for part in text.split(",")]
     matches = [None if is_file(part) else _HOST.fullmatch(part) for part in parts]
     return [(f"{m[1]}=", m[2].strip()) if m else ("", part) for m, part in zip(matches, parts, strict=True)]
 
 
 def settings_table(settings: Iterable[str], strings: Collection[str] = ()) -> dict[str, Any]:
-    """Parse settings of the form KEY=VALUE.  Those named in `strings` keep a value such as 1.10 as it is written.
+    """Parses KEY=VALUE settings into a dict. Keys in `strings` keep a value such as 1.10 as a string.
 
     Raises UsageError.
     """

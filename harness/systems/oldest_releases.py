@@ -1,6 +1,6 @@
 """The oldest release of a system that Onethrone supports, and what happens when it meets an older one.
 
-The model.  A plug-in lists its `OldestRelease`s in the class attribute `OLDEST_RELEASES`, and a system file under
+A plug-in lists its `OldestRelease`s in the class attribute `OLDEST_RELEASES`, and a system file under
 `[[oldest_releases]]`.  The table in docs/systems.md is generated from those.  An older release can arrive in two ways:
 
 1.  Onethrone is asked to start it, as NAME@VERSION or as a program on the hosts.  Our commands and configuration are
@@ -76,7 +76,7 @@ class OldestRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return f"{self.reason} Use {self.product} {self.version} or later.".strip()
 
     def require(self, version: str, where: str = "") -> None:
-        """Refuses a release that is too old.
+        """Raises an error if a release is too old.
 
         Args:
             version: The release.
@@ -90,23 +90,24 @@ class OldestRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def version_in(output: str) -> str:
-    """The first version number in what an `OldestRelease.command` has printed, or ""."""
+    """Returns the first version number in the output of an `OldestRelease.command`, or "" if there is none."""
     match = _IN_OUTPUT.search(output)
     return match[0] if match else ""
 
 
 def _numbers(version: str) -> tuple[int, ...]:
+    """Returns the numbers at the start of a version, such as (1, 7, 3) for "v1.7.3+ent". Empty if there are none."""
     match = _NUMBERS.match(version)
     return tuple(map(int, match[1].split("."))) if match else ()
 
 
 def is_valid(oldest: OldestRelease) -> bool:
-    """Whether a system file has named the product, and given a version number."""
+    """Returns True if an entry from a system file has a product name and a well-formed version number."""
     return bool(oldest.product and _NUMBERS.fullmatch(oldest.version))
 
 
 def of_class(plug_in: type) -> tuple[OldestRelease, ...]:
-    """What a plug-in declares.  It need not declare any."""
+    """Returns the plug-in's `OLDEST_RELEASES`, or an empty tuple if it declares none."""
     return tuple(getattr(plug_in, "OLDEST_RELEASES", ()))
 
 
@@ -117,13 +118,13 @@ def require_for_settings(plug_in: type, settings: object) -> None:
 
 
 def supported(plug_in: type, versions: Iterable[str]) -> tuple[str, ...]:
-    """Those values of the setting `version` that are not too old for this plug-in."""
+    """Returns those values of the `version` setting that are not too old for this plug-in."""
     limits = [oldest for oldest in of_class(plug_in) if oldest.setting == "version"]
     return tuple(version for version in versions if not any(oldest.excludes(version) for oldest in limits))
 
 
 def warnings(declared: Iterable[OldestRelease], found: Mapping[str, str]) -> list[str]:
-    """A warning for each product whose running release is too old.  `found` has the versions, by product."""
+    """Returns a warning for each product whose running release is too old. `found` maps products to versions."""
     return [
         f"warning: {oldest.describe(found[oldest.product])}, so the results may be incomplete or wrong"
         for oldest in declared

@@ -1,4 +1,4 @@
-"""Onethrone's own election server as the system under test: the node archive, started with ZooKeeper's `zoo.cfg`."""
+"""The built-in server as a system under test. It is sent to hosts as one archive, and reads ZooKeeper's `zoo.cfg`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.schema import LookupTimes
 from onethrone.checker.vocabulary import ZAB
-from onethrone.harness.common import pyz
+from onethrone.harness.formats import pyz
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
@@ -53,7 +53,7 @@ EVENT_LINES: dict[str, EventLines] = {
 }
 """The server reports only transitions, so no event matches twice."""
 _LOOKUPS = LookupTimes(cache_s=LOOKUP_TTL_S, negative_cache_s=LOOKUP_TTL_S)
-"""The result of a lookup waits for the next dial."""
+"""The server keeps the result of a DNS lookup until its next connection attempt, which acts like a cache."""
 _BUGS = tuple(bugs.names())
 _CEDE = """\
 import socket, sys
@@ -76,6 +76,7 @@ class Onethrone:
         self._ensemble = ensemble
 
     def profile(self) -> Profile:
+        """Returns the built-in server's profile, which has the same deadlines and ports as ZooKeeper's."""
         return Profile(
             "onethrone",
             self._settings.deadlines(),
@@ -103,6 +104,7 @@ class Onethrone:
         )
 
     def server(self, host: str) -> ServerSpec:
+        """Returns how to install and run the built-in server on this host."""
         sid = self._ensemble.nodes[host].sid
         return ServerSpec(
             identity=str(sid),
@@ -122,6 +124,7 @@ class Onethrone:
         )
 
     def _command(self, host: str) -> Command:
+        """Returns the command that starts the server on this host, with the planted bug if there is one."""
         directory = self._ensemble.nodes[host].directory
         argv = ["python3", f"{directory}/{ARCHIVE}", "serve", "--config", f"{directory}/zoo.cfg"]
         argv += ["--events", f"{directory}/{EVENTS}", "--journal", f"{directory}/{JOURNAL}"]
@@ -133,15 +136,17 @@ class Onethrone:
 
 @cache
 def _archive() -> bytes:
+    """Returns the built-in server as an executable zip archive."""
     return pyz.build("onethrone.node", compiled=True)
 
 
 class OnethroneEvents:
-    """Implements `LogParser`.  The server writes ops itself: JSON lines, on the host's true monotonic clock."""
+    """The `LogParser` for the built-in server, which writes ops as JSON lines with the host's true monotonic time."""
 
     path = EVENTS
 
     def parse(self, line: str) -> Iterator[ServerReport]:
+        """Yields the state, start or stop in one JSON line, or an `UnreadableLine` if the line is malformed."""
         if not line.strip():
             return
         try:
@@ -162,12 +167,16 @@ class OnethroneEvents:
 
 
 class _ReportedEvent(msgspec.Struct):
+    """One line of the server's event file. `f` is the type of the event."""
+
     host_time: int
     f: str
     value: dict[str, Any]
 
 
 class _ReportedState(msgspec.Struct):
+    """The value of a `state` event."""
+
     role: Role
     phase: str | None = None
     leader: int | None = None

@@ -17,7 +17,7 @@ from pathlib import Path
 from onethrone.harness.systems.images import sources as images
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages import conda, pypi, uploads
-from onethrone.harness.systems.packages.program_cache import Platform, Tree, UnavailableProgram, cached
+from onethrone.harness.systems.packages.program_cache import Platform, ProgramTree, UnavailableProgram, cached
 
 SOURCES = ("conda", "pypi", "upload", "image", "debian")
 _NAME = re.compile(r"\w[\w.+-]{0,99}", re.ASCII)
@@ -26,7 +26,10 @@ _VERSION = re.compile(r"\w[\w.!+-]{0,39}", re.ASCII)
 
 
 def problems(program: Program) -> Iterator[str]:
-    """What is wrong with a program's description.  Its names end up in paths, and in the arguments of pip."""
+    """Yields a message for each mistake in a `Program`.
+
+    The checks are strict, because the names end up in paths and in pip's arguments.
+    """
     if sum(bool(getattr(program, source)) for source in SOURCES) > 1:
         yield f"can have only one of {', '.join(SOURCES)}"
     if not (_NAME.fullmatch(program.name) or (program.name.startswith("/") and not program.is_fetched)):
@@ -42,10 +45,13 @@ def problems(program: Program) -> Iterator[str]:
         yield "a path cannot contain a null character"
 
 
-def fetched(program: Program, host: Platform, pins: Sequence[str] = ()) -> contextlib.AbstractContextManager[Tree]:
-    """The tree of a program that `is_fetched`, for such a host.  It stays in the cache while the block lasts.
+def fetched(
+    program: Program, host: Platform, pins: Sequence[str] = ()
+) -> contextlib.AbstractContextManager[ProgramTree]:
+    """Returns a context manager that fetches a program for this platform, and keeps it in the cache during the block.
 
-    `pins` are a plan's `images`.  Raises UnavailableProgram, and UsageError if the cache cannot be written.
+    The program must have a source (`Program.is_fetched`). `pins` are the plan's `images`. Raises UnavailableProgram, or
+    UsageError if the cache cannot be written.
     """
     for problem in problems(program):
         raise UnavailableProgram(problem, where=program.name)

@@ -18,13 +18,16 @@ from onethrone.harness.workloads.interface import SocketLike
 RESPONSE_BYTES_MAX = 8 << 20
 
 Term = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
-"""The type of a term in a response.  A history could not hold any other number."""
+"""The type of a term in a response. A history cannot hold numbers outside this range."""
 
 _OK = re.compile(r"HTTP/1\.[01] 200 .*?\r?\n\r?\n", re.DOTALL)
 
 
 def request(connection: SocketLike, text: str, deadline_s: float) -> str:
-    """Send a text, and return the response.  Raises OSError, which is a TimeoutError after `deadline_s`."""
+    """Sends `text`, and returns everything that the server sends until it closes the connection.
+
+    Raises OSError. It is a TimeoutError if that takes more than `deadline_s` seconds, or if the response is too large.
+    """
     deadline, response = time.monotonic() + deadline_s, bytearray()
     connection.settimeout(deadline_s)
     connection.sendall(text.encode())
@@ -37,12 +40,12 @@ def request(connection: SocketLike, text: str, deadline_s: float) -> str:
 
 
 def http_get(path: str) -> str:
-    """The text of a request for this path."""
+    """Returns the text of an HTTP/1.0 GET request for this path."""
     return f"GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"
 
 
 def json_body(response: str, kind: Any = dict) -> Any:
-    """The JSON in a successful HTTP response, decoded as the type `kind`.  None for any other response."""
+    """Returns the JSON body of an HTTP 200 response, decoded as the type `kind`, or None for any other response."""
     head = _OK.match(response)
     try:
         return head and msgspec.json.decode(response[head.end() :], type=kind)

@@ -27,7 +27,8 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import provenance, toml
+from onethrone.harness.filesystem import provenance
+from onethrone.harness.formats import toml
 from onethrone.harness.systems import catalog, conformance, kubernetes_files, oldest_releases
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.logs.log_formats import LogFormat, SupportsImport
@@ -37,16 +38,16 @@ from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - p
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
 _LEASE = "onethrone.harness.systems.lease.system"
-"""Imported by name, like any plug-in, because it looks up its store here."""
+"""The module for lease-based elections. It is imported late, because it uses this module to find the lock service."""
 _COMPOSE = "onethrone.harness.systems.compose.system"
-"""Likewise: it looks up the system that its members are."""
+"""The module for Compose files. It is imported late, because it uses this module to find the members' system."""
 _FILE_LOADERS = ("compose", "lease", "toml_system")
-"""The folders whose `system.py` builds plug-ins from files, and is none itself."""
+"""The folders whose `system.py` builds plug-ins from files, and is not a plug-in itself."""
 
 
 @cache
 def _built_ins() -> dict[str, str]:
-    """The module of each built-in system, by name."""
+    """Returns the module of each built-in system that is written in Python, by the system's name."""
     package = Path(__file__).parent
     modules = {file.stem.removesuffix("_system"): file.stem for file in package.glob("*_system.py")}
     modules |= {file.parent.name: f"{file.parent.name}.system" for file in package.glob("*/system.py")}
@@ -59,45 +60,45 @@ def _built_ins() -> dict[str, str]:
 
 @cache
 def _plug_ins() -> dict[str, str]:
-    """`MODULE:CLASS` of each installed system in Python, by name.  No package can take the place of a built-in one."""
+    """Returns `MODULE:CLASS` for each installed Python system, by name. A package cannot override a built-in system."""
     targets = {entry.name: entry.value for entry in importlib.metadata.entry_points(group=GROUP)}
     return targets | {name: f"{module}:{name.title().replace('-', '')}" for name, module in _built_ins().items()}
 
 
 @cache
 def _catalog() -> dict[str, Path]:
-    """The file of each system of the catalog, by name.  An installed plug-in of the same name takes its place."""
+    """Returns the system file of each catalog system that can be started, unless a plug-in has the same name."""
     return {name: file for name, file in catalog.systems().items() if name not in _plug_ins()}
 
 
 def names() -> tuple[str, ...]:
-    """The names of all installed systems, including those of the catalog."""
+    """Returns the sorted names of all installed systems, including the catalog's."""
     return tuple(sorted({*_plug_ins(), *_catalog()}))
 
 
 def in_catalog(name: str) -> bool:
-    """Whether this is the name of a TOML system that comes with Onethrone."""
+    """Returns True if this is the name of a system file that comes with Onethrone."""
     return name in _catalog()
 
 
 def file_of(name: str) -> Path | None:
-    """The file of a TOML system, given its path or its name in the catalog.  None for any other system."""
+    """Returns the system file or Compose file for a path or a catalog name, or None for a Python plug-in."""
     return Path(name) if name.endswith(FILES) else _catalog().get(name)
 
 
 def is_lease(name: str) -> bool:
-    """Whether this is the path of a TOML system whose candidates compete for a lease.  Nothing is validated."""
+    """Returns True if this is the path of a system file for a lease-based election. The file is not validated."""
     return _has_key(name, "store") and not _has_key(name, "compose")
 
 
 def is_compose(name: str) -> bool:
-    """Whether this is the path of a Compose file, or of a TOML system that names one.  Nothing is validated."""
+    """Returns True for the path of a Compose file, or of a system file that refers to one. Nothing is validated."""
     return is_compose_file(name) or _has_key(name, "compose")
 
 
 @cache
 def member_hosts(name: str) -> tuple[str, ...]:
-    """The hosts of a Compose file's members.  Empty for any other system, and for a file that cannot be loaded."""
+    """Returns the hosts of a Compose file's cluster members. Empty for other systems, or if loading fails."""
     try:
         return load(name).member_hosts if is_compose(name) else ()  # type: ignore[attr-defined]
     except UsageError:
@@ -105,9 +106,10 @@ def member_hosts(name: str) -> tuple[str, ...]:
 
 
 def compose_file_in(name: str) -> str:
-    """The Compose file in the folder of this name, or else the name itself.  An installed system keeps its name.
+    """Returns the path of the Compose file if `name` is a folder that has one, and otherwise `name` itself.
 
-    Raises UsageError if the name can only be a path, and the folder has no such file; or if it is for Kubernetes.
+    The name of an installed system is never taken for a folder. Raises UsageError if the name is clearly the path of a
+    folder without a Compose file, or if it refers to Kubernetes files.
     """
     if not name or name in names():
         return name
@@ -124,7 +126,7 @@ def compose_file_in(name: str) -> str:
 
 
 def refuse_kubernetes(text: str, folder: Path = Path()) -> None:
-    """Raises UsageError if one of the systems in this text is the path of a manifest or a chart, from `folder`."""
+    """Raises UsageError if a system in this text is a Kubernetes manifest or Helm chart. Paths start at `folder`."""
     for part in text.split(","):
         name = re.sub(r"^[\w.-]+=", "", part.strip())
         if name and name not in names():
@@ -132,6 +134,7 @@ def refuse_kubernetes(text: str, folder: Path = Path()) -> None:
 
 
 def _has_key(name: str, key: str) -> bool:
+    """Returns True if `name` is the path of a readable TOML file that has this top-level key."""
     try:
         return name.endswith(FILE) and key in toml.read(Path(name), noun="system file")
     except UsageError:
@@ -139,7 +142,7 @@ def _has_key(name: str, key: str) -> bool:
 
 
 def absolute(name: str, folder: Path) -> str:
-    """A name that works from any directory.  The path of a TOML system is resolved against `folder`."""
+    """Returns a system name that works from any directory. A file's path is made absolute, starting from `folder`."""
     return str(folder.resolve() / name) if name.endswith(FILES) else name
 
 
@@ -154,12 +157,16 @@ class _WorkingDirectory:
         self._folders: dict[Path, set[str]] = {}
 
     def allow(self, module: str, folder: Path) -> None:
+        """Makes modules in `folder` importable. The plug-in `module` is importable even if it is part of a run."""
         self._folders.setdefault(folder, set()).add(module.partition(".")[0])
         if self not in sys.meta_path:
             sys.meta_path.append(self)
 
     def find_spec(self, name: str, path: object, target: object = None) -> importlib.machinery.ModuleSpec | None:
-        for folder, plug_ins in self._folders.items() if path is None else ():
+        """Finds a top-level module in the allowed folders, or returns None. Python's import system calls this."""
+        if path is not None:  # a submodule is found through its package
+            return None
+        for folder, plug_ins in self._folders.items():
             file = folder / f"{name}.py"
             if provenance.is_run(folder / name) and file.is_file():  # a package would shadow the file
                 return importlib.util.spec_from_file_location(name, file)
@@ -170,20 +177,30 @@ class _WorkingDirectory:
 
 
 allow_imports = _WorkingDirectory().allow
-"""Lets Python find this module of the user's in a folder, and the modules beside it."""
+"""Lets Python import a user's module from a folder, along with the other modules in that folder."""
 
 
 def no_such_system(name: str) -> UsageError:
-    """The error for a name that stands for no system."""
+    """Returns the error for an unknown system name, which lists the available systems."""
     known = f"available: {', '.join(names())}; for your own system, use FILE.toml or MODULE:CLASS"
     is_word = name.replace("-", "_").isidentifier()
     return UsageError(f"unknown system {name!r} ({known})" + ("" if is_word else f". {NO_IMAGES}"))
 
 
+def _builder_module(name: str) -> str | None:
+    """Returns the module that builds the plug-in for a lease's system file or a Compose file, or else None."""
+    if is_lease(name):
+        return _LEASE
+    return _COMPOSE if is_compose(name) else None
+
+
 @cache
 def load(name: str) -> type[System]:
-    """Import a plug-in.  Raises UsageError if it does not exist, cannot be imported, or is no system."""
-    if builder := _LEASE if is_lease(name) else _COMPOSE if is_compose(name) else "":
+    """Returns the plug-in class for a system's name, file or `MODULE:CLASS`.
+
+    Raises UsageError if it does not exist, cannot be imported, or is not a valid plug-in.
+    """
+    if builder := _builder_module(name):
         loader: Callable[[Path], type[System]] = importlib.import_module(builder).load_class
         return loader(Path(name))
     if file := file_of(name):
@@ -193,7 +210,7 @@ def load(name: str) -> type[System]:
     target = name if ":" in name else _plug_ins().get(name)
     if target is None and os.path.isfile(name + FILE):
         raise UsageError(f"unknown system {name!r} (did you mean the file {name}{FILE}?)")
-    if target is None or target.partition(":")[2][:1].isdigit():  # no class, but the tag of an image
+    if target is None or target.partition(":")[2][:1].isdigit():  # an image tag, as in "redis:7"
         raise no_such_system(name)
     module, _, attribute = target.partition(":")
     if not all(part.isidentifier() for part in module.split(".")):
@@ -217,7 +234,7 @@ def load(name: str) -> type[System]:
 
 
 def create(name: str, settings: SystemSettings | None, ensemble: Ensemble) -> System:
-    """Instantiate a system for an ensemble.  With `settings` None it has its defaults.  Raises UsageError."""
+    """Creates the named system for a cluster. If `settings` is None, the defaults are used. Raises UsageError."""
     plug_in = load(name)
     oldest_releases.require_for_settings(plug_in, settings)
     with conformance.user_code(f"creating {name!r}", plug_in.__module__):
@@ -228,9 +245,10 @@ def create(name: str, settings: SystemSettings | None, ensemble: Ensemble) -> Sy
 
 
 def convert_settings(settings: SystemSettings | None, name: str) -> SystemSettings | None:
-    """Convert another system's settings.  Shared fields carry over if one class of settings extends the other.
+    """Converts another system's settings for the system `name`. Returns None if the two are unrelated.
 
-    Between two files of one TOML system, such as a run's copy and your corrected one, the changed settings carry over.
+    Shared fields carry over if one settings class extends the other. Between two files for the same system, such as a
+    run's copy and your corrected version, the settings that differ from their defaults carry over.
     """
     target_type: type[SystemSettings] = load(name).Settings
     if settings is None or type(settings) is target_type:
@@ -244,14 +262,14 @@ def convert_settings(settings: SystemSettings | None, name: str) -> SystemSettin
 
 
 def _with_changes(defaults: SystemSettings, other: SystemSettings) -> SystemSettings:
-    """`defaults` with each setting that `other` has changed, if it has the same type here."""
+    """Returns `defaults`, updated with each setting that `other` changed from its own default, if the types match."""
     changes = msgspec.structs.asdict(other).items() - msgspec.structs.asdict(type(other)()).items()
     fitting = {key: value for key, value in changes if type(value) is type(getattr(defaults, key, None))}
     return msgspec.structs.replace(defaults, **fitting)
 
 
 def with_version(settings: SystemSettings | None, name: str, version: str) -> SystemSettings:
-    """The settings, or the system's defaults, with this release.  Raises UsageError if it has no releases."""
+    """Returns the settings, or the system's defaults, with `version` set. Raises UsageError if there is no such key."""
     settings = settings or load(name).Settings()
     if "version" not in settings.__struct_fields__:
         raise UsageError(f"{name} does not support choosing a version; remove @{version}")
@@ -260,7 +278,7 @@ def with_version(settings: SystemSettings | None, name: str, version: str) -> Sy
 
 @cache
 def is_simulated(name: str) -> bool:
-    """Whether the simulator runs this system's protocol core.
+    """Returns True if the simulator can run this system's protocol core.
 
     The name may come from an untrusted run, so only installed systems are loaded.
     """
@@ -271,7 +289,7 @@ def is_simulated(name: str) -> bool:
 
 
 def has_releases(name: str) -> bool:
-    """Whether `NAME@VERSION` and `bisect` can fetch this system's releases.  Only installed systems are loaded."""
+    """Returns True if this is an installed system whose releases `NAME@VERSION` and `bisect` can fetch."""
     try:
         return name in names() and issubclass(load(name), Versioned)
     except UsageError:
@@ -280,7 +298,7 @@ def has_releases(name: str) -> bool:
 
 @cache
 def log_formats() -> tuple[LogFormat, ...]:
-    """The formats that `import` recognizes.  An installed plug-in that cannot be loaded offers none."""
+    """Returns all log formats that `onethrone import` recognizes. Plug-ins that cannot be loaded are skipped."""
     from onethrone.harness.systems.toml_system.log_format import built_in  # RE2 is slow to import
 
     formats: list[LogFormat] = []
@@ -292,7 +310,7 @@ def log_formats() -> tuple[LogFormat, ...]:
 
 
 def log_format(name: str) -> LogFormat:
-    """The format of a system's log, by its name, its class or its file.  Raises UsageError if there is none."""
+    """Returns the log format for a system's name, file or `MODULE:CLASS`. Raises UsageError if it has none."""
     formats = {known.name: known for known in log_formats()}
     if name in formats:
         return formats[name]

@@ -118,20 +118,23 @@ class StateReport:
         Returns:
             The op's value.  A leader that is not in `sid_of` counts as unknown, and its id is stored under `stranger`.
         """
-        higher = self.deposed_by
-        return {
+        value: dict[str, Any] = {
             "sid": sid,
             "role": self.role,
             "phase": "broadcast" if self.serving else None,
             "leader": None if self.leader is None else sid_of.get(self.leader),
-            **({} if self.leader is None or self.leader in sid_of else {"stranger": self.leader}),
-            "epoch": self.epoch,
-            "established": self.established,
-            **({} if self.group is None else {"group": self.group}),
-            **({} if self.granted is None else {"granted": self.granted.value(sid_of)}),
-            **({} if higher is None else {"deposed_by": {"epoch": higher[0], "sid": sid_of.get(higher[1])}}),
-            **self.extra,
         }
+        if self.leader is not None and self.leader not in sid_of:
+            value["stranger"] = self.leader
+        value["epoch"] = self.epoch
+        value["established"] = self.established
+        if self.group is not None:
+            value["group"] = self.group
+        if self.granted is not None:
+            value["granted"] = self.granted.value(sid_of)
+        if self.deposed_by is not None:
+            value["deposed_by"] = {"epoch": self.deposed_by[0], "sid": sid_of.get(self.deposed_by[1])}
+        return {**value, **self.extra}
 
 
 @synonyms.with_terms

@@ -1,4 +1,4 @@
-"""Finds out from their logs whether servers that we did not install are older than their system supports.
+"""Uses the logs of servers that Onethrone did not install to detect releases that are too old to be supported.
 
     old = find("etcd1", lines, log_format, Etcd.OLDEST_RELEASES)
     old.warnings            # for a run that can go on
@@ -22,7 +22,7 @@ from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import HostTime, ProcessStarted
 
 _MAY_NAME_RELEASE = re.compile(r"version|starting|\) \d+\.\d", re.IGNORECASE)
-"""Parsing a long log takes seconds, and only these lines matter."""
+"""Matches the lines that may contain a version. Only these are parsed, because a long log takes seconds."""
 
 
 class OldServer(NamedTuple):
@@ -34,11 +34,11 @@ class OldServer(NamedTuple):
 
     @property
     def warnings(self) -> list[str]:
-        """What to say at the start of a run that goes on."""
+        """The warnings to print at the start of a run that continues with this server."""
         return oldest_releases.warnings([self.oldest], {self.oldest.product: self.version})
 
     def explain(self, error: UsageError) -> UsageError:
-        """The error, led by its likely cause.  It keeps its own remedy, in case the cause is another."""
+        """Returns the error with the old release added as its likely cause. The original remedy is kept as well."""
         problem = joined(": ", [error.texts["where"], error.texts["message"]])
         message = joined("\n", [self.oldest.describe(self.version), problem])
         remedy = joined("\n  ", [self.oldest.remedy, error.texts["remedy"]])
@@ -46,7 +46,10 @@ class OldServer(NamedTuple):
 
 
 def find(name: str, lines: Iterable[str], log_format: LogFormat, declared: Sequence[OldestRelease]) -> OldServer | None:
-    """The server with this name and this log, if the release that it last started with is too old."""
+    """Returns an `OldServer` if the log shows that the server last started with an unsupported release, or else None.
+
+    The log's version is compared with the first entry of `declared`.
+    """
     if not declared:
         return None
     version = logged_version(lines, log_format)
@@ -54,7 +57,7 @@ def find(name: str, lines: Iterable[str], log_format: LogFormat, declared: Seque
 
 
 def logged_version(lines: Iterable[str], log_format: LogFormat) -> str:
-    """The release that a server's log names last, or "" if it names none."""
+    """Returns the last version that a server's log mentions, or "" if it mentions none."""
     version = ""
     for line in filter(_MAY_NAME_RELEASE.search, lines):
         record = parse_record(line)

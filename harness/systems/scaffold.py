@@ -1,4 +1,4 @@
-"""Writes a TOML system to start from, for `onethrone system init`: the template, or a copy of one in the catalog."""
+"""Writes a starting system file for `onethrone system init`, from a template or from a system in the catalog."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ DEFAULT_NAME, DEFAULT_LEASE_NAME = "my-system", "my-election"
 
 
 def create(path: Path | None, source: str | None = None) -> list[Path]:
-    """Write the file, and the files that it names.  Returns their paths, its own first.
+    """Writes a system file and the scripts that it refers to. Returns their paths, with the system file first.
 
     Args:
         path: Where to write it.  None: in the working directory, named after the source.
         source: The name of a system in the catalog, or None for the template.
 
     Raises:
-        UsageError: One of the files exists or cannot be written.  None is left behind then.
+        UsageError: One of the files exists or cannot be written.  No files are left behind in that case.
     """
     if source is not None and not registry.in_catalog(source):
         known = ", ".join(name for name in registry.names() if registry.in_catalog(name))
@@ -49,19 +49,19 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
 
 
 def create_for_compose(path: Path | None, compose: Path, members: list[str]) -> tuple[Path, str]:
-    """Write a file for a Compose file, with its `members` if they are known.  Returns its path, and its hosts.
+    """Writes a system file for a Compose file, listing its cluster `members` if they are known.
 
-    Raises UsageError.
+    Returns the file's path, and the `--hosts` value to run it with. Raises UsageError.
     """
     path = _checked(path or Path(f"{schema.read(compose).name}{notation.FILE}"))
-    text, count = document.to_fill_in(compose.absolute(), path, members)
+    text, count = document.render_template(compose.absolute(), path, members)
     return _write({path: text})[0], f"lab:{count}"
 
 
 def create_for_lease(path: Path | None, options: CandidateOptions) -> tuple[Path, str]:
-    """Write a file for candidates: the template, or what the options stand for if they have a command.
+    """Writes a system file for a lease-based election: from the options if they have a command, or else the template.
 
-    Returns its path, and the hosts on which to try it.  Raises UsageError.
+    Returns the file's path, and the `--hosts` value to run it with. Raises UsageError.
     """
     path = _checked(path or Path(f"{DEFAULT_LEASE_NAME}{notation.FILE}"))
     store = from_options.checked_store(options, Path.cwd())
@@ -83,6 +83,7 @@ def create_for_lease(path: Path | None, options: CandidateOptions) -> tuple[Path
 
 
 def _checked(path: Path) -> Path:
+    """Returns the path unchanged, or raises UsageError if it is not a valid name for a system file."""
     if path.suffix != notation.FILE or not schema.NAME.fullmatch(path.stem):
         message = f"must consist of at most 31 letters, digits, '_' and '-', followed by {notation.FILE}"
         raise UsageError(f"{path}: the name of a system file {message}")
@@ -90,6 +91,10 @@ def _checked(path: Path) -> Path:
 
 
 def _write(contents: dict[Path, bytes]) -> list[Path]:
+    """Creates the files, and returns their paths.
+
+    If a file exists or cannot be written, this deletes the files that it has created, and raises UsageError.
+    """
     written: list[Path] = []
     for path, content in contents.items():
         try:

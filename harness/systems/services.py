@@ -1,6 +1,6 @@
-"""Services: what runs beside the servers and takes no part in their election, such as a proxy or a set-up job.
+"""Supporting services, such as a proxy or a setup job, which run alongside the servers but are not in the election.
 
-The model.  A system lists its services in `Profile.services`.  The plan's hosts are those of the servers alone, so
+A system lists its services in `Profile.services`.  The plan's hosts are those of the servers alone, so
 three members and two services are `lab:3`.  A run adds a host for each service, named after it (`host_of`).
 
 From a Compose file:
@@ -21,7 +21,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems.containers import Condition, Container, HealthCheck, Service, Volume, exec_command
 from onethrone.harness.systems.images import config
 from onethrone.harness.systems.interface import Command, Profile, Program, ServerSpec, Startup, System
-from onethrone.harness.systems.packages.program_cache import Tree
+from onethrone.harness.systems.packages.program_cache import ProgramTree
 from onethrone.harness.systems.reports import ServerReport
 from onethrone.nemesis.faults import FAULT_TYPES
 
@@ -32,11 +32,12 @@ _RESTART = re.compile(r"no|always|unless-stopped|on-failure(:[0-9]{1,9})?")
 
 
 class _Unparsed:
-    """A service has no state to report."""
+    """The `LogParser` for a service. It ignores every line, because a service has no election state."""
 
     path = LOG
 
     def parse(self, line: str) -> Iterable[ServerReport]:
+        """Ignores the line."""
         return ()
 
 
@@ -63,31 +64,36 @@ def service(argv: Sequence[str], directory: str, startup: Startup, env: Mapping[
 
 
 def host_of(name: str) -> str:
-    """The host of a service or of a Compose file's member.  It has the same name, so every output shows that name."""
+    """Returns the host name for a service or a Compose member, which is its own name unless that is reserved."""
     return f"{name}-1" if name in ("controller", "nemesis") else name  # these two are processes of every history
 
 
 def startup_of(one: Service) -> Startup:
-    """The `ServerSpec.startup` of a Compose service, whether it is a member or not."""
+    """Returns the `ServerSpec.startup` for a Compose service, whether or not it is a cluster member."""
     return Startup(name=one.name, depends_on=one.depends_on, restart=one.restart)
 
 
 def from_compose(one: Service, directory: str) -> ServerSpec:
-    """The entry of `Profile.services` for a Compose service that is no member."""
+    """Returns the entry in `Profile.services` for a Compose service that is not a cluster member."""
     return replace(service((), directory, startup_of(one)), container=one.container, aliases=(one.name, *one.aliases))
 
 
-def health_check(spec: ServerSpec, trees: Mapping[Program, Tree]) -> HealthCheck | None:
-    """A host's health check, with a command for the host.  `trees` are its programs.  Raises UnavailableProgram."""
+def health_check(spec: ServerSpec, trees: Mapping[Program, ProgramTree]) -> HealthCheck | None:
+    """Returns the health check of a server or service, with a command that runs on its host, or None if it has none.
+
+    The check comes from `startup`, the container, or the image, in that order. `trees` are the spec's fetched programs.
+    Raises UnavailableProgram.
+    """
     container = spec.container
     if spec.startup.healthcheck or container is None:
         return spec.startup.healthcheck
     images = (config.read(tree).config for program, tree in trees.items() if program.name == container.name)
-    check = container.healthcheck or next(map(_check_of, images), None)
+    check = container.healthcheck or next(map(_image_health_check, images), None)
     return replace(check, test=exec_command(spec.command.cwd, check.test)) if check and check.test else None
 
 
-def _check_of(image: config.Config) -> HealthCheck:
+def _image_health_check(image: config.ImageConfig) -> HealthCheck:
+    """Converts an image's HEALTHCHECK, filling in Docker's defaults. Its `test` is empty if the image has none."""
     own, usual = image.healthcheck or config.Healthcheck(), HealthCheck(test=())
     kind, *words = own.test or ["NONE"]
     return HealthCheck(
@@ -100,29 +106,36 @@ def _check_of(image: config.Config) -> HealthCheck:
 
 
 def shared_volumes(spec: ServerSpec) -> list[Volume]:
-    """The volumes that it has in common with other hosts.  No fault changes what is in them."""
-    return [volume for volume in (spec.container.volumes if spec.container else ()) if volume.name]
+    """Returns the container's named volumes, which it shares with other hosts. Faults never change their content."""
+    if not spec.container:
+        return []
+    return [volume for volume in spec.container.volumes if volume.name]
 
 
 def containers_by_host(system: System, hosts: Sequence[str], services: Sequence[str] = ()) -> dict[str, Container]:
-    """The containers on those of these hosts that have one.  `services` are the hosts of the system's services."""
+    """Returns the container of each of the hosts that has one. `services` are the hosts of the system's services."""
     whole = WithServices(system, services)
     return {host: container for host in hosts if (container := whole.server(host).container)}
 
 
-def why_no_data_faults(spec: ServerSpec) -> str:
-    """Why faults of the disk and of data might miss a server's data; empty if there is no sign of that."""
-    written = [one for one in (spec.container.volumes if spec.container else ()) if not (one.read_only or one.tmpfs)]
+def why_no_data_faults(spec: ServerSpec) -> str | None:
+    """Returns why disk and data faults might miss the server's data, or None if nothing suggests that they would."""
+    if not spec.container:
+        return None
+    written = [volume for volume in spec.container.volumes if not (volume.read_only or volume.tmpfs)]
     if written and all(volume.name for volume in written):
         return (
             f"the server's data may be in {written[0].target}, which it shares with other services; give the server "
             "its own volume"
         )
-    return ""
+    return None
 
 
 def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> None:
-    """Raise UsageError if these servers, by host, and these services cannot be started in any order."""
+    """Raises UsageError if the servers and services have invalid names, restart policies or `depends_on` entries.
+
+    That includes dependency cycles. `servers` is by host.
+    """
     named = [(spec.startup.name or host, spec.startup) for host, spec in servers.items()]
     named += [(spec.startup.name, spec.startup) for spec in services]
     startups = dict(named)
@@ -149,7 +162,7 @@ def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> 
 
 
 def service_entries(system: System, sids: Mapping[str, int], hosts: Sequence[str]) -> dict[str, dict[str, Any]]:
-    """The entries in a history's `ensemble` for the services on these hosts.  `sids` are those of the servers."""
+    """Returns the entries in the history's `ensemble` for the services on `hosts`. `sids` are the servers' IDs."""
     whole = WithServices(system, hosts)
     specs = {host: whole.server(host) for host in [*sids, *hosts]} if hosts else {}
     return {
@@ -164,7 +177,10 @@ def service_entries(system: System, sids: Mapping[str, int], hosts: Sequence[str
 
 
 def uses(user: ServerSpec, used: ServerSpec) -> bool:
-    """Whether one depends on the other, or names it: a refused connection or a datagram leaves no trace."""
+    """Returns True if `user` depends on `used`, or mentions one of its names in a command or environment variable.
+
+    The configuration is searched because a refused connection or a datagram would leave no trace at run time.
+    """
     texts = [*user.command.argv, *user.command.env.values()]
     if container := user.container:
         texts = [*(container.entrypoint or ()), *(container.command or ()), *container.environment.values()]
@@ -173,7 +189,7 @@ def uses(user: ServerSpec, used: ServerSpec) -> bool:
 
 
 class WithServices:
-    """A system whose `server` also describes what runs on the hosts of its services."""
+    """Wraps a system so that `server` also describes its services, which run on `hosts` in the order of the profile."""
 
     Settings: Any = None
 
@@ -186,7 +202,9 @@ class WithServices:
         }
 
     def profile(self) -> Profile:
+        """Returns the wrapped system's profile."""
         return self._system.profile()
 
     def server(self, host: str) -> ServerSpec:
+        """Returns the spec of the service or server on this host."""
         return self._services.get(host) or self._system.server(host)

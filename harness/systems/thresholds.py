@@ -1,14 +1,14 @@
 """The thresholds among a system's settings, and how `--low-thresholds` lowers them.
 
-The model.  A *threshold* is a whole number at which a system does something rare: it takes a snapshot, trims its log,
+A *threshold* is a whole number at which a system does something rare: it takes a snapshot, trims its log,
 or splits a batch.  A short run never reaches the usual values.  So a system marks each one with the lowest value at
 which it still works, as it marks its `timeouts`.
 
 The rules:
 
 1.  A default of 0 stands for no limit, or for the release's own.  It is lowered like any other.
-2.  A threshold that the user has chosen stays: by its setting, or by an option of the same name in `flags` or `config`.
-3.  So does one whose lowest value contradicts the other settings, or that the release does not have yet.
+2.  A threshold is not lowered if the user has set it, either directly or with an option in `flags` or `config`.
+3.  Nor is it lowered if its lowest value contradicts the other settings, or if the release does not have it yet.
 
 >>> class Raft(SystemSettings, frozen=True):
 ...     snapshot_count: Annotated[int, Threshold(lowest=20)] = 10_000
@@ -32,7 +32,7 @@ from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.timeouts import marks
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=10**9)]
-"""The type of a built-in system's threshold.  0 is the default of the release."""
+"""The type of a built-in system's threshold. 0 stands for the release's own default."""
 
 
 @dataclass(frozen=True)
@@ -49,7 +49,7 @@ class Threshold:
 
 
 def in_release(settings: SystemSettings) -> dict[str, Threshold]:
-    """By name, the thresholds that the release of these settings has.  A version without a number has all."""
+    """Returns the thresholds that exist in the selected release, by name. A non-numeric version has all of them."""
     version = str(getattr(settings, "version", "")).removeprefix("v")
     return {
         name: mark
@@ -59,7 +59,7 @@ def in_release(settings: SystemSettings) -> dict[str, Threshold]:
 
 
 def lowered(settings: SystemSettings) -> dict[str, int]:
-    """By the name of each threshold that can be lowered, its lowest value."""
+    """Returns the lowest value of each threshold that `--low-thresholds` may lower, by the setting's name."""
     defaults, values = type(settings)(), {}
     for name, mark in in_release(settings).items():
         own = getattr(settings, name)
@@ -70,10 +70,11 @@ def lowered(settings: SystemSettings) -> dict[str, int]:
 
 
 def are_known(settings: SystemSettings) -> bool:
-    """Whether the servers have the thresholds of their settings, which `flags` and `config` may override."""
+    """Returns True if the settings give the servers' real thresholds, because `flags` and `config` override none."""
     return not any(_is_extra_option(name, settings) for name in marks(settings, Threshold))
 
 
 def _is_extra_option(name: str, settings: SystemSettings) -> bool:
+    """Returns True if `flags` or `config` mentions this setting's name, ignoring case, dashes and underscores."""
     options = " ".join(map(str, extra_options.recorded(settings).values()))
     return name.replace("_", "").lower() in re.sub("[_-]", "", options).lower()

@@ -1,14 +1,14 @@
 """The timeouts among a system's settings, and how `--speedup` divides them.
 
-The model.  A system marks each setting that is a timeout, and gives the shortest value that it still keeps on a busy
-machine.  A *speedup* divides them all by one factor, so they keep their proportions.  The system never learns of it: it
-is created with other settings, and states the bounds that follow from those.
+A system marks each setting that is a timeout, and gives the shortest value that still works on a busy machine. A
+*speedup* divides all timeouts by the same factor, so they keep their proportions. The system does not know about the
+speedup: it is simply created with other settings, and derives its deadlines from those.
 
 The rules:
 
 1.  The fastest speedup is the one at which the first timeout reaches its shortest value.
 2.  A timeout whose shortest value is a whole number stays a whole number, and is rounded down.
-3.  What waits for TCP, a disk or a process that starts is no timeout in this sense.
+3.  Waits for TCP, for a disk or for a process to start do not count as timeouts, and are not shortened.
 
 >>> class Raft(SystemSettings, frozen=True):
 ...     heartbeat_ms: Annotated[int, Timeout(shortest=10)] = 250
@@ -28,11 +28,11 @@ from typing import Annotated, NamedTuple, Protocol, TypeVar, get_args, get_origi
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import durations, toml
+from onethrone.harness.formats import durations, toml
 from onethrone.harness.systems.interface import System, SystemSettings
 
 SPEEDUP_MAX = 1000
-"""The range of the option ends here, too."""
+"""The greatest speedup, which is also the most that `--speedup` accepts."""
 Settings = TypeVar("Settings", bound=SystemSettings)
 Mark = TypeVar("Mark")
 
@@ -50,26 +50,26 @@ class Timeout:
 
 
 def marks(settings: SystemSettings, kind: type[Mark]) -> dict[str, Mark]:
-    """The marks of this kind, by the name of their setting."""
+    """Returns the `Annotated` markers of the class `kind`, such as `Timeout`, by the name of their setting."""
     hints = toml.hints_of(type(settings), ranges=True)
     notes = {name: get_args(hint) for name, hint in hints.items() if get_origin(hint) is Annotated}
     return {name: note for name in notes for note in notes[name] if isinstance(note, kind)}
 
 
 def shortest_values(settings: SystemSettings) -> dict[str, float]:
-    """By the name of each timeout, its shortest value."""
+    """Returns the shortest allowed value of each timeout, by the setting's name."""
     return {name: mark.shortest for name, mark in marks(settings, Timeout).items()}
 
 
 def fastest(settings: SystemSettings) -> float:
-    """The greatest speedup for these settings, with one decimal.  It is 1 if they have no timeouts."""
+    """Returns the greatest speedup that these settings allow, rounded down to one decimal. It is 1 without timeouts."""
     values = ((getattr(settings, name), shortest) for name, shortest in shortest_values(settings).items())
     ratio = min((own / shortest if shortest < own < 1e12 else 1 for own, shortest in values), default=1)
     return math.floor(round(10 * min(ratio, SPEEDUP_MAX), 6)) / 10
 
 
 def divided(settings: Settings, speedup: float) -> Settings:
-    """The settings with their timeouts divided, by at most `fastest`."""
+    """Returns the settings with their timeouts divided by `speedup`, or by `fastest(settings)` if that is smaller."""
     if not speedup > 1 or (factor := min(speedup, fastest(settings))) == 1:
         return settings
     changes = {}
@@ -90,7 +90,7 @@ class NumericSetting(NamedTuple):
     """Its name and value as the user knows them, such as "tickTime is 2000 (2 s)"."""
     value: float
     system_with: Callable[[float], System]
-    """Creates the same system with another value of this setting.  Raises UsageError."""
+    """Creates the same system with another value for this setting. Raises UsageError."""
 
 
 @runtime_checkable
@@ -98,20 +98,24 @@ class HasOtherSettings(Protocol):
     """A `System` whose timing also follows from settings that are not in the plan, such as those of running servers."""
 
     def other_settings(self) -> Iterable[NumericSetting]:
-        """Lists those settings."""
+        """Returns the numeric settings that affect the system's timing, but do not come from the plan."""
 
 
 def numeric_settings(
     values: Mapping[str, object], system_with: Callable[[str, float], System], names: Mapping[str, str]
 ) -> Iterator[NumericSetting]:
-    """The positive numbers among these settings.  `names` has the user's name for a setting, where ours differs."""
+    """Yields a `NumericSetting` for each positive number in `values`.
+
+    `system_with(key, value)` creates the system with one setting changed. `names` maps our names for settings to the
+    user's, where they differ.
+    """
     for key, value in values.items():
         if isinstance(value, int | float) and not isinstance(value, bool) and value > 0:
             yield NumericSetting(describe(key, value, names), value, partial(system_with, key))
 
 
 def describe(key: str, value: float, names: Mapping[str, str]) -> str:
-    """A setting with its value, under the name that the user knows.  The end of `key` gives its unit.
+    """Describes a setting and its value, under the user's name for it in `names`. The suffix of `key` gives the unit.
 
     >>> describe("election_s", 1800.0, {"election_s": "electionTimeoutMillis"}), describe("init_limit", 900, {})
     ('electionTimeoutMillis is 1800000 (30 min)', 'init_limit is 900')
@@ -125,7 +129,7 @@ def describe(key: str, value: float, names: Mapping[str, str]) -> str:
 
 
 def out_of_range_error(values: Mapping[str, object], names: Mapping[str, str], where: str) -> UsageError:
-    """The error for settings of running servers that are beyond what a run can take."""
+    """Returns the error for running servers whose numeric settings are outside the range that a run can test."""
     numbers = {key: value for key, value in values.items() if isinstance(value, int | float)}
     settings = ", ".join(describe(key, value, names) for key, value in numbers.items())
     return UsageError(

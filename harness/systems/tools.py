@@ -18,7 +18,7 @@ import subprocess
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from onethrone.harness.common import user_dirs
+from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages import conda
 from onethrone.harness.systems.packages.program_cache import Platform, UnavailableProgram
@@ -27,6 +27,8 @@ Name = Literal["docker-compose", "skopeo", "umoci", "crun"]
 
 
 class _Tool(NamedTuple):
+    """What a tool is needed for, and the Debian package that provides it."""
+
     purpose: str
     debian: str
     is_on_conda_forge: bool = True
@@ -39,7 +41,7 @@ _TOOLS: dict[Name, _Tool] = {
     "crun": _Tool("start containers", "crun"),
 }
 _SYSTEM_PATH = "/usr/local/bin:/usr/bin:/bin"
-"""The folders of commands that the hosts of a lab see, too."""
+"""The folders of commands that are also visible to the hosts of a lab."""
 _VERSION_DEADLINE_S = 60
 _in_use = contextlib.ExitStack()
 """Keeps the fetched tools in the cache until this process ends."""
@@ -47,19 +49,19 @@ _fetched: dict[tuple[Name, Path], Path] = {}
 
 
 def command(name: Name) -> list[str]:
-    """The first arguments of a command that runs the tool on the controller.  Raises UsageError."""
+    """Returns the start of a command that runs the tool on the controller, fetching it if needed. Raises UsageError."""
     return _installed(name) or [str(_from_conda_forge(name))]
 
 
 def for_hosts(name: Name) -> Program:
-    """The program that gives hosts the tool: the machine's own if it has one, or else that of conda-forge."""
+    """Returns the `Program` that provides the tool on hosts: the installed one if there is one, or conda-forge's."""
     if shutil.which(name, path=_SYSTEM_PATH):
         return Program(name, debian=_TOOLS[name].debian)
     return Program(name, conda=name)
 
 
 def container_init() -> str:
-    """The path of a static init program for `init: true`, such as Docker's own, or "" if the machine has none."""
+    """Returns the path of a static init program for `init: true`, such as Docker's own, or "" if none is installed."""
     folders = [os.environ.get("PATH", ""), "/usr/libexec/docker", "/usr/lib/docker", "/usr/libexec/podman"]
     for name in ("docker-init", "tini-static", "catatonit"):
         if path := shutil.which(name, path=":".join(folders)):
@@ -68,7 +70,11 @@ def container_init() -> str:
 
 
 def _installed(name: Name) -> list[str]:
-    for spelling in (name, "docker compose") if name == "docker-compose" else (name,):
+    """Returns the command for the tool if a usable version is on PATH, or else an empty list."""
+    spellings: list[str] = [name]
+    if name == "docker-compose":
+        spellings.append("docker compose")
+    for spelling in spellings:
         first, *others = spelling.split()
         if (path := shutil.which(first)) and (name != "docker-compose" or _is_recent_compose([path, *others])):
             return [os.path.abspath(path), *others]
@@ -76,7 +82,11 @@ def _installed(name: Name) -> list[str]:
 
 
 def _is_recent_compose(argv: list[str]) -> bool:
-    """Version 1, which Debian 12 has, cannot print JSON.  Neither can podman-compose, which may have its name."""
+    """Returns True if the command is Docker Compose 2 or later.
+
+    Version 1, which Debian 12 has, cannot print JSON. Neither can podman-compose, which may be installed under its
+    name.
+    """
     try:
         output = subprocess.run(
             [*argv, "version", "--short"],
@@ -91,6 +101,7 @@ def _is_recent_compose(argv: list[str]) -> bool:
 
 
 def _from_conda_forge(name: Name) -> Path:
+    """Fetches the tool from conda-forge unless it is cached, and returns its path. Raises UnavailableProgram."""
     tool, key = _TOOLS[name], (name, user_dirs.programs())
     problem = f"Onethrone needs {name} to {tool.purpose}, but it is not installed"
     remedy = f"To install it, run as root: apt-get install {tool.debian}"

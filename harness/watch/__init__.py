@@ -1,2 +1,5 @@
-"""A run while it goes on: `watcher` reads its history as it grows, `status` sums it up, and `screen` draws it in a
-terminal.  All of this only reads: nothing that a watcher does, or fails to do, affects the run."""
+"""The live view of a run in progress.
+
+`watcher` reads the history as it grows, `status` summarizes it, and `screen` draws it in a terminal. All three only
+read, so they cannot affect the run.
+"""

@@ -1,7 +1,7 @@
 """The live view of a run in a terminal: a few lines at the bottom, below the lines that are logged.
 
     ─────────────────────────────────────────────────────────────────────────
-    00:23  storm: faults overlap · 37 s left                      onethrone · seed 7
+    00:23  fault phase · 37 s left                                onethrone · seed 7
     n1  FOLLOWING  broadcast        epoch 3  n5  f7 pause
     n2  down                                     f8 kill
     n5  LEADING    broadcast        epoch 3
@@ -33,10 +33,10 @@ from pathlib import Path
 from typing import TextIO
 
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.common.roster import UNDECIDED
-from onethrone.harness.common.terminal import printable
-from onethrone.harness.common.timeline import InjectedFault
+from onethrone.harness.terminal.printing import printable
+from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.timeline.membership import UNDECIDED
+from onethrone.harness.timeline.timeline import InjectedFault
 from onethrone.harness.watch.status import RunStatus, ServerStatus
 from onethrone.harness.watch.watcher import HistoryWatcher
 from onethrone.nemesis.schedule import ScheduleError, load
@@ -58,7 +58,7 @@ Part = tuple[str, str]
 
 @contextmanager
 def view(history: Path, schedule: Path, progress: Progress) -> Iterator[None]:
-    """Shows the run of that history for as long as the block lasts, if `progress` prints to a terminal."""
+    """Shows the live view of a run for the duration of the `with` block, if `progress` prints to a terminal."""
     file = progress.terminal
     if file is None:
         yield
@@ -73,7 +73,7 @@ def view(history: Path, schedule: Path, progress: Progress) -> Iterator[None]:
 
 
 class Screen:
-    """The view of one run; `start` it and `stop` it."""
+    """Draws the live view of one run from a background thread, between `start` and `stop`."""
 
     def __init__(self, history: Path, schedule: Path, progress: Progress, file: TextIO) -> None:
         self._watcher = HistoryWatcher(history)
@@ -85,6 +85,7 @@ class Screen:
         self._thread = threading.Thread(target=self._run, name="screen", daemon=True)
 
     def start(self) -> None:
+        """Starts the drawing thread, and diverts logged lines so that they are printed above the view."""
         self._progress.divert(self._pending.append)
         self._thread.start()
 
@@ -97,6 +98,7 @@ class Screen:
             self._progress.print(self._pending.popleft())
 
     def _run(self) -> None:
+        """Reads the history and redraws the view on each change, until stopped. An error only ends the view."""
         try:
             drawn: object = None
             while not self._stop.wait(PERIOD_S):
@@ -113,6 +115,7 @@ class Screen:
                 self._progress.print(line)
 
     def _read(self) -> bool:
+        """Reads new ops from the history, and the schedule's duration once. Returns True if the history has grown."""
         try:
             grown = self._watcher.read(READ_BYTES)
         except OSError:  # not created yet, or not readable: there is nothing to show
@@ -126,16 +129,18 @@ class Screen:
         return grown
 
     def _draw(self) -> None:
+        """Prints the pending log lines, and redraws the view below them."""
         width, height = self._region.size()
         lines = frame(self._watcher, width, height) if self._watcher.status.servers else []
         self._region.draw(self._take_pending(), lines)
 
     def _take_pending(self) -> list[str]:
+        """Removes and returns the log lines that are waiting to be printed."""
         return [self._pending.popleft() for _ in range(len(self._pending))]
 
 
 class Region:
-    """The last lines of a terminal, drawn again and again."""
+    """The area at the bottom of a terminal that is redrawn in place."""
 
     def __init__(self, file: TextIO) -> None:
         self._file = file
@@ -145,7 +150,7 @@ class Region:
         """The widths of the lines on the screen."""
 
     def size(self) -> tuple[int, int]:
-        """Columns and rows."""
+        """Returns the terminal's columns and rows, or 80 by 24 if they are unknown."""
         try:
             columns, rows = os.get_terminal_size(self._file.fileno())
         except OSError:
@@ -155,8 +160,10 @@ class Region:
     def draw(self, above: list[str], lines: list[list[Part]]) -> None:
         """Replaces the last frame with `lines`, and prints the lines `above` permanently before it."""
         columns, rows = self.size()
+        # If the terminal has become narrower, the old lines have wrapped and take several rows each.
         used_rows = sum(max(1, -(-width // columns)) for width in self._widths)
-        erase = "\r" + (f"\x1b[{min(used_rows, rows) - 1}A" if used_rows > 1 else "") + "\x1b[J"
+        cursor_up = f"\x1b[{min(used_rows, rows) - 1}A" if used_rows > 1 else ""
+        erase = "\r" + cursor_up + "\x1b[J"
         clipped = [_clip(line, columns - 1) for line in lines]
         body = "\n".join("".join(self._styled(part) for part in line) for line in clipped)
         self._file.write(erase + "".join(f"{line}\n" for line in above) + body)
@@ -164,6 +171,7 @@ class Region:
         self._widths = [sum(_cells(text) for text, _ in line) for line in clipped]
 
     def _styled(self, part: Part) -> str:
+        """Returns a part's text with its ANSI style, respecting NO_COLOR and terminals that only support ASCII."""
         text, style = part
         if self._ascii:
             text = text.replace("─", "-").replace("·", "-").encode("ascii", "replace").decode()
@@ -173,14 +181,20 @@ class Region:
 
 
 def _cells(text: str) -> int:
-    """How many columns a text takes."""
+    """Returns the text's width in terminal columns, counting wide characters twice and combining ones not at all."""
     if text.isascii():
         return len(text)
-    return sum(2 if unicodedata.east_asian_width(c) in "WF" else not unicodedata.combining(c) for c in text)
+    width = 0
+    for character in text:
+        if unicodedata.east_asian_width(character) in "WF":
+            width += 2
+        elif not unicodedata.combining(character):
+            width += 1
+    return width
 
 
 def _clip(line: list[Part], cells_max: int) -> list[Part]:
-    """As much of a line as fits."""
+    """Returns a line truncated to `cells_max` columns, with its control characters escaped."""
     clipped: list[Part] = []
     free_cells = cells_max
     for text, style in line:
@@ -196,43 +210,47 @@ def _clip(line: list[Part], cells_max: int) -> list[Part]:
 
 
 def frame(watcher: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
-    """The lines of the view for a terminal of that size; none is wider, and there are fewer than `rows`."""
+    """Returns the lines of the live view for a terminal of this size, omitting details that do not fit."""
     status, now = watcher.status, watcher.now
-    head, rest = [_head(status, now, columns)], _findings(watcher, columns)
+    head, rest = [_heading_line(status, now, columns)], _findings_lines(watcher, columns)
     if rows >= 8:
-        rest = [_faults(status, now, columns), *rest]
+        rest = [_faults_line(status, now, columns), *rest]
     if rows >= 12:
         head = [[("─" * (columns - 1), DIM)], *head]
-        rest = [rest[0], _lease(status) if status.timeline.lease else _clients(status), *rest[1:]]
+        rest = [rest[0], _lease_line(status) if status.timeline.lease else _clients_line(status), *rest[1:]]
     free_rows = max(0, rows - 1 - len(head) - len(rest))
     servers = list(status.servers.values())
     visible = servers if len(servers) <= free_rows else servers[: max(0, free_rows - 1)]
-    lines = [_server(status, server, columns) for server in visible]
+    lines = [_server_line(status, server, columns) for server in visible]
     if len(visible) < len(servers):
         lines.append([(f"and {plural(len(servers) - len(visible), 'more server')}", DIM)])
     return [*head, *lines[:free_rows], *rest][: max(1, rows - 1)]
 
 
-def _head(status: RunStatus, now: int, columns: int) -> list[Part]:
+def _heading_line(status: RunStatus, now: int, columns: int) -> list[Part]:
+    """Returns the view's top line: elapsed time, phase and time left, and then the system and seed if they fit."""
     seconds = int(now / 1e9)
     remaining_s = status.remaining_s(now)
     first = f"waiting for the first {status.timeline.election.evidence}"
     phase = "finished" if status.ended else status.phase_text or first
     if len(phase) > columns - 45:
         phase = phase.split(":")[0]
-    heading = f"{seconds // 60:02}:{seconds % 60:02}  {phase}" + (
-        f" · {remaining_s:.0f} s left" if remaining_s is not None else ""
-    )
-    subject = (
-        f"{status.system or status.name}" + (f" · bug {status.bug}" if status.bug else "") + f" · seed {status.seed}"
-    )
-    subject += f" · {status.group}" if status.group else ""
-    gap = columns - 1 - _cells(heading) - _cells(subject)
-    return [(heading, BOLD), (" " * gap + subject if gap >= 2 else "", DIM)]
+    heading = f"{seconds // 60:02}:{seconds % 60:02}  {phase}"
+    if remaining_s is not None:
+        heading += f" · {remaining_s:.0f} s left"
+    run_label = f"{status.system or status.name}"
+    if status.bug:
+        run_label += f" · bug {status.bug}"
+    run_label += f" · seed {status.seed}"
+    if status.group:
+        run_label += f" · {status.group}"
+    gap = columns - 1 - _cells(heading) - _cells(run_label)
+    return [(heading, BOLD), (" " * gap + run_label if gap >= 2 else "", DIM)]
 
 
-def _server(status: RunStatus, server: ServerStatus, columns: int) -> list[Part]:
-    name = max(map(len, status.servers))
+def _server_line(status: RunStatus, server: ServerStatus, columns: int) -> list[Part]:
+    """Returns a server's line in the view: its host, role, phase, epoch, leader and active faults."""
+    name_width = max(map(len, status.servers))
     kind = server.kind
     role, style = server.role, ""
     if kind == "leading":
@@ -243,23 +261,25 @@ def _server(status: RunStatus, server: ServerStatus, columns: int) -> list[Part]
         role, style = "" if server.member == "spare" else "no report yet", DIM
     elif kind in ("looking", "elected"):
         style = YELLOW
-    line: list[Part] = [(f"{server.host:<{name}}  ", "")]
-    if columns >= 80 and (system := max(len(other.system) for other in status.servers.values())):
-        line.append((f"{server.system:<{system}}  ", DIM))
-    if member := max(len(other.member) for other in status.servers.values()):
-        line.append((f"{server.member:<{member}}  ", YELLOW if server.member in UNDECIDED.values() else DIM))
+    line: list[Part] = [(f"{server.host:<{name_width}}  ", "")]
+    if columns >= 80 and (system_width := max(len(other.system) for other in status.servers.values())):
+        line.append((f"{server.system:<{system_width}}  ", DIM))
+    if member_width := max(len(other.member) for other in status.servers.values()):
+        line.append((f"{server.member:<{member_width}}  ", YELLOW if server.member in UNDECIDED.values() else DIM))
     line.append((f"{role:<{16 if status.timeline.lease else 9}}  ", style))
     if columns >= 60 and status.has_phases:
         line.append((f"{server.phase:<15}  ", DIM))
     epoch = "" if server.epoch is None else f"{server.epoch_name} {server.epoch}"
     line.append((f"{epoch:<9}  ", style if kind == "leading" else ""))
     follows = status.name_of(server.leader) if kind in ("following", "observing") else ""
-    line.append((f"{follows:<{name}}  ", ""))
+    line.append((f"{follows:<{name_width}}  ", ""))
     line.append((", ".join(fault.label for fault in status.hits(server.host)), RED))
     return line
 
 
-def _faults(status: RunStatus, now: int, columns: int) -> list[Part]:
+def _faults_line(status: RunStatus, now: int, columns: int) -> list[Part]:
+    """Returns the line that lists the active faults with their targets and, if there is room, their ages."""
+
     def describe(fault: InjectedFault) -> str:
         text = f"{fault.label} {' '.join(fault.targets)}"
         return f"{text} {max(0, now - fault.since) // 10**9} s" if columns >= 60 else text
@@ -268,7 +288,8 @@ def _faults(status: RunStatus, now: int, columns: int) -> list[Part]:
     return [("faults   ", DIM), (" · ".join(map(describe, faults)) or "none active", RED if faults else "")]
 
 
-def _lease(status: RunStatus) -> list[Part]:
+def _lease_line(status: RunStatus) -> list[Part]:
+    """Returns the line that says which candidates are working as leader, in yellow unless there is exactly one."""
     working = status.working
     if len(working) > 1:
         text = f"{join_with_and(working)} are working as leader"
@@ -277,7 +298,8 @@ def _lease(status: RunStatus) -> list[Part]:
     return [("lease    ", DIM), (text, "" if len(working) == 1 else YELLOW)]
 
 
-def _clients(status: RunStatus) -> list[Part]:
+def _clients_line(status: RunStatus) -> list[Part]:
+    """Returns the line that counts each client operation's calls and outcomes."""
     parts = []
     for f, counts in status.clients.items():
         ends = [
@@ -289,7 +311,8 @@ def _clients(status: RunStatus) -> list[Part]:
     return [("clients  ", DIM), (" · ".join(parts) or "none yet", "")]
 
 
-def _findings(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
+def _findings_lines(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
+    """Returns the "so far" line with the counts of violations, epochs and faults, then the first violation, if any."""
     status, checker = watcher.status, watcher.checker
     violations = checker.violations
     leads, all_clear = plural(len(status.epochs), status.words.epoch), "no violations found"

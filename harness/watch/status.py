@@ -1,13 +1,14 @@
-"""The status of a run while it goes on: who leads, who is down, which faults are in force, and what happened last.
+"""The status of a run in progress: who leads, who is down, which faults are active, and what happened last.
 
 `RunStatus` is fed the ops of a history as they arrive.  It adds counts and a log of events to the run's timeline
-(`harness.common.timeline`), and judges nothing.  The rules:
+(`harness.timeline.timeline`), and checks no guarantees.  The rules:
 
 1.  The first op names the servers.  A malformed op changes nothing: a live view does not fail.
-2.  `harness.common.leaders` says who leads.
-3.  Whatever is older than `WINDOW_NS` is forgotten, except for counts: a night takes no more memory than a minute.
+2.  `harness.timeline.leaders` says who leads.
+3.  Everything older than `WINDOW_NS` is forgotten, except for counts, so a long run does not need more memory.
 4.  In a run with many groups, the status is that of the first group that a server reports on.
-5.  In a run with a lease, the leader is the store's.  A candidate that acts is "leading"; its epoch is its token.
+5.  In a run with a lease, `leader` is the leader of the lock service. A candidate that works as leader is "leading",
+    and its epoch is its fencing token.
 
 Example:
 
@@ -27,10 +28,10 @@ from typing import NamedTuple
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.leaders import Leadership, LeadershipEnd, LeadershipStart
-from onethrone.harness.common.lease_leaderships import SILENCE_NS, LeaseLeadership
-from onethrone.harness.common.roster import StatusChange
-from onethrone.harness.common.timeline import (
+from onethrone.harness.timeline.leaders import Leadership, LeadershipEnd, LeadershipStart
+from onethrone.harness.timeline.lease_leaderships import SILENCE_NS, LeaseLeadership
+from onethrone.harness.timeline.membership import StatusChange
+from onethrone.harness.timeline.timeline import (
     CandidateState,
     Event,
     FaultStep,
@@ -39,7 +40,7 @@ from onethrone.harness.common.timeline import (
     Timeline,
     WorkReported,
 )
-from onethrone.harness.common.transitions import Transition
+from onethrone.harness.timeline.transitions import ServerTransition
 
 WINDOW_NS = 90 * 1_000_000_000
 """How far back the status remembers states and faults."""
@@ -86,8 +87,8 @@ class Interval(NamedTuple):
     epoch: int | None
 
 
-def state_kind(state: Transition) -> str:
-    """One of "leading", "elected", "following", "observing", "looking" and "down"; empty while the server starts."""
+def state_kind(state: ServerTransition) -> str:
+    """Classifies a state as "leading", "elected", "following", "observing", "looking" or "down"; "" if starting."""
     if state.role == "LEADING":
         return "leading" if state.established else "elected"
     return "" if state.role == "starting" else state.role.lower()
@@ -97,18 +98,20 @@ _CANDIDATE_KINDS = {"working": "leading", "waiting": "waiting", "paused": "waiti
 
 
 def _token(state: CandidateState) -> int | None:
+    """Returns the fencing token of a candidate's leadership, or None if it has none."""
     return state.leadership.token if state.leadership else None
 
 
 class RunStatus:
-    """Feed it ops, and read its fields.  It is not safe to do both from two threads at once."""
+    """The current status of a run, updated by `feed`. It is not thread-safe."""
 
     def __init__(self) -> None:
         self.timeline = Timeline(window_ns=WINDOW_NS)
         self.name = self.system = self.seed = self.bug = ""
         self.verified = 0
+        """The number of verified faults."""
         self.fault_types: Counter[str] = Counter()
-        """The number of verified faults, and their kinds."""
+        """The number of verified faults of each fault type."""
         self.clients: dict[str, Counter[str]] = {}
         """For each operation, the number of its ops of each type."""
         self.epochs: set[int] = set()
@@ -126,16 +129,18 @@ class RunStatus:
 
     @property
     def group(self) -> str:
+        """The name of the replication group that the status describes, or "" if the run has no groups."""
         return self.timeline.group_name(self.timeline.group) if self.timeline.group else ""
 
     @property
     def phase_text(self) -> str:
-        """The phase, and what it is for; empty before the first."""
+        """A description of the run's current phase, or "" before the first phase."""
         phase = self.timeline.phases[-1].phase if self.timeline.phases else ""
         return self.timeline.election.phases.get(phase, phase)
 
     @property
     def ended(self) -> bool:
+        """Whether the run has ended."""
         return self.timeline.end is not None
 
     @property
@@ -145,14 +150,16 @@ class RunStatus:
 
     @property
     def words(self) -> Vocabulary:
+        """The system's own terms for concepts such as leader and epoch."""
         return self.timeline.words
 
     def role_name(self, role: str) -> str:
-        """A role in the system's own words, short enough for a column."""
+        """Returns the system's own name for a role, short enough for a column."""
         return f"no {self.words.leader}" if role == "LOOKING" and not self.words.zab else self.words.role(role)
 
     @property
     def servers(self) -> dict[str, ServerStatus]:
+        """The current status of each host, by name: candidates first, then servers, then supporting services."""
         servers = {}
         ensemble = self.timeline.run.ensemble if self.timeline.run else {}
         for host, entry in sorted(ensemble.items(), key=lambda item: item[1].role != "candidate"):
@@ -169,18 +176,20 @@ class RunStatus:
                     leader=state.leader,
                 )
                 server = self._as_store(server) if self.timeline.lease else server
-            if self.timeline.has_roster:
-                server = server._replace(member=self.timeline.roster.statuses[host][-1].status)
+            if self.timeline.shows_membership:
+                server = server._replace(member=self.timeline.membership_history.statuses[host][-1].status)
             servers[host] = server
         return servers | {host: self._as_service(host) for host in self.timeline.services}
 
     def _as_service(self, host: str) -> ServerStatus:
+        """Returns the status of a host that runs a coordinator or another supporting service."""
         run, state = self.timeline.run, self.timeline.services[host][-1]
         assert run is not None
         role, name = "coordinator" if host in run.coordinators else "service", run.services[host].name
         return ServerStatus(host, run.sid(host), False, "" if name == host else name, state_kind(state), role)
 
     def _as_candidate(self, server: ServerStatus) -> ServerStatus:
+        """Returns `server` with its current state as a lease candidate, and its fencing token as the epoch."""
         states = self.timeline.candidate_states(server.host, self.now)
         if not states:
             return server
@@ -190,67 +199,65 @@ class RunStatus:
         )
 
     def _as_store(self, server: ServerStatus) -> ServerStatus:
+        """Returns `server` relabeled as a server of the lock service."""
         if len(self.timeline.voters) > 1:
             return server._replace(role=f"store, {server.role.lower()}", phase="")
-        return server._replace(
-            kind=server.kind and ("down" if server.kind == "down" else "following"),
-            role="store",
-            phase="",
-            epoch=None,
-            leader=None,
-        )
+        # A lock service with a single server has no election of its own, so it is never shown as a leader.
+        kind = server.kind if server.kind in ("", "down") else "following"
+        return server._replace(kind=kind, role="store", phase="", epoch=None, leader=None)
 
     @property
     def working(self) -> list[str]:
-        """The candidates that act now."""
+        """The candidates that are working as leader now."""
         return [host for host, server in self.servers.items() if server.role == "working"]
 
     @property
     def overlaps(self) -> int:
-        """The number of leaderships that went on after a newer one had begun.  Only the verdict judges them."""
+        """The number of leaderships that continued after a newer one began. They are not checked until the run ends."""
         return max(self._overlaps, len(self.working) - 1)
 
     @property
     def overlaps_text(self) -> str:
-        """What stands in place of the violations so far, since the promises of a lease are judged only at the end."""
+        """The text shown instead of the violations so far in a lease run, whose guarantees are checked at the end."""
         count = self.overlaps
         return f"{plural(count, 'leader overlap')} seen (checked at the end)" if count else "no leader overlaps seen"
 
     @property
     def has_phases(self) -> bool:
-        """Whether ZooKeeper's phases are worth a column."""
+        """Whether the view should have a column for ZooKeeper's protocol phases."""
         return self.words.zab and self.timeline.lease is None
 
     @property
     def leader(self) -> str | None:
+        """The host that is the current leader, or None if there is none."""
         return self.timeline.leaders.leader(self.timeline.group)
 
     @property
     def faults(self) -> list[InjectedFault]:
-        """The faults of the window, except for those that still wait for their trigger."""
+        """The recent faults (within `WINDOW_NS`), except for those that still wait for their trigger."""
         return [fault for fault in self.timeline.faults.values() if fault.outcome != "armed"]
 
     @property
     def in_force(self) -> list[InjectedFault]:
-        """The faults that may be in force.  After the end of the run, all hosts are healed."""
+        """The faults that may still be active. It is empty once the run has ended, because all faults are undone."""
         return [] if self.ended else [fault for fault in self.faults if fault.until is None]
 
     def hits(self, host: str) -> list[InjectedFault]:
-        """The faults in force that are aimed at this host."""
+        """Returns the active faults that target this host."""
         return [fault for fault in self.in_force if host in fault.targets]
 
     def remaining_s(self, now: int) -> float | None:
-        """Seconds from `now`, in nanoseconds of the run, to the end of the schedule; None if that is not known."""
+        """Returns the seconds from `now` (run time in ns) to the end of the schedule, or None if unknown or ended."""
         if not self.duration_s or not self.timeline.phases or self.ended:
             return None
         return max(0.0, self.duration_s - (now - self.timeline.phases[0].time) / 1e9)
 
     def name_of(self, sid: int | None) -> str:
-        """The host of this sid, or `server SID` if there is none."""
+        """Returns the host with this server id, "server SID" if there is none, or "" if `sid` is None."""
         return "" if sid is None or self.timeline.run is None else self.timeline.run.host(sid)
 
     def intervals(self, host: str, since: int, until: int) -> Iterator[Interval]:
-        """The states of a server within this part of the run."""
+        """Yields the periods between `since` and `until` (run time in ns) in which a host kept one state and epoch."""
         states = [(state.time, state_kind(state), state.epoch) for state in self.timeline.lanes[host]]
         if host in self.timeline.candidates:
             doings = self.timeline.candidate_states(host, self.now)
@@ -261,6 +268,7 @@ class RunStatus:
                 yield Interval(max(time, since), min(end, until), kind, epoch)
 
     def feed(self, op: Op) -> None:
+        """Updates the status, the counts and the event log with the next op of the history."""
         if isinstance(op.process, int):
             self.clients.setdefault(op.f, Counter())[op.type] += 1
         had_run = self.timeline.run is not None
@@ -275,15 +283,16 @@ class RunStatus:
             self._log(op, "run", f"the run ended early: {self.end_reason}" if self.end_reason else "the run ended")
 
     def _record(self, op: Op, event: Event) -> None:
+        """Updates the counts and the event log for one timeline event that `op` caused."""
         match event:
             case PhaseStart():
                 self._log(op, "phase", self.phase_text)
-            case Transition(host=host, role="down"):
+            case ServerTransition(host=host, role="down"):
                 self._log(op, "server", f"{host} is down")
             case WorkReported(host):
                 self.timeline.lease_leaderships.forget(self.now - WINDOW_NS)
                 self._record_work(op, self.timeline.lease_leaderships.of(host)[-1])
-            case Transition(established=True, epoch=int(epoch), group=self.timeline.group):
+            case ServerTransition(established=True, epoch=int(epoch), group=self.timeline.group):
                 self.epochs.add(epoch)
             case LeadershipStart(leadership) if self.timeline.lease or leadership.group == self.timeline.group:
                 self._record_leader(op, leadership)
@@ -300,16 +309,20 @@ class RunStatus:
                 self._record_fault(op, event)
 
     def _record_leader(self, op: Op, leadership: Leadership) -> None:
-        epoch = "" if leadership.epoch is None else f" {self.words.epoch} {leadership.epoch}"
+        """Logs that a host became the leader of the cluster, or of the lock service in a lease run."""
+        in_epoch = "" if leadership.epoch is None else f" in {self.words.epoch} {leadership.epoch}"
         if not self.timeline.lease:
-            self._log(op, "leader", f"{leadership.host} becomes leader{epoch and ' in' + epoch}")
+            self._log(op, "leader", f"{leadership.host} becomes leader{in_epoch}")
         elif len(self.timeline.voters) > 1:
-            self._log(op, "server", f"{leadership.host} becomes leader of the lock service{epoch and ' in' + epoch}")
+            self._log(op, "server", f"{leadership.host} becomes leader of the lock service{in_epoch}")
         else:
             self._log(op, "server", f"{leadership.host} is running the lock service")
 
     def _record_work(self, op: Op, leadership: LeaseLeadership) -> None:
-        """Acts are folded, so an overlap shows only with the old holder's next op."""
+        """Logs that a candidate started to work as leader, or counts an overlap if it kept working after a failover.
+
+        Work reports are merged into spans, so an overlap only becomes visible with the old leader's next op.
+        """
         if leadership.spans[0].op == op.index:
             token = "" if leadership.token is None else f" with token {leadership.token}"
             self._log(op, "leader", f"{leadership.host} starts working as leader{token}")
@@ -322,6 +335,10 @@ class RunStatus:
             self._log(op, "leader", f"{leadership.host} was still working as leader after {rival.host} took over")
 
     def _record_fault(self, op: Op, event: FaultStep) -> None:
+        """Logs a fault's start, end or failure, and updates the counts of verified faults.
+
+        A fault that turns out to have had no effect is subtracted again when it ends.
+        """
         fault, error = event.fault, op.error or "no reason given"
         if (event.step, event.type, fault.outcome) == ("start", "ok", "verified") and not fault.is_load:
             self.verified += 1
@@ -341,4 +358,5 @@ class RunStatus:
             self._log(op, "fault", f"{fault.label} {text}")
 
     def _log(self, op: Op, kind: str, text: str) -> None:
+        """Appends an entry to the event log at the op's time, truncating long text."""
         self.events.append(LogEntry(op.time, kind, text[:TEXT_MAX]))

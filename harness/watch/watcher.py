@@ -6,10 +6,10 @@ The rules:
 2.  A file that has become shorter is another file, and is read from its beginning.
 3.  A line that is not an op is counted and skipped.  `onethrone check` reports it as an error.
 
-The promises are judged as in `onethrone check`, up to `ORDER_NS` before the last op: later reports may be on their way.
-The result is a list of violations and never "valid", because the final reads and the recovery phases come last.  A late
-report can refute a violation that rests on missing reports (nobody led, nobody stepped down).  Such a violation is
-*suspected* until the run is judged.
+The guarantees are checked as in `onethrone check`, but only up to `ORDER_NS` before the last op, because later reports
+may still be on their way. The result is a list of violations and never PASSED, because the final reads and the recovery
+phases come last. A late report can refute a violation that rests on missing reports (nobody led, nobody stepped down).
+Such a violation is only *suspected* until the final check.
 """
 
 from __future__ import annotations
@@ -22,64 +22,67 @@ from pathlib import Path
 from typing import BinaryIO
 
 from onethrone.checker import catalog
-from onethrone.checker.facts.loading import tabulate
-from onethrone.checker.facts.record import Record
+from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.history import JSON_ERRORS, LINE_BYTES_MAX, Op, decode
 from onethrone.checker.impact import worst_first
+from onethrone.checker.loading import tabulate
+from onethrone.checker.parsing import parse_value
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import check_guarantees
 from onethrone.harness.watch.status import RunStatus
 
 ORDER_NS = 2 * 1_000_000_000
 OPS_PER_S = 5000
-"""A history is judged again at most once a second for each this many ops in it."""
+"""Limits the cost of live checking: the pause between two checks is one second per this many ops in the history."""
 
 
 class LiveChecker:
-    """The violations that are found while a run goes on."""
+    """Checks the guarantees of a run in progress, and keeps the violations found so far."""
 
     def __init__(self) -> None:
         self.error = ""
         """Why the checker has stopped; empty while it runs."""
-        self._record: Record | None = None
-        self._found: list[Violation] = []
+        self._record: HistoryRecord | None = None
+        self._found: list[ViolationRecord] = []
         self._checked_ops = 0
         self._due = 0.0
-        """When the history may be judged again, by `time.monotonic`."""
+        """When the history may be checked again, by `time.monotonic`."""
 
     def feed(self, ops: list[Op]) -> None:
-        """Takes the next ops."""
+        """Adds the next ops of the history. An invalid op stops the checker and sets `error`."""
         if ops and not self.error:
-            with self._catching():
+            with self._catching_invalid_ops():
                 if self._record is None:
-                    self._record, ops = Record(ops[0]), ops[1:]
+                    self._record, ops = HistoryRecord(ops[0], parse_value), ops[1:]
                 self._record.extend(ops)
 
     @property
-    def violations(self) -> list[Violation]:
+    def violations(self) -> list[ViolationRecord]:
         """The violations that no later report can refute, in the order of time."""
         return [violation for violation in self._find_violations() if not _is_refutable(violation)]
 
     @property
-    def suspected(self) -> list[Violation]:
+    def suspected(self) -> list[ViolationRecord]:
         """The violations that rest on missing reports, in the order of time."""
         return [violation for violation in self._find_violations() if _is_refutable(violation)]
 
-    def _find_violations(self) -> list[Violation]:
+    def _find_violations(self) -> list[ViolationRecord]:
+        """Returns all violations found so far, by time. Checks again first if there are new ops and a check is due."""
         record = self._record
         if record is not None and len(record) > self._checked_ops and (record.end or time.monotonic() >= self._due):
             self._checked_ops, self._due = len(record), time.monotonic() + len(record) // OPS_PER_S
             record.known_until = record.last.time - ORDER_NS
-            with self._catching():
+            with self._catching_invalid_ops():
                 guarantees = catalog.guarantees_of(record.run.election).values()
                 results, _ = check_guarantees(tabulate(record, record.run), guarantees)
                 self._found = sorted(worst_first(results.values()), key=lambda violation: violation.time)
         return self._found
 
     @contextlib.contextmanager
-    def _catching(self) -> Iterator[None]:
+    def _catching_invalid_ops(self) -> Iterator[None]:
+        """Catches an invalid op in the `with` block, and stores its message in `error` instead of raising."""
         try:
             yield
         except InvalidValue as problem:
@@ -100,7 +103,8 @@ class LiveChecker:
         return text
 
 
-def _is_refutable(violation: Violation) -> bool:
+def _is_refutable(violation: ViolationRecord) -> bool:
+    """Returns True if a violation rests on missing reports, so that a late report could still disprove it."""
     return violation.since is not None or violation.guarantee in ("evidence", "no-crash")
 
 
@@ -108,12 +112,13 @@ class HistoryWatcher:
     """Watches one history.  Call `read` whenever it may have grown."""
 
     def __init__(self, history: Path, opener: Callable[[], BinaryIO] | None = None) -> None:
-        """`opener` opens the file in place of `history.open`.  `read` calls it each time."""
+        """Creates a watcher. If `opener` is given, each `read` calls it instead of opening `history` directly."""
         self.history = history
         self._opener = opener or (lambda: history.open("rb"))
         self._reset()
 
     def _reset(self) -> None:
+        """Discards everything that was read, so that the history is read again from its start."""
         self.status = RunStatus()
         self.checker = LiveChecker()
         self.unreadable = 0
@@ -127,7 +132,7 @@ class HistoryWatcher:
         self._file: tuple[int, int] | None = None
 
     def read(self, bytes_max: int = 1 << 20) -> bool:
-        """Read what was added, up to the given number of bytes.  Returns whether there was anything.
+        """Reads up to `bytes_max` new bytes of the history, and updates the status. Returns True if there were any.
 
         Raises OSError when the file cannot be read, FileNotFoundError when it is not there (yet).
         """
@@ -150,6 +155,7 @@ class HistoryWatcher:
         return bool(added)
 
     def _feed(self, lines: list[bytes]) -> None:
+        """Decodes history lines, and passes the ops to the status and the checker. Counts and skips invalid lines."""
         ops = []
         for line in lines:
             try:

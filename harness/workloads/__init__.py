@@ -1,1 +1,1 @@
-"""What clients do while a run goes on."""
+"""The clients that read and write during a run, and record their operations in the history."""

@@ -1,13 +1,13 @@
-"""The contended operations: all clients append to the same list, and read it.  `linearizable` judges them.
+"""List operations under contention: all clients append to the same list and read it. `linearizable` checks them.
 
-The model.  A *key* names a list of unique values.  A list shows the order in which its server applied the appends, so
-the checker needs no search.  A system without an append of its own reads the list, and writes it by compare-and-set.
+A *key* names a list of unique values. A list shows the order in which the server applied the appends, so the checker
+needs no search. For a system without an append operation, we read the list and write it back by compare-and-set.
 
 The rules:
 
-1.  All appends go to the current key.  The next key follows after `ACKNOWLEDGED_MAX` acknowledged appends, so a key
-    outlasts an outage, and the old leader and the new one write to the same list.
-2.  A key also ends after `LENGTH_MAX` appends that may have happened.  So no list grows without bound.
+1.  All appends go to the current key. We move to the next key only after `ACKNOWLEDGED_MAX` acknowledged appends. So a
+    key outlasts an outage, and the old and the new leader write to the same list.
+2.  We also move on after `LENGTH_MAX` appends that may have happened, so that no list grows without limit.
 3.  Some reads go to an earlier key, which a server may since have rebuilt from its log or from a snapshot.
 """
 
@@ -26,14 +26,14 @@ READS, EARLIER_READS = 0.4, 0.1
 """The shares of all operations that are reads, and that are reads of an earlier key."""
 EARLIER_KEYS = 3
 FIRST_VALUE = 101
-"""Above `LENGTH_MAX`.  Many clients print the length of a list after an append, which must not pass for the list."""
+"""The first value appended. It exceeds `LENGTH_MAX`, so a client that prints a list's length cannot fake a value."""
 DIGITS_MAX, GARBLED = 18, -1
-"""`GARBLED` stands in a list for a word that is no value.  No client appends it, so the checker reports it."""
+"""`GARBLED` replaces a list item that is not a valid number. No client appends it, so the checker reports it."""
 CONFLICT = "another client changed the list first"
 
 
 class Appends:
-    """Chooses and performs the contended operations of one run, for any number of threads."""
+    """Chooses and performs the list appends and list reads of one run. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -44,16 +44,20 @@ class Appends:
         """Number of appends to the current key that have not failed."""
 
     def generate(self, rng: random.Random) -> tuple[str, list[Any]]:
-        """Returns the `f` and the value of the next `invoke`."""
-        generate = rng.random()
-        if generate < READS:
-            return self.next_read(rng.randint(1, EARLIER_KEYS) if generate < EARLIER_READS else 0)
+        """Randomly picks a list read or an append, and returns its operation name (`f`) and value."""
+        roll = rng.random()
+        if roll < EARLIER_READS:
+            return self.next_read(rng.randint(1, EARLIER_KEYS))
+        if roll < READS:
+            return self.next_read()
         return self.next_append()
 
     def next_read(self, keys_back: int = 0) -> tuple[str, list[Any]]:
+        """Returns the operation name and value for reading the current list, or the list `keys_back` keys earlier."""
         return "read-list", [max(1, self._key - keys_back), 0, None]
 
     def next_append(self) -> tuple[str, list[Any]]:
+        """Returns the operation name and value for appending a new value. Moves to the next key if the list is full."""
         with self._lock:
             if self._acknowledged >= ACKNOWLEDGED_MAX or self._length >= LENGTH_MAX:
                 self._key, self._acknowledged, self._length = self._key + 1, 0, 0
@@ -62,27 +66,35 @@ class Appends:
             return "append", [self._key, self._last_value, None]
 
     def invoke(self, client: ListClient, invoked: list[Any]) -> list[Any]:
-        """Performs what `generate` chose, and returns the value of its `ok`.  Raises `ClientError`."""
+        """Performs the operation `[key, value, None]`, where the value 0 means a read. Returns `[key, value, list]`.
+
+        Raises `ClientError`.
+        """
         key, value, _ = invoked
         try:
             values = list(client.append(key, value))
         except OperationFailed:
             with self._lock:
-                self._length -= bool(value) and key == self._key
+                if value and key == self._key:
+                    self._length -= 1
             raise
         with self._lock:
-            self._acknowledged += bool(value) and key == self._key
+            if value and key == self._key:
+                self._acknowledged += 1
         return [key, value, values]
 
 
 def append_by_cas(
     value: int, deadline_s: float, read: Callable[[], tuple[bytes, int]], swap: Callable[[bytes, int, float], bool]
 ) -> list[int]:
-    """Implements `ListClient.append` on a register with versions, which holds the list as "3 5 7".
+    """Appends `value` to a list by read and compare-and-set, and returns the new list. The value 0 only reads.
+
+    This implements `ListClient.append` on a versioned register that holds the list as text, such as "3 5 7".
 
     Args:
-        read: Returns the register's data and version.  They may be stale.
-        swap: Writes data if the register still has this version, within these seconds.  Returns whether it did.
+        read: Returns the register's data and version. They may be stale.
+        swap: Takes data, a version and a timeout in seconds. Writes the data if the register still has that version,
+            and returns whether it did.
     """
     deadline = time.monotonic() + deadline_s
     try:

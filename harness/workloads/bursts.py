@@ -1,12 +1,12 @@
-"""A burst: many extra workers that write at one server (the kind `load`).
+"""A burst: many extra workers that write to one server (the fault type `load`).
 
 The rules:
 
-1.  All workers send their first write at once.  So a leader that is cut off gets one uncommitted entry from each.
-    Their sessions are opened beforehand: that takes time, and some servers need a quorum for it.
-2.  After that they take turns, at a rate that the client can afford.
-3.  A write has the usual deadline, even if the burst ends first.  So it is evidence like any other.
-4.  A worker whose write failed rests until its server has acknowledged another one.  So a burst that overwhelms a
+1.  All workers send their first write at once, so an isolated leader gets one uncommitted entry from each worker. Their
+    sessions are opened beforehand, because that takes time and some servers need a quorum for it.
+2.  After that, the workers take turns, at a rate that the client can handle.
+3.  A write has the usual timeout, even if the burst ends first. So it counts as evidence like any other write.
+4.  A worker whose write failed pauses until its server has acknowledged another write. So a burst that overwhelms a
     server leaves it alone until it has recovered.
 """
 
@@ -19,21 +19,24 @@ from functools import partial
 
 from onethrone.checker.history import OpType
 from onethrone.harness.workloads.operations import Caller
-from onethrone.harness.workloads.workers import RECONNECT_PAUSE_S, Steps, Turns, Worker, Workload
+from onethrone.harness.workloads.workers import RECONNECT_PAUSE_S, ClientWorker, Steps, Turns, Workload
 
 HURRY = 4
-"""A burst with a number of writes to reach may be this many times as fast."""
+"""The factor by which a burst with a fixed number of writes may exceed the normal burst rate."""
 REST_S_MIN = 0.001
 
 
 class Burst:
-    """It may `prepare` any number of times, and then lasts from `start` to `stop`.  Any thread may call these."""
+    """Extra write load on one server, from `start` until `stop`. Call `prepare` beforehand as often as you like.
+
+    Any thread may call these methods.
+    """
 
     def __init__(self, workload: Workload, host: str) -> None:
         self._workload = workload
         self._host = host
-        self._workers: dict[Worker, threading.Lock] = {}
-        """Each with a lock that is held while `prepare` uses its session."""
+        self._workers: dict[ClientWorker, threading.Lock] = {}
+        """Maps each worker to a lock that is held while `prepare` uses its session."""
         self._started = threading.Event()
         self._writes_left = self._speed = 0.0
         self._turns = Turns()
@@ -41,7 +44,10 @@ class Burst:
         self.sessions = self.sent = self.acknowledged = 0
 
     def prepare(self, sessions: int) -> None:
-        """Open the sessions that are missing or lost, until one fails.  It rests half the time, to spare the CPU."""
+        """Opens or reopens sessions for `sessions` workers in advance, until one fails or the burst starts.
+
+        It sleeps for as long as each session took to open, to save CPU time.
+        """
         for worker, lock in self._grow(sessions):
             began = time.monotonic()
             with lock:
@@ -51,26 +57,38 @@ class Burst:
                 worker.sleep(took_s)
 
     def start(self, sessions: int, writes: int = 0, share: float = 1.0) -> None:
-        """It ends by itself after `writes` tries.  `share` is its part of the rate, if other servers get bursts too."""
+        """Starts writing with `sessions` workers. If `writes` is not 0, the burst ends after that many attempts.
+
+        `share` is this burst's fraction of the total rate, if other servers get bursts too.
+        """
         self._grow(sessions)
-        self.sessions, self._writes_left, self._speed = sessions, writes or math.inf, share * (HURRY if writes else 1)
+        self.sessions = sessions
+        self._writes_left = writes or math.inf
+        self._speed = share * HURRY if writes else share
         self._started.set()
 
     def stop(self) -> None:
+        """Ends the burst. Writes in progress still complete."""
         with self._lock:
             self._writes_left = 0
         self._started.set()
 
-    def _grow(self, sessions: int) -> list[tuple[Worker, threading.Lock]]:
+    def _grow(self, sessions: int) -> list[tuple[ClientWorker, threading.Lock]]:
+        """Spawns workers until there are at least `sessions`, and returns all workers with their locks."""
         with self._lock:
             for number in range(len(self._workers), sessions):
                 lock = threading.Lock()
                 generator = partial(self._generate, number, lock)
                 worker = self._workload.spawn(f"burst-{self._host}-{number}", self._host, generator)
-                self._workers[worker], worker.in_burst = lock, True
+                self._workers[worker] = lock
+                worker.in_burst = True
             return list(self._workers.items())
 
-    def _generate(self, number: int, preparing: threading.Lock, worker: Worker) -> Steps:
+    def _generate(self, number: int, preparing: threading.Lock, worker: ClientWorker) -> Steps:
+        """Yields the writes of worker `number` from the start of the burst to its end, and backs off after failures.
+
+        `preparing` is the lock that `prepare` holds while it uses this worker's session.
+        """
         acknowledged = self._workload.operations.acknowledged
         self._started.wait()
         with preparing:
@@ -78,9 +96,11 @@ class Burst:
                 return
         self._workload.prepare(worker)
         while self._writes_left and not worker.stopping.is_set():
-            if (is_open := worker.open()) and self._take_write():
+            is_open = worker.open()
+            if is_open and self._take_write():
                 yield self._write
             if not is_open or worker.outcome != "ok":
+                # Back off until the server has acknowledged another client's write.
                 before = acknowledged[worker.host]
                 while self._writes_left and worker.sleep(RECONNECT_PAUSE_S) and acknowledged[worker.host] == before:
                     pass
@@ -88,14 +108,18 @@ class Burst:
                 worker.sleep(self._turns.take(1 / (self._speed * self._workload.burst_limits().rate_per_s)))
 
     def _take_write(self) -> bool:
+        """Reserves one of the burst's remaining writes, and counts it as sent. Returns False if none is left."""
         with self._lock:
-            is_left = self._writes_left > 0
-            self._writes_left -= is_left
-            self.sent += is_left
-        return is_left
+            if self._writes_left <= 0:
+                return False
+            self._writes_left -= 1
+            self.sent += 1
+        return True
 
     def _write(self, caller: Caller) -> OpType:
+        """Performs one write, counts it if it is acknowledged, and returns its outcome."""
         outcome = self._workload.write(caller)
         with self._lock:
-            self.acknowledged += outcome == "ok"
+            if outcome == "ok":
+                self.acknowledged += 1
         return outcome

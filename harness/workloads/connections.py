@@ -1,4 +1,4 @@
-"""What the sessions of all protocols share: a connection, and how it is closed."""
+"""The connection handling that the client sessions of all protocols share."""
 
 from __future__ import annotations
 
@@ -16,17 +16,20 @@ class ClientSession:
         self._connection = connection
         self._deadline_s = deadline_s
         self._closed_because = ""
-        """Empty while the session is usable."""
+        """Why the session was closed; empty while it is usable."""
 
     @property
     def usable(self) -> bool:
+        """False once the session was closed, or a call ended with an unknown outcome."""
         return not self._closed_because
 
     def close(self) -> None:
+        """Marks the session as closed, and disconnects."""
         self._closed_because = self._closed_because or "closed"
         disconnect(self._connection)
 
     def abort(self) -> None:
+        """Disconnects, which interrupts the call in progress. Any thread may call this."""
         disconnect(self._connection)
 
     def _check_usable(self) -> None:
@@ -40,7 +43,10 @@ class ClientSession:
         return OutcomeUnknown(reason, code)
 
     def _exchange_line(self, request: bytes, deadline_s: float, bytes_max: int) -> bytes:
-        """Send a line and receive one, from a server that only speaks when asked.  Raises OSError or EOFError."""
+        """Sends a request line, and returns the response line of at most `bytes_max`. Raises OSError or EOFError.
+
+        The server must send nothing except responses.
+        """
         deadline = time.monotonic() + deadline_s
         self._connection.settimeout(max(0.01, deadline_s))
         self._connection.sendall(request + b"\n")
@@ -55,7 +61,7 @@ class ClientSession:
 
 
 def remaining_s(deadline: float) -> float:
-    """Seconds until a deadline on the monotonic clock.  Raises TimeoutError if it has passed."""
+    """Returns the seconds until a `time.monotonic` deadline. Raises TimeoutError if it has passed."""
     seconds = deadline - time.monotonic()
     if seconds <= 0:
         raise TimeoutError
@@ -64,7 +70,7 @@ def remaining_s(deadline: float) -> float:
 
 def disconnect(connection: SocketLike) -> None:
     """Close a connection, and wake any thread that is blocked on it."""
-    # For an SSH channel, `close` does both.  An EOF could follow another thread's CLOSE (`ssh.remote`, rule 6).
+    # For an SSH channel, `close` does both. An EOF after another thread's CLOSE would break the SSH connection.
     if isinstance(connection, socket.socket):
         with contextlib.suppress(OSError):  # it may be closed already
             connection.shutdown(socket.SHUT_RDWR)
@@ -73,12 +79,12 @@ def disconnect(connection: SocketLike) -> None:
 
 
 def has_hung_up(connection: SocketLike | None) -> bool:
-    """Whether the other end has closed it.  Only an SSH channel knows that without being read."""
+    """Returns True if the connection is an SSH channel that has been closed. A plain socket always gives False."""
     return bool(getattr(connection, "eof_received", False) or getattr(connection, "closed", False))
 
 
 def describe_error(error: BaseException) -> str:
-    """Why a connection failed."""
+    """Returns a short description of a connection error, for the history."""
     if isinstance(error, TimeoutError):
         return "no answer in time"
     return str(error) or type(error).__name__

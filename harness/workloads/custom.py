@@ -1,16 +1,16 @@
 """Custom operations and workloads (docs/custom-checks.md).
 
-The model.  Each worker (`harness.workloads.workers`) has one instance of your `Client` at a time:
+Each worker (`harness.workloads.workers`) has one instance of your `Client` at a time:
 
     open(endpoint)    generate() invoke(op)    generate() invoke(op)    ...    close()
 
 The rules:
 
 1.  An operation is `ok` if it returns, `fail` if it raises `OperationFailed`, and otherwise `info`.
-2.  After an `info` the operation may still be in progress.  So its process and its client are never used again.
-3.  Each client has a thread of its own, and every call has a deadline.  A call that misses it is abandoned with its
+2.  After an `info` the operation may still be in progress. So its process and its client are never used again.
+3.  Each client has a thread of its own, and every call has a deadline. A call that misses it is abandoned with its
     thread, so a client that hangs never hangs the run.
-4.  A mistake in your class, or final operations that succeed on no server, make the run unknown (`errors`).
+4.  A mistake in your class, or final operations that succeed on no server, make the run inconclusive (`errors`).
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.interface import ClientError, ClientNotStarted, OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.operations import (
     Caller,
-    Operations,
+    ClientOperations,
     Record,
     blames_server,
     describe_outcomes,
@@ -47,9 +47,9 @@ from onethrone.harness.workloads.operations import (
 from onethrone.harness.workloads.workers import (
     GENTLE_RATE_PER_S,
     RECONNECT_PAUSE_S,
+    ClientWorker,
     Steps,
     UnusableClients,
-    Worker,
     Workload,
     WorkloadOptions,
     join,
@@ -64,7 +64,7 @@ OPEN_S = 10.0
 FIRST_OPEN_S = 15.0
 """Seconds that a run waits for a first client to open."""
 HUNG_MAX = 20
-"""Maximum number of abandoned threads of one worker.  It then waits until one of them ends."""
+"""Maximum number of hanging threads per worker. At this limit, the worker opens no new client until one ends."""
 FINAL_TRIES = 3
 
 T = TypeVar("T")
@@ -96,7 +96,7 @@ class Client:
     random: random.Random
     """A random number generator, seeded from the run's seed."""
     unique: Callable[[], int]
-    """Returns 1, 2, 3, and so on.  No two calls in a run return the same number."""
+    """Returns 1, 2, 3, and so on. No two calls in a run return the same number."""
 
     def open(self, endpoint: Endpoint) -> None:
         """Connect to the server. If this raises an exception, Onethrone retries with a new instance.
@@ -138,7 +138,7 @@ class Client:
 
 
 def plain(value: Any, levels: int = LEVELS_MAX) -> Any:
-    """Returns a copy that JSON can hold.
+    """Returns a copy of `value` that JSON can hold. Anything nested deeper than `levels` becomes "...".
 
     >>> plain({1: (b"v", {2}), "at": range(3)})
     {'1': ['v', [2]], 'at': 'range(0, 3)'}
@@ -161,8 +161,11 @@ def plain(value: Any, levels: int = LEVELS_MAX) -> Any:
     return plain(converted, levels - 1)
 
 
-def _checked(f: str, value: Any) -> Any:
-    """Returns the value as it is recorded.  Raises UsageError."""
+def _recordable_value(f: str, value: Any) -> Any:
+    """Validates an operation's name `f` and the size of its value, and returns the value in JSON-compatible form.
+
+    Raises UsageError.
+    """
     if not (isinstance(f, str) and 0 < len(f) <= NAME_MAX and f.isprintable()):
         raise UsageError(f"an operation's name must be a short string, such as 'put', not {f!r}")
     value = plain(value)
@@ -174,25 +177,25 @@ def _checked(f: str, value: Any) -> Any:
     return value
 
 
-class CustomOperations(Operations):
-    """Records your operations.  A run needs exactly one instance, which any thread may use."""
+class CustomOperations(ClientOperations):
+    """Records custom operations in the history. A run needs exactly one instance. Thread-safe."""
 
     def __init__(self, record: Record) -> None:
         super().__init__(record, FIRST_PROCESS)
 
     @contextlib.contextmanager
     def operation(self, f: str, value: Any = None, server: str | None = None) -> Iterator[Operation]:
-        """Records the `invoke`, and the completion when the block ends.  Every exception propagates.
+        """Records an operation's `invoke` on entry, and its `ok`, `fail` or `info` on exit. Exceptions propagate.
 
         Raises:
             UsageError: The name or the value cannot be recorded.
         """
-        invoked = _checked(f, value)
+        invoked = _recordable_value(f, value)
         invocation = self.invoke(PREFIX + f, invoked, server)
         operation = Operation(f, value)
         try:
             yield operation
-            result = _checked(f, operation.value)
+            result = _recordable_value(f, operation.value)
         except BaseException as error:
             text = plain(str(error))[:1000] if isinstance(error, ClientError) else describe_error(error)
             self.complete(invocation, outcome_of(error), invoked, text)
@@ -201,7 +204,7 @@ class CustomOperations(Operations):
 
 
 class _Session:
-    """One instance of the client, and its thread."""
+    """One instance of the user's `Client`, and the thread in which all its methods run."""
 
     def __init__(self, name: str) -> None:
         self.client: Any = None
@@ -211,7 +214,10 @@ class _Session:
         self.thread.start()
 
     def call(self, function: Callable[[], T], deadline_s: float) -> T:
-        """Runs the function in the thread.  Raises OutcomeUnknown, whose cause is the client's own exception."""
+        """Runs `function` in the client's thread, and returns its result.
+
+        Raises OutcomeUnknown on a timeout, or if the function raises; its exception is then the `__cause__`.
+        """
         future: Future[T] = Future()
         self._calls.put((function, future))
         try:
@@ -223,19 +229,27 @@ class _Session:
         return future.result()
 
     def choose(self, function: Callable[[], T]) -> T:
-        """Runs `generate` or `final`.  Raises UsageError, since they have no reason to fail."""
+        """Runs the client's `generate` or `final` in its thread, and returns the result.
+
+        Raises UsageError if the function fails or hangs, since that can only be a bug in the client.
+        """
         try:
             return self.call(function, OPEN_S)
         except OutcomeUnknown as error:
             raise UsageError(str(error)) from error
 
     def invoke(self, operation: Operation, deadline_s: float) -> None:
-        """Raises ClientError unless the operation succeeded, and UsageError for a mistake in the client."""
+        """Runs the client's `invoke` in its thread. After an unknown outcome, marks the session as unusable.
+
+        Raises ClientError unless the operation succeeded, and UsageError if `invoke` returned a result.
+        """
         try:
             result = self.call(functools.partial(self.client.invoke, operation), deadline_s)
         except OutcomeUnknown as error:
             self.usable = isinstance(error.__cause__, OperationFailed)
-            raise error.__cause__ if isinstance(error.__cause__, ClientError) else error from None
+            if isinstance(error.__cause__, ClientError):
+                raise error.__cause__ from None
+            raise error from None
         if result is not None and result is not operation:
             raise UsageError(f"invoke() returned a {type(result).__name__}; assign the result to op.value instead")
 
@@ -244,6 +258,7 @@ class _Session:
         self._calls.put(None)
 
     def _serve(self) -> None:
+        """Runs the queued calls until `close` is requested, and then closes the client, ignoring its errors."""
         for function, future in iter(self._calls.get, None):
             try:
                 future.set_result(function())
@@ -254,7 +269,7 @@ class _Session:
 
 
 class CustomWorkload(Workload):
-    """Runs your `Client` on all servers.  `endpoints` are those of its `port`, by host."""
+    """Runs the user's `Client` on all servers. `endpoints` maps each host to the endpoint for the client's `port`."""
 
     operations: CustomOperations
 
@@ -273,11 +288,12 @@ class CustomWorkload(Workload):
         self._unique = itertools.count(1).__next__
         self._opened = threading.Event()
         self._threads: dict[str, list[threading.Thread]] = {}
-        """By worker, those of its sessions."""
+        """The threads of each worker's sessions, by worker name."""
         self._problems = dict.fromkeys(endpoints, "no answer")
-        """By host, the last thing that went wrong."""
+        """The last error on each host."""
 
     def start(self) -> None:
+        """Starts the workers, and waits until one client has connected. Raises UnusableClients if none does in time."""
         super().start()
         if not self._opened.wait(max(FIRST_OPEN_S, self.options.deadline_s)):
             self._stop.set()
@@ -287,9 +303,15 @@ class CustomWorkload(Workload):
             )
 
     def final(self, deadline_s: float = 30.0, without: Collection[str] = ()) -> dict[str, str]:
+        """Runs the client's final operations on all members except `without`. Returns the error of each host that
+        failed.
+
+        If they fail on every host, this adds to `errors`, which makes the run inconclusive.
+        """
         if getattr(self._client, "final", None) is Client.final:
             return {}
-        hosts, finished = [host for host in self.members() if host not in without], set[str]()
+        hosts = [host for host in self.members() if host not in without]
+        finished: set[str] = set()
         generator = functools.partial(self._finish, time.monotonic() + deadline_s, finished)
         self._stop = threading.Event()
         join([self.spawn(f"final-{host}", host, generator) for host in hosts], deadline_s + 5)
@@ -300,10 +322,14 @@ class CustomWorkload(Workload):
         return {host: self._problems[host] for host in hosts if host not in finished}
 
     def describe(self) -> str:
+        """Returns a log line that counts the custom operations by outcome."""
         counts = [counts for f, counts in self.operations.counts.items() if f.startswith(PREFIX)]
         return f"custom operations: {describe_outcomes(sum(counts, Counter[str]()), 'ok')}"
 
-    def open(self, worker: Worker) -> _Session:
+    def open(self, worker: ClientWorker) -> _Session:
+        """Creates a `Client` in a new thread, opens it on the worker's host, and returns its session. Raises
+        ClientError.
+        """
         hung = [thread for thread in self._threads.get(worker.name, ()) if thread.is_alive()]
         if len(hung) >= HUNG_MAX:
             raise ClientNotStarted("too many earlier calls are still hanging")
@@ -325,16 +351,21 @@ class CustomWorkload(Workload):
         self._opened.set()
         return session
 
-    def close(self, worker: Worker) -> None:
+    def close(self, worker: ClientWorker) -> None:
+        """Closes the worker's client, and waits for that unless the session is unusable, and so may be hanging."""
         if session := worker.session:
             session.close()
             session.thread.join(self.options.deadline_s if session.usable else 0)
 
     def write(self, caller: Caller) -> OpType:
+        """Performs the next operation that the client's `generate` chooses, and returns its outcome."""
         return self._invoke(caller.client.choose(caller.client.client.generate), self.options.deadline_s, caller)
 
     def _invoke(self, request: Any, deadline_s: float, caller: Caller) -> OpType:
-        """Raises UsageError for a mistake in the client."""
+        """Performs and records the (name, value) pair `request`, and returns its outcome.
+
+        Raises UsageError for a bug in the client.
+        """
         if not (isinstance(request, tuple | list) and len(request) == 2):
             raise UsageError(f"an operation must be a (name, value) pair, such as ('put', 1), not {request!r}")
         try:
@@ -345,7 +376,8 @@ class CustomWorkload(Workload):
             return outcome_of(error)
         return "ok"
 
-    def generate(self, worker: Worker) -> Steps:
+    def generate(self, worker: ClientWorker) -> Steps:
+        """Yields one worker's operations at the configured rate. Reconnects as needed, and records failed connects."""
         period_s = max(self.options.workers, len(self.hosts)) / (self.options.rate_per_s or GENTLE_RATE_PER_S)
         offset_s = worker.random.random() * period_s
         due = record_at = time.monotonic()
@@ -357,10 +389,14 @@ class CustomWorkload(Workload):
             pause_s = offset_s if worker.open() else RECONNECT_PAUSE_S
             due = time.monotonic() + pause_s
             if worker.error and blames_server(worker.error) and due >= record_at and not worker.stopping.is_set():
-                self.operations.not_connected(worker.host, 0, str(worker.error))
-                record_at = due + period_s  # at the pace of its operations
+                self.operations.record_connect_failure(worker.host, 0, str(worker.error))
+                record_at = due + period_s  # record failures no more often than operations would run
 
-    def _finish(self, deadline: float, finished: set[str], worker: Worker) -> Steps:
+    def _finish(self, deadline: float, finished: set[str], worker: ClientWorker) -> Steps:
+        """Yields the client's final operations, and adds the worker's host to `finished` if all succeed.
+
+        After a failure, it starts over, up to `FINAL_TRIES` times or until `deadline` (by `time.monotonic`).
+        """
         for attempt in range(FINAL_TRIES):
             worker.sleep(min(attempt, deadline - time.monotonic()))
             try_s = (deadline - time.monotonic()) / (FINAL_TRIES - attempt)

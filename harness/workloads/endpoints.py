@@ -1,4 +1,4 @@
-"""Ports on this machine's loopback that lead to ports on the hosts, so that any client can reach the servers.
+"""Forwards local ports over SSH to ports on the hosts, so that any client library can reach the servers.
 
     client ---> 127.0.0.1:41837 ---(a channel over SSH)---> port 2379 on n1
 
@@ -57,7 +57,7 @@ class Endpoint(str):
 
 
 class Forwarder:
-    """Makes endpoints, and carries their connections.  Safe to use from any thread.
+    """Creates endpoints, and forwards their connections to the hosts. Thread-safe.
 
     Args:
         connect: Opens a connection to a port of a host, within a deadline of its own.
@@ -71,7 +71,9 @@ class Forwarder:
         self._closed = threading.Event()
 
     def endpoint(self, host: str, port: int) -> Endpoint:
-        """The endpoint that leads to this port of this host.  Raises UsageError if there are too many."""
+        """Returns the local endpoint for a port of a host, creating it on first use. Raises UsageError if there are too
+        many.
+        """
         with self._lock:
             if (host, port) not in self._listeners:
                 if len(self._listeners) >= ENDPOINTS_MAX:
@@ -89,6 +91,9 @@ class Forwarder:
             disconnect(connection)
 
     def _accept(self, listener: socket.socket, host: str, port: int) -> None:
+        """Accepts connections until the forwarder closes, and forwards each in a new thread. Resets those over the
+        limit.
+        """
         slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
         while not self._closed.is_set():
             try:
@@ -105,6 +110,9 @@ class Forwarder:
                 _reset(client)
 
     def _carry(self, client: socket.socket, host: str, port: int, slots: threading.BoundedSemaphore) -> None:
+        """Forwards one client connection to the host's port, or resets it if that fails. Releases one of `slots` at the
+        end.
+        """
         try:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self._relay(client, self._connect(host, port))
@@ -115,6 +123,7 @@ class Forwarder:
             slots.release()
 
     def _relay(self, client: SocketLike, server: SocketLike) -> None:
+        """Copies data between a client and a server until they finish or the forwarder closes, and then closes both."""
         both = {client, server}
         with self._lock:
             self._connections |= both
@@ -138,11 +147,12 @@ class _Relay:
         self._chunks = 0
 
     def run(self) -> None:
-        """Returns when both directions have ended, one has broken, or one has ended and the other is idle."""
+        """Copies data until both directions have ended, one has failed, or one has ended and the other is idle."""
         for source, sink in self._directions:
             source.settimeout(None)
             threading.Thread(target=self._copy, args=(source, sink), daemon=True).start()
         self._ended.acquire()
+        # One direction has ended. Keep waiting for the other as long as it copies something in each period.
         chunks = -1
         while not self._is_broken and chunks != self._chunks:
             chunks = self._chunks
@@ -150,6 +160,9 @@ class _Relay:
                 return
 
     def _copy(self, source: SocketLike, sink: SocketLike) -> None:
+        """Copies from `source` to `sink` until EOF or an error, passes an EOF on, and signals that this direction
+        ended.
+        """
         try:
             while chunk := source.recv(CHUNK_BYTES):
                 sink.sendall(chunk)
@@ -162,6 +175,7 @@ class _Relay:
 
 
 def _reset(client: socket.socket) -> None:
+    """Closes a socket with a TCP reset instead of an orderly shutdown."""
     with contextlib.suppress(OSError):
         client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     client.close()

@@ -1,11 +1,11 @@
 """Registers in etcd, over the JSON gateway that every server has (`/v3/kv/...`).
 
-The value 7 is the key `onethrone/0000000007`, which holds "7".  A call raises `OperationFailed` if the request was
-never sent, or if etcd rejected it before proposing anything.  Any other error is `OutcomeUnknown`.  For example, an
+The value 7 is the key `onethrone/0000000007`, which holds "7". A call raises `OperationFailed` if the request was
+never sent, or if etcd rejected it before proposing anything. Any other error is `OutcomeUnknown`. For example, an
 etcd that has lost its leader responds with "request timed out" to a write that the next leader may still commit.
 
-`read_all` is linearizable.  So is `read`, unless it is *serializable*: the server then answers from its own copy.
-The list 3 is the key `onethrone-lists/3`.  It is read in the same way, and written by a transaction on its version.
+`read_all` is linearizable. So is `read`, unless it is *serializable*: the server then answers from its own copy.
+The list 3 is the key `onethrone-lists/3`. It is read in the same way, and written by a transaction on its version.
 """
 
 from __future__ import annotations
@@ -39,25 +39,25 @@ _NEEDS_TOKEN = re.compile("invalid auth token|user name is empty|revision of aut
 
 
 @dataclass
-class Account:
+class EtcdAccount:
     """A login, and its latest token, which all sessions share: etcd takes 0.1 s of CPU time to check a password."""
 
     login: Mapping[str, str] = field(repr=False)
     token: str | None = field(default=None, repr=False)
-    """None if we have to ask for one, and empty while authentication is off."""
+    """The current token; None if we must ask for one, and "" while authentication is off."""
 
 
 class EtcdClients:
-    """Implements `Clients`."""
+    """Opens sessions with etcd. Implements `Clients`. With `serializable`, a server answers reads from its own copy."""
 
-    def __init__(self, port: int, *, serializable: bool = False, account: Account | None = None) -> None:
+    def __init__(self, port: int, *, serializable: bool = False, account: EtcdAccount | None = None) -> None:
         self._port = port
         self._serializable = serializable
         self._account = account
 
     def with_login(self, login: Mapping[str, str]) -> EtcdClients:
-        """The same clients, which log in with this `name` and `password`."""
-        return EtcdClients(self._port, serializable=self._serializable, account=Account(login))
+        """Returns a copy that logs in with the `name` and `password` in `login`."""
+        return EtcdClients(self._port, serializable=self._serializable, account=EtcdAccount(login))
 
     def connect(self, connect: Connect, deadline_s: float) -> EtcdRegisters:
         session = EtcdRegisters(connect(self._port), deadline_s, serializable=self._serializable)
@@ -68,10 +68,12 @@ class EtcdClients:
 class EtcdSession(ClientSession):
     """A connection to the gateway of one server."""
 
-    account: Account | None = None
+    account: EtcdAccount | None = None
 
     def call(self, endpoint: str, request: Mapping[str, Any], deadline_s: float) -> dict[str, Any]:
-        """Send one request, and return its response.  Raises `ClientError`."""
+        """Sends a request to `/v3/<endpoint>`, logging in first if needed, and returns the response. Raises
+        `ClientError`.
+        """
         if (account := self.account) is None:
             return self._post(endpoint, request, deadline_s)
         deadline = time.monotonic() + deadline_s
@@ -85,7 +87,10 @@ class EtcdSession(ClientSession):
             raise
 
     def _authenticate(self, login: Mapping[str, str], deadline_s: float) -> str:
-        """Returns a token.  Raises `OperationFailed`, since the request that needs it is not sent."""
+        """Logs in and returns the token, or "" if authentication is off.
+
+        Any error becomes `OperationFailed`, because the request that needed the token is never sent.
+        """
         try:
             return str(self._post("auth/authenticate", login, deadline_s).get("token", ""))
         except ClientError as error:
@@ -94,6 +99,10 @@ class EtcdSession(ClientSession):
             raise OperationFailed(f"login failed: {error}") from None
 
     def _post(self, endpoint: str, request: Mapping[str, Any], deadline_s: float, token: str = "") -> dict[str, Any]:
+        """Sends one HTTP POST to `/v3/<endpoint>`, and returns the JSON response.
+
+        Raises `OperationFailed` if the request certainly had no effect, and `OutcomeUnknown` for any other error.
+        """
         self._check_usable()
         body = json.dumps(request).encode()
         authorization = f"Authorization: {token}\r\n" if token else ""
@@ -122,26 +131,32 @@ class EtcdSession(ClientSession):
 
 
 class EtcdRegisters(EtcdSession):
-    """Implements `ListClient`."""
+    """A session that stores registers and lists as etcd keys. Implements `ListClient`."""
 
     def __init__(self, connection: SocketLike, deadline_s: float, *, serializable: bool = False) -> None:
         super().__init__(connection, deadline_s)
         self._serializable = serializable
 
     def write(self, value: int) -> None:
+        """Puts the key for `value`."""
         self.call("kv/put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self._deadline_s)
 
     def read(self, value: int) -> int | None:
+        """Returns the number stored in the key for `value`, or None if that key does not exist."""
         request = {"key": _base64(_key(value)), "serializable": self._serializable}
         response = self.call("kv/range", request, self._deadline_s)
-        return next((int(base64.b64decode(pair["value"])) for pair in response.get("kvs", ())), None)
+        for pair in response.get("kvs", ()):
+            return int(base64.b64decode(pair["value"]))
+        return None
 
     def read_all(self, deadline_s: float) -> list[int]:
+        """Returns all written values, by a linearizable read of their key range."""
         request = {"key": _base64(PREFIX), "range_end": _base64(AFTER), "keys_only": True}
         response = self.call("kv/range", request, deadline_s)
         return [int(base64.b64decode(pair["key"])[len(PREFIX) :]) for pair in response.get("kvs", ())]
 
     def append(self, key: int, value: int) -> list[int]:
+        """Appends to list `key` by a transaction on its version, and returns the list. The value 0 only reads."""
         name = {"key": _base64(b"onethrone-lists/%d" % key)}
 
         def read() -> tuple[bytes, int]:
@@ -158,23 +173,26 @@ class EtcdRegisters(EtcdSession):
 
 
 class _Stream(io.RawIOBase):
-    """A connection as `http.client` wants it, with one deadline for all that is sent and read."""
+    """Adapts a connection to the socket interface of `http.client`, with one deadline for all sends and reads."""
 
     def __init__(self, connection: SocketLike, deadline: float) -> None:
         self._connection = connection
         self._deadline = deadline
 
     def makefile(self, mode: str) -> io.BufferedReader:
+        """Returns a buffered reader of the connection, which `http.client.HTTPResponse` asks for."""
         return io.BufferedReader(self)
 
     def readable(self) -> bool:
         return True
 
     def sendall(self, data: bytes) -> None:
+        """Sends all data. Raises TimeoutError at the deadline."""
         self._connection.settimeout(remaining_s(self._deadline))
         self._connection.sendall(data)
 
     def readinto(self, buffer: Any) -> int:
+        """Receives into `buffer`, and returns the number of bytes. Raises TimeoutError at the deadline."""
         self._connection.settimeout(remaining_s(self._deadline))
         data = self._connection.recv(len(buffer))
         buffer[: len(data)] = data
@@ -182,6 +200,7 @@ class _Stream(io.RawIOBase):
 
 
 def _key(value: int) -> bytes:
+    """Returns the etcd key of the register for `value`."""
     return PREFIX + b"%010d" % value
 
 

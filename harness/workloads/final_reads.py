@@ -1,20 +1,21 @@
-"""The final reads: every server lists all its values, once everything is healed.
+"""The final reads: once all faults are healed, every server lists all its values.
 
-The model.  `durability` takes a committed value that a final read lacks for lost.  But a follower may lag, and a
-`read_all` that somebody wrote in five minutes may stop after one page.  So a list that lacks a value is recorded as
-`info`, with the reason, and the server is asked again.  The list counts only when nothing but a loss explains it:
+`durability` reports a committed value as lost if a final read is missing it. But a follower may lag, and a hastily
+written `read_all` may stop after one page. So a list with missing values is recorded as `info`, with the reason, and
+the server is asked again. The list is accepted only when data loss is the only explanation:
 
-1.  A value that no server lists, but `read` finds, is not lost.  `read_all` is incomplete.
-2.  We write one more value, the *marker*.  A server that lists it has caught up with everything before it.  Its list
-    counts once it has lacked the same values for SETTLE_S.
-3.  Without the marker, the list counts after PATIENCE_S, if it has a later value than one that it lacks, or if not even
-    the leader has that value.  A server that is merely behind has no final read, and `catch-up` judges its tries.
-4.  An empty list counts only if `read` works.  A pipeline may print nothing and succeed although its request failed.
+1.  If no server lists a value but `read` finds it, the value is not lost: `read_all` is incomplete.
+2.  We write one more value, the *marker*. A server that lists the marker has caught up with everything before it. Its
+    list is accepted once the same values have been missing for SETTLE_S.
+3.  Without the marker, a list is accepted after PATIENCE_S if it has a value later than a missing one, or if even the
+    leader is missing that value. A server that is merely behind gets no final read, and `catch-up` checks its attempts.
+4.  An empty list is accepted only if `read` works. A shell pipeline may print nothing and succeed after a failure.
 
-Where only the leader serves reads, the others refuse (`fail`).  They are not asked again after the leader's final read.
-If two servers answer, the system is not of that kind, and a refusal is an error like any other.
+In systems where only the leader serves reads, followers refuse (`fail`), and are not asked again after the leader's
+final read. If two servers answer, the system is not of that kind, and a refusal is an error like any other.
 
-A list that repeats values is read again, since a scan may do that by chance.  What both repeat is recorded (`repeats`).
+A list with duplicates is read again, since a scan may repeat a value by chance. Values that are duplicated in both
+lists are recorded (`repeats`).
 """
 
 from __future__ import annotations
@@ -30,17 +31,17 @@ from onethrone.harness.workloads.interface import ClientError, OutcomeUnknown, R
 from onethrone.harness.workloads.operations import NO_SESSION, Caller, IncompleteList, RegisterOperations, blames_server
 
 UNWRITTEN = 0
-"""A value that nobody writes.  Reading it shows what a client makes of a missing value."""
+"""A value that is never written. Reading it shows how the client reports a missing value."""
 RETRY_PAUSE_S = 0.5
 SETTLE_S = 2.0
 PATIENCE_S = 10.0
-"""Both are shorter if the deadline is near."""
+"""Seconds to wait for a lagging server. This and `SETTLE_S` are limited to half of the total time."""
 ATTEMPT_S = 10.0
-"""Minimum number of seconds that one server may use of the time that all share."""
+"""Minimum timeout in seconds for one server's attempt, if that much time is left."""
 
 
 class _Gap(NamedTuple):
-    """The committed values that a server's list lacks, and since when, by `time.monotonic`."""
+    """The committed values that are missing from a server's list, and since when (by `time.monotonic`)."""
 
     values: set[int]
     since: float
@@ -50,7 +51,7 @@ class FinalReads:
     """The final reads of one run.
 
     Args:
-        session: Opens a session on a host.  Raises one of NO_SESSION.
+        session: Opens a session on a host. Raises one of NO_SESSION.
         leader: The host that leads, if that is known.
         leader_reads: Whether followers may refuse to list their values.
     """
@@ -83,7 +84,9 @@ class FinalReads:
         self._patience_s = PATIENCE_S
 
     def run(self, deadline_s: float) -> dict[str, str]:
-        """Returns the hosts without a final read, each with the reason."""
+        """Reads all values from each server, retrying for up to `deadline_s`. Returns the reason for each host that
+        failed.
+        """
         deadline = time.monotonic() + deadline_s
         self._patience_s = min(PATIENCE_S, deadline_s / 2)
         while True:
@@ -98,9 +101,11 @@ class FinalReads:
             time.sleep(min(RETRY_PAUSE_S, self._patience_s / 10))
 
     def _may_stay_unread(self, host: str) -> bool:
+        """Returns True if `host` refuses reads as a follower may, and exactly one server has given its final read."""
         return self._leader_reads and host in self._refusing and len(self._problems) == len(self._hosts) - 1
 
     def _attempt(self, host: str, deadline_s: float) -> None:
+        """Tries one final read on `host` in a new session, records it, and updates the host's entry in `_problems`."""
         began = time.monotonic()
         try:
             client = self._session(host)
@@ -108,7 +113,7 @@ class FinalReads:
             self._problems[host] = str(error).partition("\n")[0]
             if blames_server(error):  # as `info`, since `fail` is a follower's refusal
                 waited_ns = round((time.monotonic() - began) * 1e9)
-                self._operations.not_connected(host, waited_ns, self._problems[host], "read-all", "info")
+                self._operations.record_connect_failure(host, waited_ns, self._problems[host], "read-all", "info")
             return
         with contextlib.closing(client):
             caller = Caller(host, client)
@@ -117,19 +122,27 @@ class FinalReads:
                 self._operations.complete(self._operations.invoke("repeats", None, host), "ok", self._repeated)
             if outcome == "ok":
                 self._operations.read(caller, UNWRITTEN, client.read)
-        (self._refusing.add if outcome == "fail" else self._refusing.discard)(host)
+        if outcome == "fail":
+            self._refusing.add(host)
+        else:
+            self._refusing.discard(host)
         if outcome == "ok":
             del self._problems[host]
 
     def _list(self, caller: Caller, deadline_s: float) -> set[int]:
-        """The server's values.  Raises `ClientError`, also if they do not count yet."""
+        """Returns all values that the server lists, and notes duplicates and newly found committed values.
+
+        Raises `ClientError` if the read fails, or if values are missing that may not be lost.
+        """
         try:
             listed = list(caller.client.read_all(deadline_s))
             values, repeated = set(listed), _repeats(listed)
             self._listed |= values
             if missing := self._operations.committed - values:
                 self._check_gap(caller, values, missing)
-            self._repeated = sorted(repeated and repeated & _repeats(caller.client.read_all(deadline_s)))
+            if repeated:  # a scan may repeat a value by chance, so keep only what a second scan repeats too
+                repeated &= _repeats(caller.client.read_all(deadline_s))
+            self._repeated = sorted(repeated)
         except ClientError as error:
             self._problems[caller.host] = str(error)
             raise
@@ -137,7 +150,10 @@ class FinalReads:
         return values
 
     def _check_gap(self, caller: Caller, values: set[int], missing: set[int]) -> None:
-        """Raises `OutcomeUnknown` unless the `missing` values are lost."""
+        """Returns if data loss is the only explanation for the committed values `missing` from the list `values`.
+
+        Raises `OutcomeUnknown` if the server may still be catching up, or if the client's `read_all` looks broken.
+        """
         gap = self._gaps.get(caller.host)
         if gap is None or gap.values != missing:
             gap = self._gaps[caller.host] = _Gap(missing, time.monotonic())
@@ -156,7 +172,9 @@ class FinalReads:
             raise IncompleteList(f"{lacks}; the server may not have caught up", values & self._operations.committed)
 
     def _can_read(self, caller: Caller, value: int) -> bool | None:
-        """Whether `read` has found the value; None if it fails."""
+        """Returns whether a single `read` finds the value, now or earlier on any server. Returns None if the read
+        fails.
+        """
         try:
             if value not in self._found and caller.client.read(value) == value:
                 self._found.add(value)
@@ -165,7 +183,7 @@ class FinalReads:
         return value in self._found
 
     def _write_marker(self, deadline: float) -> int | None:
-        """Write a value through the first server that acknowledges one."""
+        """Tries to write a new value on each server in turn. Returns the first that is acknowledged, or None."""
         for host in self._hosts:
             if time.monotonic() >= deadline:
                 break
@@ -181,7 +199,10 @@ class FinalReads:
 
 
 def _repeats(values: Iterable[int]) -> set[int]:
-    """The values that occur more often than others.  A command may print each twice, as a key and as its value."""
+    """Returns the values that occur more often than the rarest value.
+
+    The baseline is not always 1, because a command may print every value twice: as a key and as its value.
+    """
     counts = Counter(values)
     usual = min(counts.values(), default=1)
     return {value for value, count in counts.items() if count > usual}

@@ -1,11 +1,11 @@
-"""The interface between the workload and a system's clients.  Plug-ins import it as `onethrone.systems`.
+"""The interface between the workload and a system's clients. Plug-ins import it as `onethrone.systems`.
 
-The model.  A *register* is an integer that has either been written or not.  A client is one session on one server, and
-one thread uses it.  Every call has one of Jepsen's three outcomes:
+A *register* is an integer that has either been written or not. A client is one session on one server, and
+one thread uses it. Every call has one of Jepsen's three outcomes:
 
-*   It returns.  The operation happened, and this is its result (`ok`).
-*   It raises `OperationFailed`.  The operation certainly did not happen (`fail`).
-*   It raises `OutcomeUnknown`.  The operation may or may not have happened (`info`), and the session is unusable.
+*   It returns. The operation happened, and this is its result (`ok`).
+*   It raises `OperationFailed`. The operation certainly did not happen (`fail`).
+*   It raises `OutcomeUnknown`. The operation may or may not have happened (`info`), and the session is unusable.
 
 The rules: never send a request twice, and finish every call within its deadline, even if data keeps trickling in.
 """
@@ -64,7 +64,7 @@ class SocketLike(Protocol):
 
 
 Connect = Callable[[int], SocketLike]
-"""Opens a connection to a TCP port of one host, through SSH.  It has a deadline of its own, and raises `OSError`,
+"""Opens a connection to a TCP port of one host, through SSH. It has a deadline of its own, and raises `OSError`,
 `EOFError` or `HarnessError`."""
 
 
@@ -72,7 +72,7 @@ class ClientError(Exception):
     """The base class for failed client calls. Raise `OperationFailed` or `OutcomeUnknown` instead.
 
     Args:
-        message: What went wrong.  It goes into the op's `error` field.
+        message: What went wrong. It goes into the op's `error` field.
         code: The server's own error code, if it sent one.
     """
 
@@ -127,13 +127,13 @@ class RegisterClient(Protocol):
         """
 
     def read_all(self, deadline_s: float) -> Iterable[int]:
-        """Read every value.  If the server has not caught up with all committed writes, it is asked again.
+        """Read every value. If the server has not caught up with all committed writes, it is asked again.
 
         Args:
-            deadline_s: Maximum seconds to wait.  It replaces the session's deadline.
+            deadline_s: Maximum seconds to wait. It replaces the session's deadline.
 
         Returns:
-            The values, in any order.  A value that is listed twice counts as written twice.
+            The values, in any order. A value that is listed twice counts as written twice.
 
         Raises:
             ClientError: There was no complete response.
@@ -143,7 +143,7 @@ class RegisterClient(Protocol):
         """Close the session cleanly if the server responds promptly, and disconnect."""
 
     def abort(self) -> None:
-        """Interrupt the call in progress, which then raises `OutcomeUnknown`.  Any thread may call this."""
+        """Interrupt the call in progress, which then raises `OutcomeUnknown`. Any thread may call this."""
 
 
 class ListClient(RegisterClient, Protocol):
@@ -153,8 +153,8 @@ class ListClient(RegisterClient, Protocol):
         """Atomically append a value to a list. You may implement this as a read and a compare-and-set.
 
         Args:
-            key: Names the list, which is empty at first.  `read_all` does not list its values.
-            value: A positive integer that no client has appended before.  With 0, only read the list, as `read` would.
+            key: Names the list, which is empty at first. `read_all` does not list its values.
+            value: A positive integer that no client has appended before. With 0, only read the list, as `read` would.
 
         Returns:
             The list in order, including the new value. After an append, it may be empty if the system does not return
@@ -174,14 +174,14 @@ class Clients(Protocol):
 
         Args:
             connect: Opens a connection to a port of the server's host.
-            deadline_s: Maximum seconds for each call of the session.  Readers get a long timeout, and are interrupted
+            deadline_s: Maximum seconds for each call of the session. Readers get a long timeout, and are interrupted
                 with `abort`.
 
         Returns:
             The new session.
 
         Raises:
-            OperationFailed: The server refused the session.  The errors of `connect` may propagate, too.
+            OperationFailed: The server refused the session. The errors of `connect` may propagate, too.
             ClientNotStarted: The client itself does not work.
         """
 
@@ -191,7 +191,7 @@ class Application(NamedTuple):
 
     Attributes:
         via: The name of that route in the history and the verdict, such as "haproxy:5000".
-        sessions: Opens a session from a server's host.  Only its `write` is used.
+        sessions: Opens a session from a server's host. Only its `write` is used.
     """
 
     via: str
@@ -201,7 +201,7 @@ class Application(NamedTuple):
         """Splits `via` into its parts.
 
         Returns:
-            The proxy's name and its ports, such as "haproxy" and [5000, 5001].  Without a proxy, there are no ports.
+            The proxy's name and its ports, such as "haproxy" and [5000, 5001]. Without a proxy, there are no ports.
         """
         name, _, ports = self.via.partition(":")
         return name, [int(port) for port in ports.split(",") if port.isdecimal()]
@@ -226,7 +226,7 @@ class CostlyClients(Protocol):
         """
 
     def connect_for_burst(self, connect: Connect, deadline_s: float) -> RegisterClient:
-        """Like `Clients.connect`, for a burst.  It never delays the other sessions.
+        """Like `Clients.connect`, for a burst. It never delays the other sessions.
 
         Args:
             connect: Opens a connection to the server.

@@ -1,10 +1,10 @@
-"""Registers in our own servers on top of a third-party library.  Requests and responses are JSON lines.
+"""The client for our small test servers that embed a third-party library. Requests and responses are JSON lines.
 
     {"write": 7}      {"done": true}, {"refused": reason} or {"unknown": reason}
     {"read": 7}       {"done": true} or {"done": false}
     {"read_all": 1}   {"done": [1, 2, 7]}
 
-A call raises `OperationFailed` if the request was never sent, or if the server refused it.  Any other error is
+A call raises `OperationFailed` if the request was never sent, or if the server refused it. Any other error is
 `OutcomeUnknown`.
 """
 
@@ -20,7 +20,7 @@ RESPONSE_BYTES_MAX = 64 << 20
 
 
 class JsonLinesClients:
-    """Implements `Clients`."""
+    """Opens sessions with a server that speaks the JSON lines protocol. Implements `Clients`."""
 
     def __init__(self, port: int) -> None:
         self._port = port
@@ -30,7 +30,7 @@ class JsonLinesClients:
 
 
 class JsonLinesRegisters(ClientSession):
-    """Implements `RegisterClient`."""
+    """A session that writes and reads registers by the JSON lines protocol. Implements `RegisterClient`."""
 
     def write(self, value: int) -> None:
         self.call("write", value, self._deadline_s)
@@ -45,7 +45,7 @@ class JsonLinesRegisters(ClientSession):
         return values
 
     def call(self, operation: str, value: int | str, deadline_s: float) -> Any:
-        """Send one request, and return its result.  Raises `ClientError`."""
+        """Send one request, and return its result. Raises `ClientError`."""
         self._check_usable()
         request = json.dumps({operation: value}).encode()
         try:

@@ -31,20 +31,21 @@ class NatsError(Exception):
 
 
 class NoResponders(Exception):
-    """No server listens for such a request just now, so nothing was done."""
+    """No server is currently listening for this request, so it had no effect."""
 
 
 class NatsSession:
-    """A session over `connection`, which is a socket or something like it, as `user`.
+    """A NATS session over a socket-like connection.
 
-    That is one of our own users, whose password is the same, or the keys of CONNECT that log in.
+    `user` is either one of our own user names, whose password equals the name, or the login fields of the CONNECT
+    message.
     """
 
     def __init__(self, connection: Any, user: str | Mapping[str, str], deadline_s: float) -> None:
-        """Raises OSError or NatsError."""
+        """Performs the handshake and logs in, within `deadline_s`. Raises OSError or NatsError."""
         self._connection = connection
         self._unread = b""
-        self._inbox = b"inbox.%s" % secrets.token_hex(8).encode()  # those of one account see each other's
+        self._inbox = b"inbox.%s" % secrets.token_hex(8).encode()  # random, as an account's sessions share subjects
         self._requests = 0
         self._deadline = time.monotonic() + deadline_s
         self.server: dict[str, Any] = json.loads(self._line().partition(b" ")[2])
@@ -56,7 +57,7 @@ class NatsSession:
             pass
 
     def request(self, subject: str, body: bytes, deadline_s: float, header: str = "") -> bytes:
-        """Send a request, and return the response.  Raises NoResponders, OSError or NatsError."""
+        """Send a request, and return the response. Raises NoResponders, OSError or NatsError."""
         self._deadline = time.monotonic() + deadline_s
         self._requests += 1
         inbox = b"%s.%d" % (self._inbox, self._requests)
@@ -86,7 +87,7 @@ class NatsSession:
         return response
 
     def messages(self, subject: str) -> Iterator[tuple[str, bytes]]:
-        """Subscribe to a subject, which may have wildcards, and yield its messages.  Raises OSError or NatsError."""
+        """Subscribe to a subject, which may have wildcards, and yield its messages. Raises OSError or NatsError."""
         self._deadline = time.monotonic() + LISTEN_S
         self._send(b"SUB %s 2\r\n" % subject.encode())
         while True:
@@ -95,11 +96,12 @@ class NatsSession:
             yield recipient.decode("utf-8", "replace"), message
 
     def _send(self, data: bytes) -> None:
+        """Sends data within the current deadline."""
         self._connection.settimeout(self._remaining_s())
         self._connection.sendall(data)
 
     def _line(self) -> bytes:
-        """The next line that is not a PING, which is answered.  Raises NatsError for an error from the server."""
+        """Returns the next protocol line, answering and skipping PINGs. Raises NatsError for a server error."""
         while True:
             while b"\r\n" not in self._unread:
                 if len(self._unread) > LINE_MAX_BYTES:
@@ -114,25 +116,27 @@ class NatsSession:
                 return line
 
     def _message(self) -> tuple[bytes, bytes, bytes]:
-        """The subject, headers and body of the next message."""
+        """Waits for the next message, and returns its subject, headers and body."""
         while True:
             line = self._line()
             kind, *fields = line.split()
             if kind in (b"MSG", b"HMSG"):
                 break
-        head, size = int(fields[-2]) if kind == b"HMSG" else 0, int(fields[-1])
+        head = int(fields[-2]) if kind == b"HMSG" else 0
+        size = int(fields[-1])
         if not 0 <= head <= size <= MESSAGE_MAX_BYTES:
             raise NatsError(f"invalid message size: {size} bytes")
         try:
             while len(self._unread) < size + 2:
                 self._receive()
-        except TimeoutError:  # the rest may still come
+        except TimeoutError:  # put the line back, so that the next call can read the whole message
             self._unread = line + b"\r\n" + self._unread
             raise
         data, self._unread = self._unread[:size], self._unread[size + 2 :]
         return fields[0], data[:head], data[head:]
 
     def _receive(self) -> None:
+        """Receives more data into the buffer, within the current deadline. Raises NatsError at EOF."""
         self._connection.settimeout(self._remaining_s())
         data = self._connection.recv(1 << 16)
         if not data:
@@ -140,6 +144,7 @@ class NatsSession:
         self._unread += data
 
     def _remaining_s(self) -> float:
+        """Returns the seconds until the current deadline. Raises TimeoutError if it has passed."""
         remaining_s = self._deadline - time.monotonic()
         if remaining_s <= 0:
             raise TimeoutError("no answer in time")

@@ -1,23 +1,24 @@
 """The register workload: clients write unique values, and look for them where they are most likely to be missing.
 
-The model.  The system's plug-in decides how a value is written and read (`harness.workloads.interface.Clients`).
-These are the generators (`harness.workloads.workers`):
+The system's plug-in decides how a value is written and read (`harness.workloads.interface.Clients`). These are the
+generators (`harness.workloads.workers`):
 
-*   Each server has a *writer*, or several.  Turns to write come at even intervals, and go to the writers that are free,
-    so those that wait for a lost server leave no gap.  A writer whose write is not acknowledged tries again: soon while
-    no server commits anything, and ever more rarely while others do.
-*   Each server has a *reader*.  When its turn has come, it waits for the next value to be committed, and asks for that.
-    Sometimes it then asks for an older value, or for one whose write is undecided.
-*   A server that is elected gets a *scout*, which writes at once.  It then takes turns until a writer is back, since
-    they may all wait for the old leader until their deadline.
-*   A *probe* asks for the latest acknowledged value until it gets an answer.  A server gets one whenever it may be
+*   Each server has one or more *writers*. Turns to write come at even intervals and go to whichever writer is free, so
+    writers that wait for a dead server leave no gap. After an unacknowledged write, a writer tries a new value: soon if
+    no server commits anything, and with growing backoff if other servers do.
+*   Each server has a *reader*. On its turn, it waits for the next value to be committed, and reads that value.
+    Sometimes it then reads an older value, or a value whose write has no outcome yet.
+*   A newly elected leader gets a *scout*, which writes at once. It keeps taking turns until a regular writer succeeds,
+    since all writers may be waiting for the old leader until their timeout.
+*   A *probe* reads the latest acknowledged value until it gets an answer. A server gets a probe whenever it may be
     behind without knowing it: when it restarts, when it is elected, and when its successor has acknowledged a write.
-*   If the system keeps lists, each server has an *appender* (`appends`).  All act at the same instants, to contend.
-    They may all wait for the old leader, too.  So a scout appends once, and the old leader is then asked for the list.
-*   If the system has an *application's client*, that writes too, at a steady pace.  It runs on the host of a server,
-    and moves to the next one after each failure.  So it waits only while no copy of an application could write.
+*   If the system supports lists, each server has an *appender* (`appends`). All appenders run at the same instants, to
+    contend. They may all be waiting for the old leader too, so a scout appends once, and we then read the list from the
+    old leader.
+*   If the system has an *application client*, that also writes, at a steady rate. It runs on a server's host, and moves
+    to the next host after each failure. So it is blocked only while no copy of the application could write.
 
-A reader does not give up on a paused server, and does not ask a paused leader until it has been replaced:
+A reader does not time out on a paused server, and does not read from a paused leader until it has been replaced:
 
     n1, the leader    paused ................................................. resumes
     n2                             elected    write 8 (scout)  ok
@@ -25,10 +26,10 @@ A reader does not give up on a paused server, and does not ask a paused leader u
 
 The rules:
 
-1.  A value is written by one request, once.  A write with an unknown outcome is never retried.
-2.  Opening a session is recorded only if a writer fails at it, and the server may be to blame (`connect`).
-3.  What clients know about leaders and pauses only aims their operations.  No verdict rests on it.
-4.  When everything is healed, every member lists all its values (`final_reads`).  Values are consecutive, so they are
+1.  Each value is written by exactly one request. A write with an unknown outcome is never retried.
+2.  Opening a session is recorded (`connect`) only if a writer fails at it and the server may be to blame.
+3.  Clients use their knowledge of leaders and pauses only to aim their operations. No verdict depends on it.
+4.  Once all faults are healed, every member lists all its values (`final_reads`). Values are consecutive, so they are
     recorded as ranges: [[1, 599], [601, 700]].
 """
 
@@ -66,17 +67,17 @@ from onethrone.harness.workloads.operations import (
 from onethrone.harness.workloads.workers import (
     GENTLE_RATE_PER_S,
     RECONNECT_PAUSE_S,
+    ClientWorker,
     Steps,
     Turns,
     UnusableClients,
-    Worker,
     Workload,
     WorkloadOptions,
 )
 
 BRISK_WRITES_PER_S, BRISK_READS_PER_S = 20.0, 15.0
-"""The default pace of lightweight clients: writes in all, and reads on each server.  Every 100 ms then hold a write,
-and most hold a read on each server (tests/benchmarks/test_clients.py)."""
+"""The default rates of lightweight clients: total writes, and reads per server. Every 100 ms window then has a write,
+and most have a read on each server (tests/benchmarks/test_clients.py)."""
 BRISK_VALUES_MAX = 20_000
 """After this many values, about 17 minutes without bursts, the pace falls to `GENTLE_RATE_PER_S`, in bursts too:
 servers keep every value, and the history grows by 50 MB an hour."""
@@ -95,7 +96,7 @@ REFUSED_TURNS = 3
 PAUSED_READ_S = 120.0
 """Maximum number of seconds that a read waits for a paused server."""
 PROBE_PAUSE_S = 0.02
-"""Seconds before a probe's second try.  The pause then doubles, up to `RECONNECT_PAUSE_S`."""
+"""Seconds before a probe's second try. The pause then doubles, up to `RECONNECT_PAUSE_S`."""
 PROBE_READS_MAX = 5
 SCOUT_S = 5.0
 """Maximum number of seconds for which a scout or a probe keeps trying."""
@@ -107,13 +108,13 @@ ConnectTo = Callable[[str, int], SocketLike]
 
 
 class ClusterNews(NamedTuple):
-    """What clients know about the servers.
+    """Callbacks that tell the clients about the current state of the cluster.
 
     Attributes:
         leader: Gives the host that was elected last, if that is known and it still leads.
         is_paused: Whether a fault may be pausing the server on a host.
         restarts: How often the server on a host has been started again.
-        wait: Returns once a condition on these holds, or after some seconds.  It may return earlier.
+        wait: Returns once a condition on these holds, or after some seconds. It may return earlier.
     """
 
     leader: Callable[[], str | None] = lambda: None
@@ -123,7 +124,7 @@ class ClusterNews(NamedTuple):
 
 
 class RegisterWorkload(Workload):
-    """Half of `options.rate_per_s` are writes; None is the brisk pace.
+    """The built-in workload. Half of `options.rate_per_s` are writes; None selects the fast default rates.
 
     Args:
         leader_reads: Whether followers may refuse the final reads.
@@ -163,6 +164,10 @@ class RegisterWorkload(Workload):
         self._readers: list[_Reader] = []
 
     def start(self) -> None:
+        """Starts the writers, readers, appenders, application client and leader watcher.
+
+        The first time, waits until the clients work, and raises UnusableClients if they work on no host.
+        """
         if not self._readers:
             self.await_clients()
             self._await_application()
@@ -177,7 +182,7 @@ class RegisterWorkload(Workload):
                 self.spawn(f"appender-{host}", host, partial(self._append, self._appends))
 
     def await_clients(self) -> None:
-        """Wait until a client has started on some host.  Raises UnusableClients if it fails to on every host."""
+        """Wait until a client has started on some host. Raises UnusableClients if it fails to on every host."""
         started = time.monotonic()
         while time.monotonic() - started < CLIENT_START_S:
             errors = [self._session_error(host) for host in self.members()]
@@ -192,29 +197,37 @@ class RegisterWorkload(Workload):
             time.sleep(RECONNECT_PAUSE_S)
 
     def _await_application(self) -> None:
-        """Let its drivers start on every host, or it would miss the first fault, and its waits would include starts."""
+        """Waits up to `CLIENT_START_S` until the application's client has finished starting on every host.
+
+        Otherwise it would miss the first fault, and its startup time would be counted as an outage.
+        """
         hosts, deadline = self.members(), time.monotonic() + CLIENT_START_S
         while self._application and hosts and time.monotonic() < deadline:
             sessions = self._application.sessions
             hosts = [host for host in hosts if isinstance(self._session_error(host, sessions), TimeoutError)]
 
     def stop(self, deadline_s: float | None = None) -> bool:
-        """An operation in progress becomes `info`."""
+        """Stops all workers, and returns whether they stopped in time. Operations in progress end as `info`."""
         self._stop.set()
         self._wake_readers()
         return super().stop(deadline_s)
 
     def final(self, deadline_s: float = 30.0, without: Collection[str] = ()) -> dict[str, str]:
-        hosts, leader = [host for host in self.members() if host not in without], self._cluster.leader()
+        """Reads all values from every member except `without`. Returns the reason for each host where that failed."""
+        hosts = [host for host in self.members() if host not in without]
+        leader = self._cluster.leader()
         reads = FinalReads(hosts, self.operations, self._session, leader, leader_reads=self._leader_reads)
         return reads.run(deadline_s)
 
     def describe(self) -> str:
+        """Returns a log line that counts the writes by outcome."""
         return f"writes: {describe_outcomes(self.operations.counts['create'], 'acknowledged')}"
 
     # ---- the client ----
 
-    def open(self, worker: Worker) -> RegisterClient:
+    def open(self, worker: ClientWorker) -> RegisterClient:
+        """Opens a normal, burst or application session on the worker's host, and sets `worker.interrupt`."""
+
         def connect(port: int) -> SocketLike:
             connection = worker.connection = self._connect(worker.host, port)
             worker.interrupt = partial(disconnect, connection)
@@ -229,26 +242,32 @@ class RegisterWorkload(Workload):
         worker.interrupt = session.abort
         return session
 
-    def close(self, worker: Worker) -> None:
+    def close(self, worker: ClientWorker) -> None:
+        """Aborts the worker's session, or the connection of a session that failed to open."""
         worker.interrupt()
 
     def write(self, caller: Caller) -> OpType:
+        """Writes the next unused value, and returns the outcome."""
         return self.operations.write(caller)[0]
 
     def burst_limits(self) -> BurstLimits:
+        """Returns the client's limits for a burst, with a low rate once `BRISK_VALUES_MAX` values have been written."""
         limits = self._costly.burst_limits() if self._costly else BurstLimits()
         is_full = self.operations.last_value >= BRISK_VALUES_MAX
         return limits._replace(rate_per_s=GENTLE_RATE_PER_S) if is_full else limits
 
-    def prepare(self, worker: Worker) -> bool:
+    def prepare(self, worker: ClientWorker) -> bool:
+        """Opens a session for the worker if it has none or the server hung up. Returns whether it has one."""
         if has_hung_up(worker.connection):
             worker.drop_session()
         return worker.open()
 
     def _session(self, host: str, clients: Clients | None = None) -> RegisterClient:
+        """Opens a session on `host` that belongs to no worker, with `clients` or else the workload's own clients."""
         return (clients or self._clients).connect(lambda port: self._connect(host, port), self.options.deadline_s)
 
     def _session_error(self, host: str, clients: Clients | None = None) -> Exception | None:
+        """Opens and closes a trial session on `host`. Returns the error, or None if that worked."""
         try:
             self._session(host, clients).close()
         except NO_SESSION as error:
@@ -257,13 +276,17 @@ class RegisterWorkload(Workload):
 
     # ---- the generators ----
 
-    def generate(self, worker: Worker) -> Steps:
+    def generate(self, worker: ClientWorker) -> Steps:
+        """Yields the steps of a regular writer: on each turn, it writes until a value is acknowledged."""
         while worker.await_membership() and worker.sleep(self._take_turn()):
             yield from self._write_until_acknowledged(worker)
             self._written_at = time.monotonic()
 
-    def _write_until_acknowledged(self, worker: Worker) -> Steps:
-        """Only the first try has a turn, so a server that fails takes none from the others."""
+    def _write_until_acknowledged(self, worker: ClientWorker) -> Steps:
+        """Yields writes of new values, with backoff, until one is acknowledged or the workload stops.
+
+        Retries use no turns, so a failing server does not slow down the writers of other servers.
+        """
         rest_s = 0.0
         while worker.await_membership():
             began, newest = time.monotonic(), self._newest
@@ -272,19 +295,25 @@ class RegisterWorkload(Workload):
                 return
             retry_s = max(RECONNECT_PAUSE_S, RETRY_TURNS * self._periods_s()[0])
             worker.sleep(began + retry_s - time.monotonic())
+            # Back off while other servers commit values, but retry soon if they stop doing so.
             rest_s = 0.0 if self._newest == newest else min(2 * rest_s + retry_s, REST_S_MAX)
             while self._newest != newest and time.monotonic() < began + rest_s:
                 newest = self._newest
                 worker.sleep(retry_s)
 
-    def _try_write(self, worker: Worker) -> Steps:
+    def _try_write(self, worker: ClientWorker) -> Steps:
+        """Yields one write. If no session could be opened and the server may be to blame, records that failure."""
         began_ns = time.monotonic_ns()
         yield self.write
         if worker.error and blames_server(worker.error):
-            self.operations.not_connected(worker.host, time.monotonic_ns() - began_ns, describe_error(worker.error))
+            self.operations.record_connect_failure(
+                worker.host, time.monotonic_ns() - began_ns, describe_error(worker.error)
+            )
 
-    def _write_via(self, via: str, worker: Worker) -> Steps:
-        hosts, worker.via = itertools.cycle(self.hosts), via
+    def _write_via(self, via: str, worker: ClientWorker) -> Steps:
+        """Yields the application client's writes over the route `via`, moving to the next host after each failure."""
+        hosts = itertools.cycle(self.hosts)
+        worker.via = via
         while worker.sleep(max(RECONNECT_PAUSE_S, self._periods_s()[0])):
             yield self.write
             if worker.outcome != "ok":
@@ -292,10 +321,15 @@ class RegisterWorkload(Workload):
                 worker.host = next(hosts)
 
     def _situation(self) -> tuple[str | None, dict[str, int]]:
+        """Returns the current leader, if known, and the restart count of each host's server."""
         return self._cluster.leader(), {host: self._cluster.restarts(host) for host in self.hosts}
 
-    def _watch(self, leader: str | None, restarts: dict[str, int], worker: Worker) -> Steps:
-        """Send out the scouts and the probes."""
+    def _watch(self, leader: str | None, restarts: dict[str, int], worker: ClientWorker) -> Steps:
+        """Watches the cluster, and spawns a probe for each restarted or elected server, and a scout for each new
+        leader.
+
+        `leader` and `restarts` are the initial state.
+        """
 
         def has_changed() -> bool:
             return self._situation() != (leader, restarts)
@@ -306,17 +340,21 @@ class RegisterWorkload(Workload):
             leader_before, restarts_before = leader, restarts
             leader, restarts = self._situation()
             for host in self.hosts:
-                is_elected = host == leader != leader_before
+                is_elected = host == leader and leader != leader_before
                 if is_elected or restarts[host] != restarts_before[host]:
                     self.spawn(f"probe-{host}", host, self._probe)
                 if is_elected:
-                    self.spawn(
-                        f"scout-{host}", host, partial(self._scout, None if host == last_leader else last_leader)
-                    )
+                    deposed = None if host == last_leader else last_leader
+                    self.spawn(f"scout-{host}", host, partial(self._scout, deposed))
             last_leader = leader or last_leader
-        yield from ()
+        yield from ()  # a worker needs a generator, although this one has no steps
 
-    def _scout(self, deposed: str | None, worker: Worker) -> Steps:
+    def _scout(self, deposed: str | None, worker: ClientWorker) -> Steps:
+        """Yields writes to a newly elected leader, until a regular writer succeeds, it stops leading, or `SCOUT_S` is
+        over.
+
+        The first acknowledged write wakes the readers, and triggers reads on the previous leader `deposed`.
+        """
         until = time.monotonic() + SCOUT_S
         first_at: float | None = None
         while self._cluster.leader() == worker.host and time.monotonic() < until:
@@ -334,49 +372,65 @@ class RegisterWorkload(Workload):
                 return
 
     def _scout_list(self, deposed: str | None) -> Steps:
+        """Yields one append on the new leader, and then spawns a list read on `deposed`. Does nothing without lists."""
         if appends := self._appends:
             yield partial(self._call_list, appends, appends.next_append)
             if deposed:
                 read = partial(self._call_list, appends, appends.next_read)
                 self.spawn(f"list-probe-{deposed}", deposed, lambda _: iter([read]))
 
-    def _probe(self, worker: Worker, within_s: float = SCOUT_S) -> Steps:
-        """It has a session of its own, since the reader may wait for an answer that an election has swallowed."""
-        operations, until, pause_s, reads = self.operations, time.monotonic() + within_s, PROBE_PAUSE_S, 0
+    def _probe(self, worker: ClientWorker, within_s: float = SCOUT_S) -> Steps:
+        """Yields reads of the latest acknowledged value, retrying for up to `within_s` while the server refuses.
+
+        A probe has its own session, because the regular reader may be stuck on a request that was lost in an election.
+        """
+        operations = self.operations
+        until = time.monotonic() + within_s
+        pause_s = PROBE_PAUSE_S
+        reads = 0
         while operations.last_acknowledged and reads < PROBE_READS_MAX and time.monotonic() < until:
             yield lambda caller: operations.read(caller, operations.last_acknowledged, caller.client.read)
             if worker.outcome in ("ok", "info"):
                 return
             worker.sleep(pause_s)
-            pause_s, reads = min(2 * pause_s, RECONNECT_PAUSE_S), reads + (worker.outcome == "fail")
+            pause_s = min(2 * pause_s, RECONNECT_PAUSE_S)
+            if worker.outcome == "fail":  # a try without a session does not count as a read
+                reads += 1
 
     def _call_list(self, appends: Appends, choose: Callable[[], tuple[str, object]], caller: Caller) -> OpType:
+        """Performs and records the list operation that `choose` returns, and returns its outcome."""
         invocation = self.operations.invoke(*choose(), caller.host)
         return self.operations.perform(invocation, partial(appends.invoke, caller.client, invocation.value))[0]
 
-    def _append(self, appends: Appends, worker: Worker) -> Steps:
+    def _append(self, appends: Appends, worker: ClientWorker) -> Steps:
+        """Yields an appender's steps: a random list append or read in each period, at the same time on all servers."""
         while worker.await_membership():
             period_s = max(APPEND_PERIOD_S_MIN, APPEND_TURNS * self._periods_s()[0])
-            worker.sleep(period_s - time.monotonic() % period_s)
+            worker.sleep(period_s - time.monotonic() % period_s)  # all appenders wake at once, so they contend
             yield partial(self._call_list, appends, partial(appends.generate, worker.random))
 
     def _periods_s(self) -> tuple[float, float]:
-        """Seconds between the turns of all writers, and between those of one reader."""
+        """Returns the seconds between two writes of the whole workload, and the seconds between two turns of one
+        reader.
+        """
         if self.options.rate_per_s is None and self.operations.last_value < BRISK_VALUES_MAX:
             return 1 / BRISK_WRITES_PER_S, (1 + SECOND_READS) / BRISK_READS_PER_S
         period_s = 2 / (self.options.rate_per_s or GENTLE_RATE_PER_S)
         return period_s, (1 + SECOND_READS) * len(self.members()) * period_s
 
     def _take_turn(self) -> float:
+        """Reserves the next turn to write, and returns the seconds until it."""
         return self._turns.take(self._periods_s()[0])
 
     def _wake_readers(self) -> None:
+        """Makes all readers stop waiting for their turn."""
         with self._changed:
             for reader in self._readers:
                 reader.urgent.set()
             self._changed.notify_all()
 
     def _on_commit(self, value: int) -> None:
+        """Announces a newly committed value to the waiting readers, and aborts their overdue reads."""
         with self._changed:
             self._newest = value
             self._changed.notify_all()
@@ -385,6 +439,8 @@ class RegisterWorkload(Workload):
 
 
 class _Reader:
+    """Reads newly committed values from one server, to detect stale reads."""
+
     def __init__(self, workload: RegisterWorkload, host: str) -> None:
         self._workload = workload
         self._host = host
@@ -397,7 +453,10 @@ class _Reader:
         self._abandoned = False
 
     def abandon_if_overdue(self) -> None:
-        """Give up the read in progress, to make room for one of a newer value.  Any thread may call this."""
+        """Aborts the read in progress if it is overdue, so that a newer value can be read. Any thread may call this.
+
+        While the server is paused, this extends the read's deadline instead.
+        """
         with self._workload._changed:
             if (client := self._reading) is not None and self._workload._cluster.is_paused(self._host):
                 self._overdue_at = time.monotonic() + self._workload.options.deadline_s
@@ -407,8 +466,10 @@ class _Reader:
             self._abandoned, self._reading = True, None
         client.abort()
 
-    def generate(self, worker: Worker) -> Steps:
-        due, worker.deadline_s = time.monotonic(), PAUSED_READ_S
+    def generate(self, worker: ClientWorker) -> Steps:
+        """Yields the reader's steps: on each turn a read of the newest value, and sometimes a second read."""
+        due = time.monotonic()
+        worker.deadline_s = PAUSED_READ_S  # `abandon_if_overdue` applies the normal timeout, except during a pause
         while worker.await_membership():
             period_s = self._workload._periods_s()[1]
             if not worker.open():
@@ -424,7 +485,11 @@ class _Reader:
                 due = max(min(due, time.monotonic()), time.monotonic() - period_s / 2) + turns * period_s
 
     def _await_turn(self, due: float, period_s: float) -> int:
-        """The value to read: the first one that is committed after `due`, or else the newest.  0: none yet."""
+        """Waits until `due`, and then up to `period_s` for a new commit. Returns the newest value, or 0 to skip the
+        read.
+
+        For a paused server, the result is 0 unless the wait ended early and the server is not the current leader.
+        """
         workload, cluster = self._workload, self._workload._cluster
         self.urgent.wait(due - time.monotonic())
         with workload._changed:
@@ -432,15 +497,22 @@ class _Reader:
             is_new = workload._changed.wait_for(lambda: self.urgent.is_set() or workload._newest != before, period_s)
             self.urgent.clear()
             newest = workload._newest
-        return newest if not cluster.is_paused(self._host) or (is_new and cluster.leader() != self._host) else 0
+        if not cluster.is_paused(self._host):
+            return newest
+        # A read blocks until the server resumes, so spend it on a value that another leader has just committed.
+        if is_new and cluster.leader() != self._host:
+            return newest
+        return 0
 
-    def _second_value(self, worker: Worker) -> int:
+    def _second_value(self, worker: ClientWorker) -> int:
+        """Randomly picks the value for a second read: one whose write has no outcome yet, or a recent one."""
         undecided, last = self._workload.operations.undecided(), self._workload.operations.last_value
         if undecided and worker.random.random() < 0.5:
             return worker.random.choice(undecided)
         return worker.random.randint(max(1, last - RECENT + 1), last)
 
     def _read(self, value: int, caller: Caller) -> OpType:
+        """Performs and records a read of `value` that `abandon_if_overdue` can abort, and returns its outcome."""
         client: RegisterClient = caller.client
 
         def call(value: int) -> int | None:

@@ -1,14 +1,14 @@
 """Runs the clients of any workload, built-in or custom.
 
-The model is Jepsen's.  A *workload* is a client and some generators.  A *worker* is a thread with one generator, and at
-most one session, on one server at a time.  The *generator* decides what happens when: it waits, yields a
-*step*, and then finds the step's outcome in `worker.outcome`.  A step performs and records one operation.
+The model is Jepsen's. A *workload* is a client and some generators. A *worker* is a thread with one generator, and at
+most one session, on one server at a time. The *generator* decides what happens when: it waits, yields a
+*step*, and then finds the step's outcome in `worker.outcome`. A step performs and records one operation.
 
 The rules:
 
 1.  A worker opens a session when a step needs one, and drops it once it is unusable.
-2.  A worker rests while its server is no member.
-3.  A worker that raises makes the run unknown (`errors`).  One that died silently would make the run look healthy.
+2.  A worker pauses while its server is not a member of the cluster.
+3.  A worker that raises makes the run inconclusive (`errors`). If it died silently, the run would look healthy.
 
 Example:
 
@@ -31,29 +31,29 @@ from typing import Any, NamedTuple
 from onethrone.checker.history import OpType
 from onethrone.harness import UsageError, describe_unexpected
 from onethrone.harness.workloads.interface import BurstLimits, SocketLike
-from onethrone.harness.workloads.operations import NO_SESSION, Caller, Operations
+from onethrone.harness.workloads.operations import NO_SESSION, Caller, ClientOperations
 
 LOG = logging.getLogger("onethrone.workload")
 
 GENTLE_RATE_PER_S = 10.0
-"""The default rate of clients that may be costly, and on servers that are somebody else's."""
+"""The default operations per second for clients that may be expensive, and for servers that we did not start."""
 RECONNECT_PAUSE_S = 0.2
 """Seconds between a worker's attempts to open a session, and minimum seconds between tries of a write that fails."""
 
 Steps = Iterator[Callable[[Caller], OpType]]
-Generator = Callable[["Worker"], Steps]
+Generator = Callable[["ClientWorker"], Steps]
 
 
 class UnusableClients(UsageError):
-    """The client starts on no host."""
+    """The client could not be started on any host."""
 
 
 class WorkloadOptions(NamedTuple):
-    """What a run tells any workload.
+    """The settings that a run passes to any workload.
 
     Attributes:
-        workers: The number of regular writers.  Each server gets one, even if that makes more.
-        rate_per_s: Operations a second, of all workers together.  None: the workload decides.
+        workers: The number of regular writers. Each server gets one, even if that makes more.
+        rate_per_s: Operations a second, of all workers together. None: the workload decides.
         deadline_s: An operation without an answer becomes `info` after this long.
         is_member: Whether a host's server is a member now.
     """
@@ -66,7 +66,7 @@ class WorkloadOptions(NamedTuple):
 
 
 class Turns:
-    """Hands out points in time at even intervals, to any thread.  Turns that nobody took are not made up."""
+    """Hands out evenly spaced time slots to any number of threads. Unused slots are skipped, not made up later."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -82,40 +82,40 @@ class Turns:
 
 
 class Workload:
-    """The clients of one run.  You may `start` them again after `stop` and `final`."""
+    """The base class that runs the clients of one run. You may `start` it again after `stop` and `final`."""
 
     name = "the client"
     stop_s = 10.0
     """Maximum number of seconds that the workers take to stop."""
 
-    def __init__(self, hosts: Sequence[str], operations: Operations, options: WorkloadOptions) -> None:
+    def __init__(self, hosts: Sequence[str], operations: ClientOperations, options: WorkloadOptions) -> None:
         self.hosts = list(hosts)
         self.operations = operations
         self.options = options
         self.errors: list[str] = []
-        """Why the run cannot be valid.  Normally empty."""
+        """Failures of the workload itself, which make the run inconclusive. Normally empty."""
         self._stop = threading.Event()
         self._lock = threading.Lock()
-        self._workers: list[Worker] = []
+        self._workers: list[ClientWorker] = []
         self._randoms: dict[str, random.Random] = {}
 
     def start(self) -> None:
-        """Start the regular workers.  The first time, raises UnusableClients if the client works on no host."""
+        """Start the regular workers. The first time, raises UnusableClients if the client works on no host."""
         self._stop = threading.Event()
         for number in range(max(self.options.workers, len(self.hosts))):
             self.spawn(f"worker-{number}", self.hosts[number % len(self.hosts)], self.generate)
 
-    def spawn(self, name: str, host: str, generator: Generator) -> Worker:
-        """Start a worker.  It ends with its generator, or at `stop`."""
+    def spawn(self, name: str, host: str, generator: Generator) -> ClientWorker:
+        """Starts and returns a worker that runs `generator` on `host`, until the generator ends or `stop` is called."""
         with self._lock:
             rng = self._randoms.setdefault(name, random.Random(f"{self.options.seed} {name}"))
-            worker = Worker(self, name, host, generator, rng, self._stop)
-            self._workers = [*filter(Worker.is_alive, self._workers), worker]
+            worker = ClientWorker(self, name, host, generator, rng, self._stop)
+            self._workers = [*filter(ClientWorker.is_alive, self._workers), worker]
             worker.start()
         return worker
 
     def stop(self, deadline_s: float | None = None) -> bool:
-        """Stop every worker.  Returns whether all stopped in time."""
+        """Stop every worker. Returns whether all stopped in time."""
         with self._lock:
             self._stop.set()
             workers = self._workers
@@ -124,54 +124,58 @@ class Workload:
         return join(workers, deadline_s or self.stop_s)
 
     def members(self) -> list[str]:
+        """Returns the hosts whose servers are currently members of the cluster."""
         return list(filter(self.options.is_member, self.hosts))
 
     # ---- what a workload defines ----
 
-    def open(self, worker: Worker) -> Any:
-        """Open a session, which has the attribute `usable`.  Raises one of NO_SESSION."""
+    def open(self, worker: ClientWorker) -> Any:
+        """Open a session, which has the attribute `usable`. Raises one of NO_SESSION."""
         raise NotImplementedError
 
-    def close(self, worker: Worker) -> None:
+    def close(self, worker: ClientWorker) -> None:
         """Drop the worker's session, or what `open` left when it raised."""
         raise NotImplementedError
 
-    def generate(self, worker: Worker) -> Steps:
-        """The generator of the regular workers."""
+    def generate(self, worker: ClientWorker) -> Steps:
+        """Yields the steps of a regular worker."""
         raise NotImplementedError
 
     def write(self, caller: Caller) -> OpType:
-        """The step that regular workers and bursts repeat."""
+        """Performs the operation that regular workers and bursts repeat, and returns its outcome."""
         raise NotImplementedError
 
     def final(self, deadline_s: float = 30.0, without: Collection[str] = ()) -> dict[str, str]:
-        """Make the final reads after `stop`, except on the hosts in `without`.  Returns where they failed, and why."""
+        """Make the final reads after `stop`, except on the hosts in `without`. Returns where they failed, and why."""
         raise NotImplementedError
 
     def describe(self) -> str:
-        """What the clients have done, as a line for the log."""
+        """Returns a log line that summarizes the operations so far."""
         raise NotImplementedError
 
     def burst_limits(self) -> BurstLimits:
-        """What a burst may ask of this client now."""
+        """Returns the maximum number of sessions and the maximum rate that a burst may use now."""
         return BurstLimits(rate_per_s=100.0)
 
-    def prepare(self, worker: Worker) -> bool:
-        """Give a worker a session for later, in place of one that is lost.  Returns whether it has one."""
+    def prepare(self, worker: ClientWorker) -> bool:
+        """Opens a worker's session ahead of a burst, replacing a lost one. Returns whether the worker has a session.
+
+        By default this does nothing and returns False.
+        """
         return False  # nothing shows that an idle session is lost
 
 
-class Worker(threading.Thread):
-    """Performs the steps of one generator.
+class ClientWorker(threading.Thread):
+    """A thread that performs the steps of one generator, over at most one client session.
 
     Attributes:
-        connection: That of its last session, if the workload knows it.
-        outcome: That of the last step; None if it got no session.
+        connection: The connection of its last session, if the workload knows it.
+        outcome: The outcome of the last step, or None if no session could be opened for it.
         error: Why the last attempt to open a session failed, if it did.
-        deadline_s: For the operations of its next session.
+        deadline_s: The timeout for each operation of its next session.
         in_burst: Whether it belongs to a burst.
         via: How it finds the primary, if it is the application's client.
-        interrupt: Ends the call in progress, from any thread.  `Workload.open` sets it, if the client can do that.
+        interrupt: Ends the call in progress, from any thread. `Workload.open` sets it, if the client can do that.
     """
 
     def __init__(
@@ -193,6 +197,9 @@ class Worker(threading.Thread):
         self.interrupt: Callable[[], None] = lambda: None
 
     def run(self) -> None:
+        """Performs each step of the generator, opening sessions as needed. Adds any exception to the workload's
+        `errors`.
+        """
         try:
             for step in self._generator(self):
                 self.outcome = step(Caller(self.host, self.session, self.via)) if self.open() else None
@@ -203,22 +210,26 @@ class Worker(threading.Thread):
         except Exception as error:
             LOG.exception("%s crashed", self.name)
             text = f"{self._workload.name}: {error if isinstance(error, UsageError) else describe_unexpected(error)}"
-            self._workload.errors += [] if text in self._workload.errors else [text]
+            if text not in self._workload.errors:
+                self._workload.errors.append(text)
         finally:
             self.drop_session()
 
     def sleep(self, seconds: float) -> bool:
-        """Returns False at once if the workload is to stop."""
+        """Sleeps for `seconds`, and returns True. Returns False as soon as the workload is stopping."""
         return not self.stopping.wait(max(0.0, seconds))
 
     def await_membership(self) -> bool:
-        """Applies rule 2.  Returns False if the workload is to stop."""
+        """Waits, without a session, until its server is a cluster member. Returns False if the workload stops."""
         while not self._workload.options.is_member(self.host) and self.sleep(RECONNECT_PAUSE_S):
             self.drop_session()
         return not self.stopping.is_set()
 
     def open(self) -> bool:
-        """Open a session if there is none.  Returns whether a step can follow."""
+        """Opens a session if there is none, and returns True if the worker can now perform a step.
+
+        Returns False if opening fails (see `error`), the server is not a member, or the workload is stopping.
+        """
         self.error = None
         if self.stopping.is_set() or not self._workload.options.is_member(self.host):
             return False
@@ -232,13 +243,14 @@ class Worker(threading.Thread):
         return self.session is not None and not self.stopping.is_set()
 
     def drop_session(self) -> None:
+        """Closes and forgets the worker's session, so that the next step opens a new one."""
         self._workload.close(self)
         self.session, self.interrupt = None, lambda: None
 
 
-def join(workers: Collection[Worker], deadline_s: float) -> bool:
+def join(workers: Collection[ClientWorker], deadline_s: float) -> bool:
     """Wait for these workers, and return whether all ended in time."""
     deadline = time.monotonic() + deadline_s
     for worker in workers:
         worker.join(max(0.0, deadline - time.monotonic()))
-    return not any(map(Worker.is_alive, workers))
+    return not any(map(ClientWorker.is_alive, workers))

@@ -1,20 +1,20 @@
 """A minimal, blocking ZooKeeper client over any socket-like object, and registers on top of it.
 
-The model.  A call raises `OperationFailed` if the request was never sent, or if the server's error code shows that it
-had no effect.  It raises `OutcomeUnknown` if the request was sent and no definite response arrived in time.  The
+A call raises `OperationFailed` if the request was never sent, or if the server's error code shows that it
+had no effect. It raises `OutcomeUnknown` if the request was sent and no definite response arrived in time. The
 session is then unusable, because a late response would be mistaken for that of another request.
 
-A register is a znode: the value 7 is `/onethrone/0000000007`, which holds "7".  The list 3 is `/onethrone/list-3`.
+A register is a znode: the value 7 is `/onethrone/0000000007`, which holds "7". The list 3 is `/onethrone/list-3`.
 
 The rules:
 
-1.  Nothing is sent twice.  A client is one session over one connection, and never reconnects.
+1.  Nothing is sent twice. A client is one session over one connection, and never reconnects.
 2.  Every call has a deadline in seconds, after which it raises `OutcomeUnknown`, even if data keeps trickling in.
-3.  A request counts as sent from its first byte.  An error while sending is `OutcomeUnknown`, because the bytes may
+3.  A request counts as sent from its first byte. An error while sending is `OutcomeUnknown`, because the bytes may
     have arrived.
 
 The wire format is jute (org.apache.zookeeper.proto): big-endian integers, length-prefixed strings, each packet with a
-32-bit length before it.  "Socket-like" means `sendall`, `recv`, `settimeout`, `shutdown` and `close`, as a `socket` and
+32-bit length before it. "Socket-like" means `sendall`, `recv`, `settimeout`, `shutdown` and `close`, as a `socket` and
 a paramiko channel have them.
 
 Example:
@@ -62,11 +62,12 @@ _ERROR_NAMES = {
     -127: "ThrottledOp",
 }
 
-_SURELY_NOT_DONE = frozenset(
+_CERTAINLY_NOT_DONE = frozenset(
     {-6, -8, -13, -14, NO_NODE, -102, BAD_VERSION, NODE_EXISTS, -112, -114, -118, -119, -123, -127}
 )
-"""Codes after which a request has changed nothing: the others (and codes not known here) leave it open.
-MarshallingError is among the others: `FinalRequestProcessor` sends it for any exception after it has applied one."""
+"""Error codes that mean that a request changed nothing. After any other code, the outcome is unknown.
+That includes MarshallingError, which `FinalRequestProcessor` sends for any exception after it has applied a request.
+"""
 
 PING_XID, WATCH_XID = -2, -1
 REPLY_BYTES_MAX = 64 << 20
@@ -92,14 +93,15 @@ class ZooKeeperClient(ClientSession):
         self.session = 0
         self.session_timeout_ms = 0
         self.last_zxid = 0
-        """The zxid of the newest reply: how far the server had come."""
+        """The zxid in the latest reply, which shows how far the server has applied its log."""
 
     @classmethod
     def connect(
         cls, connection: SocketLike, deadline_s: float = 5.0, session_timeout_ms: int = 10_000
     ) -> ZooKeeperClient:
-        """Open a session.  Takes ownership of `connection`.  Raises `OperationFailed`."""
+        """Open a session. Takes ownership of `connection`. Raises `OperationFailed`."""
         client = cls(connection, deadline_s)
+        # ConnectRequest: protocol version, last zxid seen, timeout, session ID, an empty password, and read-only.
         request = struct.pack(">iqiqi16s?", 0, 0, session_timeout_ms, 0, 16, bytes(16), False)
         try:
             client._send(request, time.monotonic() + deadline_s)
@@ -125,12 +127,14 @@ class ZooKeeperClient(ClientSession):
         return self._one_buffer(self._call(CREATE, payload, deadline_s)).decode("utf-8", "replace")
 
     def get_data(self, path: str, deadline_s: float | None = None) -> bytes:
-        """The node's data; raises `OperationFailed` with code `NO_NODE` when there is none."""
+        """Returns the node's data. Raises `OperationFailed` with the code `NO_NODE` if the node does not exist."""
         reply = self._call(GET_DATA, _string(path) + b"\0", deadline_s)
         return self._one_buffer(reply)
 
     def append(self, path: str, value: int) -> list[int]:
-        """`ListClient.append` on a node, by compare-and-set on its version."""
+        """Appends to the list in a node by compare-and-set on its version, and returns the list. The value 0 only
+        reads.
+        """
 
         def swap(data: bytes, version: int, deadline_s: float) -> bool:
             if version < 0:
@@ -142,7 +146,7 @@ class ZooKeeperClient(ClientSession):
         return append_by_cas(value, self._deadline_s, lambda: self._versioned_data(path), swap)
 
     def _versioned_data(self, path: str) -> tuple[bytes, int]:
-        """The version is -1 if there is no such node."""
+        """Returns the node's data and version, or empty data and -1 if the node does not exist."""
         try:
             reply = self._call(GET_DATA, _string(path) + b"\0", None)
         except OperationFailed as error:
@@ -153,7 +157,7 @@ class ZooKeeperClient(ClientSession):
         return data, self._stat(reply[4 + len(data) :]).version
 
     def exists(self, path: str, deadline_s: float | None = None) -> ZnodeStat | None:
-        """The node's stat, or None when there is no such node."""
+        """Returns the node's stat, or None if the node does not exist."""
         try:
             reply = self._call(EXISTS, _string(path) + b"\0", deadline_s)
         except OperationFailed as error:
@@ -163,13 +167,14 @@ class ZooKeeperClient(ClientSession):
         return self._stat(reply)
 
     def _stat(self, reply: bytes) -> ZnodeStat:
+        """Parses the stat at the start of `reply`. Raises `OutcomeUnknown` if it is too short."""
         if len(reply) < 36:
             raise self._fail(f"the node's stat is too short ({len(reply)} bytes)")
         czxid, mzxid, _, _, version = struct.unpack_from(">qqqqi", reply)
         return ZnodeStat(czxid, mzxid, version)
 
     def get_children(self, path: str, deadline_s: float | None = None) -> list[str]:
-        """The names of the node's children, in no order."""
+        """Returns the names of the node's children, in no particular order."""
         reply = self._call(GET_CHILDREN, _string(path) + b"\0", deadline_s)
         try:
             (count,) = struct.unpack_from(">i", reply)
@@ -186,7 +191,7 @@ class ZooKeeperClient(ClientSession):
         self._call(SYNC, _string(path), deadline_s)
 
     def reconfig(self, joining: str = "", leaving: str = "", deadline_s: float | None = None) -> None:
-        """Change the members.  `joining` is a line such as "server.4=...", and `leaving` a server's id."""
+        """Changes the membership. `joining` is a line such as "server.4=...", and `leaving` is a server ID."""
         lists = b"".join(_string(text) if text else struct.pack(">i", -1) for text in (joining, leaving, ""))
         self._call(RECONFIG, lists + struct.pack(">q", -1), deadline_s)  # from whichever version is current
 
@@ -210,6 +215,11 @@ class ZooKeeperClient(ClientSession):
     # ---- one call ------------------------------------------------------------------------------------------------
 
     def _call(self, operation: int, payload: bytes, deadline_s: float | None, xid: int | None = None) -> bytes:
+        """Sends one request with the opcode `operation`, and returns the body of its reply.
+
+        Without `deadline_s`, the session's timeout applies. Raises `OperationFailed` if the request certainly had no
+        effect, and `OutcomeUnknown` for any other error.
+        """
         self._check_usable()
         deadline = time.monotonic() + (self._deadline_s if deadline_s is None else deadline_s)
         if xid is None:
@@ -230,11 +240,12 @@ class ZooKeeperClient(ClientSession):
         if code == OK:
             return reply[16:]
         name = f"{_ERROR_NAMES.get(code, 'error')} ({code})"
-        if code in _SURELY_NOT_DONE:
+        if code in _CERTAINLY_NOT_DONE:
             raise OperationFailed(name, code)
         raise self._fail(name, code)
 
     def _send(self, packet: bytes, deadline: float) -> None:
+        """Sends a length-prefixed packet before `deadline`. Raises `OutcomeUnknown`."""
         try:
             self._connection.settimeout(max(0.001, deadline - time.monotonic()))
             self._connection.sendall(struct.pack(">i", len(packet)) + packet)
@@ -242,12 +253,16 @@ class ZooKeeperClient(ClientSession):
             raise self._fail(f"sending: {describe_error(error)}") from None
 
     def _receive(self, deadline: float) -> bytes:
+        """Receives one length-prefixed packet before `deadline`, and returns its contents. Raises `OutcomeUnknown`."""
         (length,) = struct.unpack(">i", self._receive_exactly(4, deadline))
         if not 0 <= length <= REPLY_BYTES_MAX:
             raise self._fail(f"invalid packet length: {length} bytes")
         return self._receive_exactly(length, deadline)
 
     def _receive_exactly(self, count: int, deadline: float) -> bytes:
+        """Returns the next `count` bytes from the connection. Raises `OutcomeUnknown` on a timeout or a connection
+        error.
+        """
         while len(self._buffer) < count:
             remaining_s = deadline - time.monotonic()
             if remaining_s <= 0:
@@ -265,6 +280,7 @@ class ZooKeeperClient(ClientSession):
         return packet
 
     def _one_buffer(self, reply: bytes) -> bytes:
+        """Returns the length-prefixed bytes at the start of `reply`. Raises `OutcomeUnknown` if they are malformed."""
         try:
             return _read_buffer(reply, 0)[0]
         except (struct.error, ValueError) as error:
@@ -272,14 +288,17 @@ class ZooKeeperClient(ClientSession):
 
 
 def _string(text: str) -> bytes:
+    """Encodes text in ZooKeeper's wire format: UTF-8 with a 32-bit length prefix."""
     return _buffer(text.encode())
 
 
 def _buffer(data: bytes) -> bytes:
+    """Encodes bytes in ZooKeeper's wire format, with a 32-bit length prefix."""
     return struct.pack(">i", len(data)) + data
 
 
 def _read_buffer(reply: bytes, offset: int) -> tuple[bytes, int]:
+    """Decodes the length-prefixed bytes at `offset`, and returns them and the next offset. A null buffer gives b""."""
     (length,) = struct.unpack_from(">i", reply, offset)
     if length == -1:
         return b"", offset + 4
@@ -294,12 +313,12 @@ ROOT = "/onethrone"
 
 
 def path_of(value: int) -> str:
-    """The node that holds `value`."""
+    """Returns the path of the znode that holds `value`."""
     return f"{ROOT}/{value:010d}"
 
 
 class ZooKeeperClients:
-    """Implements `Clients`.  With `sync`, each read follows a `sync`."""
+    """Opens sessions with ZooKeeper. Implements `Clients`. With `sync`, each read is preceded by a `sync` request."""
 
     def __init__(self, port: int, *, sync: bool = False) -> None:
         self._port = port
@@ -307,6 +326,7 @@ class ZooKeeperClients:
         self._root_created = False
 
     def connect(self, connect: Connect, deadline_s: float) -> ZooKeeperRegisters:
+        """Opens a session. The first successful call also creates the root znode of all registers."""
         client = ZooKeeperClient.connect(connect(self._port), deadline_s)
         try:
             if not self._root_created:
@@ -319,7 +339,7 @@ class ZooKeeperClients:
 
 
 class ZooKeeperRegisters:
-    """Implements `ListClient`."""
+    """A session that stores registers and lists as znodes. Implements `ListClient`."""
 
     def __init__(self, client: ZooKeeperClient, *, sync: bool = False) -> None:
         self._client = client
@@ -330,9 +350,11 @@ class ZooKeeperRegisters:
         return self._client.usable
 
     def write(self, value: int) -> None:
+        """Creates the znode for `value`."""
         self._client.create(path_of(value), b"%d" % value)
 
     def read(self, value: int) -> int | None:
+        """Returns the number stored in the znode for `value`, or None if this server does not have that znode."""
         if self._sync:
             self._client.sync(ROOT)
         try:
@@ -343,6 +365,7 @@ class ZooKeeperRegisters:
             raise
 
     def read_all(self, deadline_s: float) -> list[int]:
+        """Syncs the server with the leader, and returns all written values."""
         self._client.sync(ROOT, deadline_s)
         try:
             names = self._client.get_children(ROOT, deadline_s)
@@ -353,6 +376,7 @@ class ZooKeeperRegisters:
         return [int(name) for name in names if name.isdigit()]
 
     def append(self, key: int, value: int) -> list[int]:
+        """Appends to list `key` by compare-and-set, and returns the list. The value 0 only reads."""
         if self._sync and not value:
             self._client.sync(ROOT)
         return self._client.append(f"{ROOT}/list-{key}", value)
@@ -365,6 +389,7 @@ class ZooKeeperRegisters:
 
 
 def _create_root(client: ZooKeeperClient) -> None:
+    """Creates the parent znode of all registers, unless it already exists."""
     try:
         client.create(ROOT, b"")
     except OperationFailed as error:

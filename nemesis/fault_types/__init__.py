@@ -1,1 +1,1 @@
-"""The kinds of fault.  Every kind in a module of this package is registered (`nemesis.faults.FAULT_TYPES`)."""
+"""The fault types. Every type defined in this package is registered in `nemesis.faults.FAULT_TYPES`."""

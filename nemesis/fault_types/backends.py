@@ -1,15 +1,15 @@
-"""Back ends: the means by which a host causes a fault.
+"""Backends: the mechanisms with which a host causes a fault, such as nftables or seccomp.
 
-The model.  A kind says what happens, and lists the back ends that can make it happen, best first
-(`FaultType.backends`). Each back end is a *capability* that a host has or lacks.  Before a run, every host reports for
-each capability "" or the reason why it is missing.  The rules:
+Each fault type lists the backends that can implement it, best first (`FaultType.backends`). A backend is a *capability*
+that a host may or may not have. Before a run, every host reports "" for each capability that it has, and a reason for
+each that is missing. The rules:
 
-1.  A host uses the first back end of a kind that it has.  If it has none, the fault is refused before the run.
-2.  A back end is tested on the host: by its `test`, or else by `nemesis.injector.capabilities`.  Those that depend on
-    the system or on the plan are decided in `harness.runs`.
-3.  A run prepares a back end only on the hosts that will use it.
+1.  A host uses the first of a fault type's backends that it supports. With none, the fault is rejected before the run.
+2.  A backend is tested on the host, by its `test` or else by `nemesis.injector.capabilities`. Backends that depend on
+    the system or the plan are decided in `harness.runs`.
+3.  A run prepares a backend only on the hosts that will use it.
 
-A back end that only one kind uses may stand in that kind's file.
+A backend that only one fault type uses may be defined in that fault type's module.
 
 Example: `Backend("renice", test="renice -n 0 -p $$", remedy="Install bsdutils on the host.")`.
 """
@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 
 class Backend(NamedTuple):
-    """One means of causing faults.
+    """A mechanism with which a host can cause faults.
 
     Attributes:
         name: The name of the capability, as `onethrone hosts check` shows it.
@@ -31,7 +31,7 @@ class Backend(NamedTuple):
         common: Whether most hosts have it, so that a dry run assumes it.
         network: Whether it changes the host's firewall or queues.
         needs_data_dir: Whether the system has to say where its data is.
-        at_start: Whether it is set up as the servers start.  A live cluster then has to announce its kinds.
+        at_start: Whether it is set up as the servers start.  A live cluster must then list its fault types first.
         prepare: The request (`do`) that sets it up on a host before the server starts.  It gets the `path` of the
             server's data, and an action answers it (`Action.other_requests`).
     """
@@ -49,15 +49,17 @@ class Backend(NamedTuple):
 
     @property
     def is_prepared(self) -> bool:
-        """Whether a run has to know of it before the servers start."""
+        """True if the backend must be set up before or while the servers start."""
         return self.at_start or bool(self.prepare)
 
 
 def _network(name: str, remedy: str, *, builds_on: str = "nft", common: bool = True) -> Backend:
+    """Returns a backend that changes the host's firewall or packet queues, and so needs NET_ADMIN."""
     return Backend(name, remedy=remedy, privilege="NET_ADMIN", builds_on=builds_on, common=common, network=True)
 
 
 def _module(name: str, module: str, builds_on: str = "nft") -> Backend:
+    """Returns a network backend that needs the given kernel module."""
     return _network(name, f"The host's kernel needs the module {module} (modprobe {module}).", builds_on=builds_on)
 
 

@@ -1,4 +1,4 @@
-"""Servers whose clock lies."""
+"""The `clock` fault, which changes the time that a server's process sees."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import Any
 from onethrone.nemesis.fault_types.backends import VDSO
 from onethrone.nemesis.fault_types.interface import (
     DefaultUse,
-    Fault,
     FaultError,
+    FaultSpec,
     FaultTemplate,
     OnServers,
     Param,
@@ -47,13 +47,13 @@ class ServerClockFault(OnServers):
     )
     simplicity = 5
     request = {"do": "clock"}
-    default_use = (
-        DefaultUse.ALWAYS & ~DefaultUse.CANDIDATES
-    )  # whether it works on a candidate shows only once that runs
+    # Whether this fault works on a candidate is not known until the candidate is running.
+    default_use = DefaultUse.ALWAYS & ~DefaultUse.CANDIDATES
     simulation = "ClockFault"
     not_attached = "a server's clock can only be skewed if Onethrone starts the server"
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
+        """Raises FaultError unless the fault has exactly the parameter that its `change` needs."""
         change = fault.params["change"]
         needed = _PARAM_OF_CHANGE[change]
         extra = set(fault.params) - {"change", needed}
@@ -70,6 +70,7 @@ class ServerClockFault(OnServers):
         return {"drift": abs(params["rate"] - 1) if params["change"] == SKEW else 1.0}
 
     def pick_params(self, rng: random.Random, variant: str) -> Params:
+        # All variants use `rng`, whichever is returned. Changing that would change the schedule of every seed.
         by_variant: dict[str, Params] = {
             JUMP: {"change": JUMP, "offset_ms": log_uniform(rng, 500, 60_000)},
             SKEW: {"change": SKEW, "rate": rng.choice((0.5, 0.7, 0.9, 1.2, 2.0, 4.0))},

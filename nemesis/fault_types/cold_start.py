@@ -1,4 +1,4 @@
-"""Servers that are all down together, and start from what is on their disks."""
+"""The `cold-start` fault: all servers are down at the same time, and restart from the data on their disks."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import msgspec
 
 from onethrone.nemesis.fault_types.interface import (
     DefaultUse,
-    Fault,
     FaultError,
+    FaultSpec,
     FaultTemplate,
     OnServers,
     Param,
@@ -22,13 +22,13 @@ from onethrone.nemesis.formatting import join_names
 TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER = "together", "in-turn", "one-late", "stale-voter"
 
 DOWN, UP = 0.15, 0.4
-"""Where somebody starts later than others: when all are down, and when the first start, as shares of the fault."""
+"""In a staggered restart: when all servers are down, and when the first restart, as fractions of the duration."""
 UP_SOON, KILLED, RETURNS = 0.25, 0.75, 0.8
-"""With a stale voter: when the first start, when their leader is killed, and when the late server starts."""
+"""With a stale voter: when the first servers restart, when their leader is killed, and when the late server starts."""
 
 
 class ColdStart(OnServers):
-    """Its parts are overlapping stops: a server that two of them hold starts when the last one is over."""
+    """Shuts down all targets. Its parts overlap, and a server restarts when the last part that targets it ends."""
 
     name = "cold-start"
     noun = "cold start"
@@ -52,7 +52,7 @@ class ColdStart(OnServers):
     default_use = DefaultUse.ALWAYS
     simulation = "ColdStart"
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
         if fault.for_s is None:
             raise FaultError("for_s", f"{self.name} needs a duration")
 
@@ -61,12 +61,13 @@ class ColdStart(OnServers):
             return f"{join_names(hosts)} {'are' if len(hosts) > 1 else 'is'} stopped"
         return super().describe(begins, hosts, value)
 
-    def parts(self, fault: Fault, servers: int) -> Sequence[Fault]:
+    def parts(self, fault: FaultSpec, servers: int) -> Sequence[FaultSpec]:
+        """Splits the fault into overlapping kills or stops that restart the servers in the order that `start` says."""
         start, for_s = fault.params["start"], fault.for_s or 0.0
         if start == TOGETHER:
             return (fault,)
 
-        def part(number: int, targets: str, since: float, until: float) -> Fault:
+        def part(number: int, targets: str, since: float, until: float) -> FaultSpec:
             return msgspec.structs.replace(
                 fault,
                 id=f"{fault.id}_{number}" if number else fault.id,

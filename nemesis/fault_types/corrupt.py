@@ -1,4 +1,4 @@
-"""Links that damage packets."""
+"""The `corrupt` fault, which flips bits in packets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Servers that get only a share of their time."""
+"""The `cpu-throttle` fault, which lets a server run for only part of the time."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PERIOD_MS = 100
 
 
 def period_ms(params: Params) -> float:
-    """The period of a fault with these parameters."""
+    """Returns the throttling period in milliseconds for a fault with these parameters."""
     return float(params.get("period_ms", PERIOD_MS))
 
 
@@ -40,7 +40,7 @@ class CpuThrottle(OnServers):
     simulation = "Throttle"
 
     def size(self, params: Params) -> dict[str, float] | None:
-        """The delay is how much longer the work of one period takes.  It exceeds the length of one stop."""
+        """Returns the lost share of time as `drift`, and the extra time for one period's work as `delay_s`."""
         share = params["percent"] / 100
         return {"delay_s": period_ms(params) / 1000 * (1 - share) / share, "drift": 1 - share}
 

@@ -1,7 +1,7 @@
-"""Servers whose data is wiped, put back from an earlier copy, truncated, or changed by one bit.
+"""Data faults: a server's data is wiped, restored from an earlier copy, truncated, or changed by one bit.
 
-All four kill the server, change its data directory, and start it on that data when they end.  If it exits or does not
-rejoin, it gets its good data back (`nemesis.injector.data_faults`).
+All four kill the server, modify its data directory, and restart the server on that data when they end. If the server
+exits or does not rejoin, it gets its intact data back (`nemesis.injector.data_faults`).
 """
 
 from __future__ import annotations
@@ -10,7 +10,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from onethrone.nemesis.fault_types.backends import DATA_COPY, DATA_DIR
-from onethrone.nemesis.fault_types.interface import Effects, Fault, FaultError, FaultTemplate, OnServers, Param, Params
+from onethrone.nemesis.fault_types.interface import (
+    Effects,
+    FaultError,
+    FaultSpec,
+    FaultTemplate,
+    OnServers,
+    Param,
+    Params,
+)
 from onethrone.nemesis.formatting import count
 
 FILE = Param(
@@ -21,15 +29,16 @@ FILE = Param(
 SIZE_MAX = 1e12
 COPY_AT = "copy_at_s"
 COPIES_MAX = 8
-"""Maximum number of different `copy_at_s` in a schedule: each is a copy on every host."""
+"""The maximum number of different `copy_at_s` values in a schedule. Each value needs a copy on every host."""
 
 
 def _templates(name: str) -> tuple[FaultTemplate, ...]:
+    """Returns templates that aim the named fault type at the leader and at a follower."""
     return FaultTemplate(name, "leader"), FaultTemplate(name, "follower")
 
 
 class DataFault(OnServers):
-    """What the four kinds share."""
+    """The base class of the fault types that kill a server and modify its data directory."""
 
     backends = (DATA_DIR,)
     effect = "down"
@@ -45,9 +54,11 @@ class DataFault(OnServers):
         return [{"down": list(hosts)}, {"data": list(hosts)}]
 
     def history_fields(self, params: Params) -> dict[str, Any]:
+        """Marks the fault with `corrupts` if its type damages the contents of a file."""
         return {"corrupts": True} if "file" in self.params else {}
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
+        """Raises FaultError if the `file` parameter points outside the data directory."""
         file = fault.params.get("file", "")
         if file.startswith("/") or ".." in file.split("/"):
             raise FaultError("params.file", f"{file!r} is not inside the data directory; give a relative path")
@@ -56,7 +67,7 @@ class DataFault(OnServers):
 class Wipe(DataFault):
     name = "wipe"
     doc = "The server is killed, and restarts without its data."
-    alone = _templates(name)
+    permanent_damage = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and loses all its data", "are killed and lose all their data")
     stop_verbs = ("is restarted without data", "are restarted without data")
@@ -71,12 +82,13 @@ class Restore(DataFault):
     doc = "The server is killed, and restarts with an earlier copy of its data."
     backends = (DATA_COPY,)
     params = {COPY_AT: Param("when to take the copy; default: at the start of the schedule", 0, 1e7, optional=True)}
-    alone = _templates(name)
+    permanent_damage = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and restored from an old backup", "are killed and restored from old backups")
     simulation = "Restore"
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
+        """Raises FaultError unless the copy is taken before the fault starts."""
         copy_at_s = fault.params.get(COPY_AT, 0)
         if copy_at_s and copy_at_s >= fault.at_s:
             raise FaultError(
@@ -98,7 +110,7 @@ class Truncate(DataFault):
             "how many bytes to remove from the end; default: up to 4096", 1, SIZE_MAX, optional=True, whole=True
         ),
     }
-    alone = _templates(name)
+    permanent_damage = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and has a file truncated", "are killed and have files truncated")
     simulation = "Truncate"
@@ -122,7 +134,7 @@ class BitFlip(DataFault):
         ),
         "bit": Param("which bit of that byte to flip; 0 is the least significant", 0, 7, optional=True, whole=True),
     }
-    alone = _templates(name)
+    permanent_damage = _templates(name)
     request = {"do": "data", "change": name}
     start_verbs = ("is killed and has a bit flipped in a file", "are killed and have bits flipped in files")
     simulation = "BitFlip"
@@ -131,6 +143,6 @@ class BitFlip(DataFault):
         return f"bit {evidence['bit']} of byte {evidence['offset']} in {evidence['file']} flipped"
 
 
-def copy_times(faults: Iterable[Fault]) -> list[float]:
-    """When the servers' data has to be copied for these faults, in seconds since the schedule began."""
+def copy_times(faults: Iterable[FaultSpec]) -> list[float]:
+    """Returns the times at which the `restore` faults need a copy of the data, in seconds of the schedule."""
     return sorted({float(fault.params.get(COPY_AT, 0)) for fault in faults if fault.type == Restore.name})

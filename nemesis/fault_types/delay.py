@@ -1,4 +1,4 @@
-"""Links that are late."""
+"""The `delay` fault, which adds network latency."""
 
 from __future__ import annotations
 

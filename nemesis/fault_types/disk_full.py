@@ -1,4 +1,4 @@
-"""Servers that cannot write."""
+"""The `disk-full` fault, which fills a server's data volume."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ class DiskFull(OnServers):
     request = {"do": "fill"}
     start_verbs = ("runs out of disk space", "run out of disk space")
     stop_verbs = ("has free disk space again", "have free disk space again")
-    default_use = DefaultUse.SWARM  # a run on hosts with it keeps all data in memory, not on the disk that users have
+    # Not a default on hosts, because this fault makes a run keep all data in memory instead of on a real disk.
+    default_use = DefaultUse.SWARM
     simulation = "FullDisk"
     not_attached = "the server's data is on the host's real disk, which Onethrone never fills"
     hits_services = False

@@ -1,12 +1,12 @@
-"""Names that do not resolve, resolve slowly, or lead to a wrong address.
+"""The `dns` fault: lookups fail, are slow, or return the wrong address.
 
-The model.  The targets are the hosts that ask, and `names` says whose names are wrong for them.  Its grudge maps the
-ones to the others, but cuts no link: connections that exist go on.  So the fault shows little until a kill, a restart
-or a partition makes a server look a name up again.
+The targets are the hosts whose lookups are affected, and `names` selects the hosts whose names are affected. The grudge
+maps each target to those hosts, but blocks no link, so open connections keep working. The fault therefore does little
+until a kill, a restart or a partition makes a server look up a name again.
 
-Example: the leader takes each follower for another one.
+Example: on the leader, each follower's name resolves to another follower.
 
-    Fault("f1", "dns", 5.0, 20.0, "leader", params={"answer": "stale", "names": "followers", "address": "swap"})
+    FaultSpec("f1", "dns", 5.0, 20.0, "leader", params={"answer": "stale", "names": "followers", "address": "swap"})
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from onethrone.nemesis.fault_types.backends import RESOLVER
 from onethrone.nemesis.fault_types.interface import (
     DefaultUse,
     Effects,
-    Fault,
     FaultError,
+    FaultSpec,
     FaultTemplate,
     OnServers,
     Param,
@@ -33,7 +33,7 @@ from onethrone.nemesis.formatting import count, join_names
 
 SLOW, STALE, SWAP = "slow", "stale", "swap"
 NAMED_MAX = 3
-"""Maximum number of names in a sentence."""
+"""The maximum number of names that a description lists."""
 _OUTCOMES = {
     "nxdomain": "return NXDOMAIN",
     "servfail": "return SERVFAIL",
@@ -74,7 +74,8 @@ class Dns(OnServers):
     starts_on_host = False
     not_attached = "Onethrone does not control the DNS resolver of an attached server"
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
+        """Raises FaultError if `delay_s` or `address` does not fit the `answer`, or a slow answer has no delay."""
         answer = fault.params["answer"]
         if answer == SLOW and "delay_s" not in fault.params:
             raise FaultError("params", f"a slow answer needs the parameter delay_s ({self.params['delay_s'].doc})")
@@ -95,16 +96,17 @@ class Dns(OnServers):
         return {"lookups": {name: params[name] for name in ("answer", "delay_s") if name in params}}
 
     def verified_fields(self, params: Params, evidence: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
-        """All hosts have the same names, and the same stale addresses."""
-        own = next(iter(evidence.values()))
-        lookups = self.history_fields(params)["lookups"] | {"names": own["names"]}
-        for key in ("addresses", "owners") if params["answer"] == STALE else ():
-            lookups[key] = {name: own[key][host] for name, host in own["names"].items()}
+        """Returns the affected names, and any stale addresses, as the history field `lookups`."""
+        reported = next(iter(evidence.values()))  # all hosts report the same names and addresses
+        lookups = self.history_fields(params)["lookups"] | {"names": reported["names"]}
+        if params["answer"] == STALE:
+            for key in ("addresses", "owners"):
+                lookups[key] = {name: reported[key][host] for name, host in reported["names"].items()}
         return {"lookups": lookups}
 
     def requests(
         self,
-        fault: Fault,
+        fault: FaultSpec,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
@@ -123,13 +125,19 @@ class Dns(OnServers):
         if not begins:
             return f"DNS works again on {join_names(hosts)}"
         lookups = value.get("lookups") or {}
-        names, owners = list(lookups.get("names", ())), [own for own in lookups.get("owners", {}).values() if own]
+        names = list(lookups.get("names", ()))
+        owners = [owner for owner in lookups.get("owners", {}).values() if owner]
         outcome = _OUTCOMES.get(lookups.get("answer", ""), "fail")
         if lookups.get("delay_s"):
             outcome = f"take {lookups['delay_s']:g} s"
         elif 0 < len(owners) <= NAMED_MAX:
             outcome = f"resolve to {join_names(owners)}"
-        which = join_names(names) if 0 < len(names) <= NAMED_MAX else f"{len(names)} names" if names else "names"
+        if not names:
+            which = "names"
+        elif len(names) <= NAMED_MAX:
+            which = join_names(names)
+        else:
+            which = f"{len(names)} names"
         return f"DNS lookups of {which} on {join_names(hosts)} {outcome}"
 
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
@@ -137,7 +145,10 @@ class Dns(OnServers):
 
 
 def stale_addresses(params: Params, named: Sequence[str], addresses: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """What each host's name leads to.  In a swap, that is the next of these hosts; for a single one, the next of all.
+    """Returns the wrong address that the name of each host in `named` should resolve to.
+
+    By default, that is an unused address. In a swap, it is the address of the next host in `named`, or of the next host
+    of the cluster if `named` has only one host.
 
     >>> addresses = {"n1": ["10.42.0.1"], "n2": ["10.42.0.2"], "n3": ["10.42.0.3"]}
     >>> stale_addresses({"address": "swap"}, ["n1", "n3"], addresses), stale_addresses({}, ["n2"], addresses)
@@ -148,4 +159,5 @@ def stale_addresses(params: Params, named: Sequence[str], addresses: Mapping[str
         return {host: addresses[ring[(ring.index(host) + 1) % len(ring)]][0] for host in named}
     taken = {address for own in addresses.values() for address in own}
     network = ipaddress.IPv4Network(f"{addresses[named[0]][0]}/24", strict=False)
-    return dict(zip(named, (str(free) for free in [*network.hosts()][::-1] if str(free) not in taken), strict=False))
+    unused = (str(address) for address in reversed(list(network.hosts())) if str(address) not in taken)
+    return dict(zip(named, unused, strict=False))

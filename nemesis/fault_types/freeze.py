@@ -1,4 +1,4 @@
-"""Hosts that are frozen, with all that runs on them."""
+"""The `freeze` fault, which suspends a whole host."""
 
 from __future__ import annotations
 

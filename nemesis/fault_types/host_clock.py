@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from onethrone.nemesis.fault_types.backends import HOST_CLOCK
-from onethrone.nemesis.fault_types.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
+from onethrone.nemesis.fault_types.interface import FaultError, FaultSpec, FaultTemplate, OnServers, Param, Params
 
 JUMP, DRIFT = "jump", "drift"
 HOUR_MS = 3_600_000
@@ -47,7 +47,7 @@ class HostClockFault(OnServers):
     stop_verbs = ("has the correct time again", "have the correct time again")
     simulation = "HostClockFault"
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
         change = fault.params["change"]
         if set(fault.params) != {"change", _PARAM_OF_CHANGE[change]}:
             raise FaultError(

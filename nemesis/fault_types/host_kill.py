@@ -1,4 +1,4 @@
-"""Hosts that die with their servers."""
+"""The `host-kill` fault, which looks like a crash of the whole host."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class HostKill(OnServers):
 
 
 def describe_connections_left(evidence: Mapping[str, Any]) -> str:
-    """A note for the report if the host's kernel could not forget its old connections; otherwise empty."""
+    """Returns a note for the report if the host could not silently discard its old connections, or else ""."""
     if "connections_left" not in evidence:
         return ""
     connections = count(evidence["connections_left"], "old connection")

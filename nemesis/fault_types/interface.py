@@ -1,26 +1,26 @@
-"""What a kind of fault is: the seam between a fault and all code that has to know about it.
+"""The interface between a fault type and all the code that generates, injects, checks or reports faults.
 
-The model.  A `Fault` is data: a line of a schedule.  A `FaultType` answers every question that depends on the kind:
+A `FaultSpec` is plain data: one line of a schedule. A `FaultType` answers every question that depends on its type:
 
-    params, check_params        which parameters it takes, and within which bounds
-    effect, effects             what it takes from which servers, as plain data for the history
-    size                        how much, so that the checker can tell a small fault from a gray one
-    backends                    by what means a host can cause it (`nemesis.fault_types.backends`)
-    request, requests           what the injectors of the hosts have to do
+    params, check_params        which parameters the fault takes, and their valid ranges
+    effect, effects             how it affects which servers, as plain data for the history
+    size                        how severe it is, so that the checker can tell a minor fault from a gray failure
+    backends                    the mechanisms with which a host can cause it (`nemesis.fault_types.backends`)
+    request, requests           what the injectors on the hosts have to do
     simulation                  what the simulator does instead
-    parts                       the faults that it consists of, if it is more than one
-    default_use, templates      which storms draw it, and how
+    parts                       the faults that it consists of, if it is a sequence
+    default_use, templates      when and how it is generated at random
     simplicity                  how much the shrinker prefers it
-    style, describe             how reports draw and describe it
+    style, describe             how reports display and describe it
 
-Most kinds derive from `OnServers` or `OnLinks` and only set attributes.  The rules:
+Most fault types derive from `OnServers` or `OnLinks` and only set attributes. The rules:
 
-1.  A kind holds no state, and does no I/O.
-2.  A kind is declared once, in a module of this package.  Nothing else has to list it.  Its request names an action of
-    `nemesis.injector.actions`, and its simulation a fault model of `harness.simulator.fault_models`.
-3.  `effects` uses the terms of the history (`docs/history.md`); `checker` defines what they mean.
+1.  A fault type has no state, and does no I/O.
+2.  A fault type is declared once, in a module of this package, and is registered automatically. Its request names an
+    action of `nemesis.injector.actions`, and its simulation names a model of `harness.simulator.fault_models`.
+3.  `effects` uses the terms of the history (`docs/history.md`). The `checker` package defines what they mean.
 
-Example: `nemesis/fault_types/loss.py` is a complete kind.  `docs/writing-a-fault.md` adds one with a new action.
+`nemesis/fault_types/loss.py` is a complete example. `docs/writing-a-fault.md` adds a fault type with a new action.
 """
 
 from __future__ import annotations
@@ -48,36 +48,36 @@ CONVERGED = "converged"
 """The condition that a fault or a recovery phase can wait for."""
 
 ENDLESS_S = 7 * 86_400.0
-"""The `for_s` of a fault that lasts until a test stops it.  No schedule is longer."""
+"""The `for_s` of a fault that lasts until a test stops it. This is also the maximum length of a schedule."""
 
 Effects = list[dict[str, Any]]
 
 EFFECTS = ("down", "paused", "drops", "degraded", "clock", "disk", "data", "cpu", "names", "program")
-"""The effects that the checkers know (`nemesis.faults` says what each means)."""
+"""The effects that the checker understands. `nemesis.faults` explains each effect."""
 LINK_EFFECTS = ("drops", "degraded")
 STYLES = {"down": "down", "paused": "paused", "drops": "partition", "degraded": "poor", "clock": "clock", "cpu": "poor"}
-"""How reports draw each effect."""
+"""The style in which reports display each effect."""
 
 LEAST_SIMPLE = 11
-"""The simplicity of kinds that the shrinker has no preference for."""
+"""The `simplicity` of the fault types for which the shrinker has no preference."""
 
 
 class DefaultUse(enum.Flag):
-    """Where seeds draw a kind although nobody asked for it by name."""
+    """The situations in which a fault type is generated even if the user did not ask for it."""
 
     NEVER = 0
     SERVERS = enum.auto()
     """Against servers that elect a leader among themselves."""
     STORES = enum.auto()
-    """Against the store of a lease."""
+    """Against the servers of a lock service."""
     CANDIDATES = enum.auto()
     """Against the candidates for a lease."""
     SWARM = enum.auto()
-    """In the subsets of kinds to which most simulated seeds restrict themselves."""
+    """In swarm testing, where most simulated seeds use only a random subset of the fault types."""
     SWARM_DEPOSING = enum.auto()
-    """As the kind that deposes the leader, in such a subset that has none."""
+    """Added to such a subset if none of the subset's fault types can depose the leader."""
     DURABLE = enum.auto()
-    """Against servers that claim to survive a power cut."""
+    """Against systems that guarantee to survive a power cut."""
     SPARES = enum.auto()
     """In runs that have spare hosts."""
     ALWAYS = SERVERS | STORES | CANDIDATES | SWARM | SWARM_DEPOSING
@@ -87,7 +87,7 @@ class FaultError(ValueError):
     """A fault is invalid.
 
     Args:
-        field: The wrong field of `Fault`, such as "params.percent".
+        field: The wrong field of `FaultSpec`, such as "params.percent".
         message: What is wrong with it.
     """
 
@@ -97,7 +97,7 @@ class FaultError(ValueError):
 
 
 class When(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The event that a fault waits for, from its `at_s` on (`docs/schedules.md`).
+    """A trigger: the event that a fault waits for, starting at the fault's `at_s` (`docs/schedules.md`).
 
     Attributes:
         event: An event of the system under test, such as "elected".
@@ -116,21 +116,21 @@ class When(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     blocks: bool = False
 
 
-class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One line of a schedule.
+class FaultSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """One fault of a schedule, as plain data. Its targets are not yet resolved to hosts.
 
     Attributes:
-        id: Unique in its schedule: up to 64 letters, digits and underscores.
+        id: A name that is unique in the schedule, of up to 64 letters, digits and underscores.
         type: A key of `nemesis.faults.FAULT_TYPES`.
-        at_s: When it starts, or starts to wait for `when`, in seconds since the start of the schedule.
-        for_s: How many seconds it lasts.  None is permanent: it lasts until full recovery begins.
-        targets: Which servers it hits: a key of `nemesis.targets.TARGETS`, or a list (`nemesis.target_lists`).
-        shape: Which links it hits: a key of `nemesis.grudges.SHAPES`.  Empty for faults of servers.
-        params: Values for the kind's `params`.
-        when: The event that it waits for, if any.
-        after: "converged": it starts only when the cluster has converged and stayed so, or the bound has passed.
-        until: "converged": after `for_s`, it is held until the cluster has done so, or the bound has passed.
-        scenario: The scenario that drew it, and the number of that draw, as in "stale-voter.3".
+        at_s: When the fault starts, or starts to wait for `when`, in seconds since the start of the schedule.
+        for_s: The duration in seconds. None makes the fault permanent: it lasts until full recovery begins.
+        targets: The servers to target: a key of `nemesis.targets.TARGETS`, or a list (`nemesis.target_lists`).
+        shape: The links to affect: a key of `nemesis.grudges.SHAPES`. Empty for server faults.
+        params: Values for the fault type's `params`.
+        when: The event that the fault waits for, if any.
+        after: With "converged", the fault starts only once the cluster has stabilized or the deadline has passed.
+        until: With "converged", the fault stays active after `for_s` until that same condition is met.
+        scenario: The scenario that generated the fault, with its position in the schedule, as in "stale-voter.3".
     """
 
     id: str
@@ -147,19 +147,19 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
     @property
     def has_own_timer(self) -> bool:
-        """Whether it waits for an event while the schedule goes on, so that `for_s` counts from that event."""
+        """True if the schedule continues while the fault waits for an event. `for_s` then counts from the event."""
         return self.when is not None and not self.when.blocks
 
     @property
     def latest_s(self) -> float:
-        """The latest time at which it starts, in seconds since the start of the schedule."""
+        """The latest time at which the fault can start, in seconds since the start of the schedule."""
         if self.when is None or self.when.blocks:
             return self.at_s
         return self.at_s + self.when.within_s + self.when.after_ms / 1000
 
 
 class Param(NamedTuple):
-    """A parameter of a kind.  Its name, the key in `FaultType.params`, ends with the unit.
+    """A parameter of a fault type. Its name, the key in `FaultType.params`, ends with its unit.
 
     Attributes:
         doc: What it means, for the catalog and for errors.
@@ -187,15 +187,15 @@ PORT = Param("affect only connections to this port, in both directions", 1, 65_5
 
 
 class FaultTemplate(NamedTuple):
-    """A fault without its times, from which a storm draws faults.
+    """A fault without times or parameters, from which random faults are generated.
 
     Attributes:
-        type: The name of the kind.
-        targets: As in `Fault`.
-        shape: As in `Fault`.
-        low: Its shortest duration, as a fraction of the time that `random-faults` has for it.
-        high: Its longest duration, likewise.
-        variant: Passed to `FaultType.pick_params`, for kinds that have several forms (a clock jumps or freezes).
+        type: The name of the fault type.
+        targets: As in `FaultSpec`.
+        shape: As in `FaultSpec`.
+        low: The shortest duration, as a fraction of the time that the scenario `random-faults` allows.
+        high: The longest duration, in the same unit.
+        variant: Passed to `FaultType.pick_params`, for types with several forms (a clock can jump or freeze).
     """
 
     type: str
@@ -206,13 +206,13 @@ class FaultTemplate(NamedTuple):
     variant: str = ""
 
 
-class Change(NamedTuple):
-    """A step after which a fault has other effects.
+class FaultChange(NamedTuple):
+    """An intermediate step of a fault, after which the fault has different effects.
 
     Attributes:
-        after_s: Seconds from its verified start.  If the fault stops earlier, there is no such step.
-        requests: What hosts have to do then, by host.
-        effects: Its effects from then on.
+        after_s: Seconds after the fault's verified start. The step is skipped if the fault stops earlier.
+        requests: The request to send to each host at that time.
+        effects: The fault's effects from then on.
     """
 
     after_s: float
@@ -221,17 +221,17 @@ class Change(NamedTuple):
 
 
 class FaultType:
-    """A kind of fault.  Subclasses set the attributes and override what differs."""
+    """The base class of all fault types. Subclasses set the attributes, and override methods where needed."""
 
     name: ClassVar[str]
     doc: ClassVar[str]
     """One sentence: what goes wrong."""
     noun: ClassVar[str] = ""
-    """What a sentence calls it, such as "packet loss", if its name would not do."""
+    """The name to use in sentences, such as "packet loss". Default: `name`."""
     synonyms: ClassVar[tuple[str, ...]] = ()
-    """What else people call it.  The error about such a word suggests this kind."""
+    """Other common names. If a user types one, the error message suggests this fault type."""
     shaped: ClassVar[bool] = False
-    """Whether it acts on links, and so takes a shape (`nemesis.grudges`)."""
+    """Whether the fault affects network links, and so takes a shape (`nemesis.grudges`)."""
     params: ClassVar[Mapping[str, Param]] = {}
     effect: ClassVar[str]
     """Its effect in the history: one of `EFFECTS`, or "-" for none."""
@@ -239,84 +239,84 @@ class FaultType:
     request: ClassVar[Request]
     """The request to a host, without the fault's id and parameters.  Its `do` names the action."""
     backends: ClassVar[tuple[Backend, ...]] = ()
-    """The means by which a host can cause it, best first.  Empty if every host can."""
+    """The mechanisms with which a host can cause the fault, best first. Empty if every host can."""
     simulation: ClassVar[str] = ""
     """The name of its fault model in the simulator.  Empty if it cannot be simulated."""
     not_attached: ClassVar[str] = ""
-    """Why it never hits a server that somebody else runs.  Empty if it may."""
+    """Why the fault cannot target an attached server (one that Onethrone did not start). Empty if it can."""
     hits_services: ClassVar[bool] = True
-    """Whether it can hit a service, of which a run knows no state, clients or releases."""
+    """Whether the fault can target a supporting service, whose data, clients and releases are unknown."""
 
     deposing: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Templates that always depose the leader if they last longer than the ensemble takes to notice."""
+    """Templates that always depose the leader if they last longer than the cluster takes to detect a failure."""
     others: ClassVar[tuple[FaultTemplate, ...]] = ()
     """All other templates for the scenario `random-faults`."""
     permanent: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Templates that separate a server cleanly from the remaining majority: until full recovery, or as a held fault."""
-    alone: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Templates that damage a server permanently.  A storm gives each its own round, and aims all at one server."""
+    """Templates that separate one server cleanly from the majority, so they can last until the cluster recovers."""
+    permanent_damage: ClassVar[tuple[FaultTemplate, ...]] = ()
+    """Templates that permanently damage a server's data. Each gets its own round, and all target one server."""
 
     usual_targets: ClassVar[str] = ""
-    """Its targets when a test asks for it and names none."""
+    """The default targets when a test injects the fault without naming any."""
 
     default_use: ClassVar[DefaultUse] = DefaultUse.NEVER
-    """Where seeds draw it although nobody asked for it."""
+    """The situations in which the fault is generated even if the user did not ask for it."""
 
     conflicts: ClassVar[Mapping[str, str]] = {}
-    """The kinds that cannot be in one run on hosts with this one, each with the reason."""
+    """The fault types that cannot be combined with this type in a run on hosts, each with the reason."""
 
     moves: ClassVar[bool] = False
-    """Whether its hosts get other addresses.  That takes all hosts, so none can start it alone at a trigger."""
+    """Whether the targets get new addresses. That involves all hosts, so no host can start it alone at a trigger."""
 
     changes_members: ClassVar[bool] = False
     """Whether it is a procedure that adds or removes a member (`nemesis.fault_types.members`)."""
 
     is_load: ClassVar[bool] = False
-    """Whether it only adds work for the servers.  It then counts as no fault, and only scenarios draw it."""
+    """Whether this only adds load. Load does not count as a fault, and only scenarios generate it."""
 
     hides_server: ClassVar[bool] = False
-    """Whether clients lose the server although it has no effect.  The limits then count the server as down."""
+    """Whether clients lose access to the server. Without other effects, the limits then count it as down."""
 
     refuses: ClassVar[bool] = False
-    """Whether its links answer with a reset, so that reports say "refused" instead of "cut off"."""
+    """Whether the affected links reset connections instead of dropping packets. Reports word the two differently."""
 
     simplicity: ClassVar[int] = LEAST_SIMPLE
-    """The shrinker's order of kinds: 0 is the simplest."""
+    """The shrinker's order of preference. 0 is the simplest."""
 
     @property
     def style(self) -> str:
-        """How reports draw it: partition, down, paused, clock, poor or other.  By default, its effect decides."""
+        """How reports display the fault: partition, down, paused, clock, poor or other. Default: by its effect."""
         return STYLES.get(self.effect, "other")
 
     @property
     def templates(self) -> tuple[FaultTemplate, ...]:
-        """All its templates."""
-        return self.deposing + self.others + self.permanent + self.alone
+        """All templates of this fault type."""
+        return self.deposing + self.others + self.permanent + self.permanent_damage
 
     @property
     def target_param(self) -> str:
-        """The name of its parameter that is a target; empty if it has none."""
+        """The name of the parameter whose value selects servers, or "" if there is no such parameter."""
         return next((name for name, param in self.params.items() if param.target), "")
 
     @property
     def needs(self) -> str:
-        """The names of its back ends as text, such as "netem".  Empty if every host can do it."""
+        """The names of the backends as text, such as "netem or delay-line". Empty if no backend is needed."""
         return " or ".join(backend.name for backend in self.backends)
 
     def works_with(self, capabilities: Collection[str]) -> bool:
-        """Whether a host can do it that has the capabilities with these names."""
+        """Returns True if a host with the named capabilities can inject this fault type."""
         return not self.backends or any(backend.name in capabilities for backend in self.backends)
 
     def backend_on(self, capabilities: Mapping[str, str]) -> Backend | None:
-        """The back end that a host uses; None if it has none of them, or needs none.
+        """Returns the best backend that a host supports, or None if it supports none or none is needed.
 
         Args:
             capabilities: For each capability, "" if the host has it, otherwise the reason why not.
         """
         return next((backend for backend in self.backends if capabilities.get(backend.name) == ""), None)
 
-    def why_not(self, capabilities: Mapping[str, str]) -> str:
-        """Why a host cannot do it; empty if it can.
+    def why_not(self, capabilities: Mapping[str, str]) -> str | None:
+        """Returns why a host cannot inject this fault type, or None if it can.
 
         Args:
             capabilities: As for `backend_on`.
@@ -325,14 +325,16 @@ class FaultType:
             capabilities.get(backend.name, f"the host did not report whether it supports {backend.name}")
             for backend in self.backends
         ]
-        return "; ".join(dict.fromkeys(reasons)) if all(reasons) else ""
+        if not reasons or not all(reasons):  # no backend is needed, or at least one works
+            return None
+        return "; ".join(dict.fromkeys(reasons))
 
     def simulation_of(self, params: Params) -> str:
-        """The fault model for a fault with these parameters.  Empty if that fault cannot be simulated."""
+        """Returns the name of the simulator's model for these parameters, or "" if they cannot be simulated."""
         return self.simulation
 
     def declaration_problems(self) -> Iterator[str]:
-        """What is missing or wrong in this kind's declaration."""
+        """Yields a message for each attribute or method that this class lacks or declares incorrectly."""
         yield from (f"it has no `{name}`" for name in ("name", "doc", "effect", "request") if not hasattr(self, name))
         if getattr(self, "effect", "-") not in (*EFFECTS, "-"):
             yield f"unknown effect {self.effect!r}; use one of {', '.join(EFFECTS)}, or '-' for no effect"
@@ -346,24 +348,25 @@ class FaultType:
             yield "derive it from OnServers or OnLinks, or define `effects`, `requests` and `describe`"
 
     def _overrides(self, base: type[FaultType], *names: str) -> bool:
+        """Returns True if this class overrides all of the named attributes of `base`."""
         return all(getattr(type(self), name) is not getattr(base, name) for name in names)
 
-    def check_params(self, fault: Fault) -> None:
-        """Check rules beyond the bounds of single parameters.
+    def check_params(self, fault: FaultSpec) -> None:
+        """Checks the rules that go beyond the valid range of each single parameter.
 
         Args:
-            fault: A fault of this kind, whose parameters are all within their bounds.
+            fault: A fault of this type, whose parameters are all within their ranges.
 
         Raises:
             FaultError: The fault is invalid.
         """
 
-    def parts(self, fault: Fault, servers: int) -> Sequence[Fault]:
-        """Split a fault into the faults that are resolved, applied and judged separately.
+    def parts(self, fault: FaultSpec, servers: int) -> Sequence[FaultSpec]:
+        """Splits a fault into the faults that are resolved, applied and checked separately.
 
         Args:
-            fault: A fault of this kind.
-            servers: The number of servers in the ensemble.
+            fault: A fault of this type.
+            servers: The number of servers in the cluster.
 
         Returns:
             The fault itself, or several with ids of their own.  Exactly one has the id of `fault`.
@@ -371,7 +374,7 @@ class FaultType:
         return (fault,)
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
-        """What a resolved fault takes from which servers.  The checker reads nothing else about it.
+        """Returns how a resolved fault affects which servers or links, for the checker to read from the history.
 
         Args:
             hosts: The hosts that it hits.
@@ -383,24 +386,24 @@ class FaultType:
         """
         raise NotImplementedError
 
-    def change(self, fault: Fault, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Change | None:
-        """The step between its start and its stop, if it has one.  The arguments are as for `requests`."""
+    def change(self, fault: FaultSpec, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> FaultChange | None:
+        """Returns the fault's intermediate step, or None if it has none. The arguments are as for `requests`."""
         return None
 
     def size(self, params: Params) -> dict[str, float] | None:
-        """How much it disturbs each link, clock, disk or CPU that it hits.  A small fault excuses nothing.
+        """Returns how much the fault disturbs each link, clock, disk or CPU. A minor fault cannot explain an outage.
 
         Args:
             params: The fault's parameters.
 
         Returns:
             Any of `loss` (a share of the packets), `delay_s` and `drift` (a share of a clock's rate, or of a server's
-            time).  None if it is never small.
+            time).  None if the fault never counts as minor.
         """
         return None
 
     def history_fields(self, params: Params) -> dict[str, Any]:
-        """Extra fields for the values of the fault's ops in the history.
+        """Returns extra fields for the values of the fault's ops in the history.
 
         Args:
             params: The fault's parameters.
@@ -411,20 +414,20 @@ class FaultType:
         return {}
 
     def verified_fields(self, params: Params, evidence: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
-        """Like `history_fields`, for the `ok` of its start.  `evidence` is what each host has read back."""
+        """Returns extra fields for the `ok` op of the fault's start, given what each host verified (`evidence`)."""
         return {}
 
     def requests(
         self,
-        fault: Fault,
+        fault: FaultSpec,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
     ) -> dict[str, Request]:
-        """Build the requests that start a resolved fault.
+        """Builds the injector requests that start a resolved fault.
 
         Args:
-            fault: A fault of this kind.
+            fault: A fault of this type.
             hosts: As for `effects`.
             grudge: As for `effects`.
             addresses: All IP addresses of each host, as literals.  The first is the one that its server uses.
@@ -437,30 +440,30 @@ class FaultType:
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
-        """The hosts that a kind without a shape hits, and its grudge.  By default, its targets and `grudge`.
+        """Returns the hosts and the grudge of a fault that has no shape. Default: the targets, and `grudge` of them.
 
         Args:
             params: The fault's parameters.
-            hosts: The hosts that its targets mean now.
-            view: What is known of the ensemble.
-            rng: The source of the fault's choices.
+            hosts: The hosts that the fault's targets resolved to.
+            view: The current state of the cluster.
+            rng: The source of the fault's random choices.
         """
         return hosts, self.grudge(
             hosts, [host for host in view.servers if host not in view.candidates], view.candidates
         )
 
     def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
-        """The links that a kind without a shape cuts as well.
+        """Returns the links that a fault without a shape also affects, as the senders for each receiver.
 
         Args:
-            hosts: The hosts that it hits.
-            stores: The hosts of the store, in a run with a lease.
+            hosts: The targeted hosts.
+            stores: The hosts of the lock service, in a run with a lease.
             candidates: The hosts that compete for a lease.
         """
         return {}
 
     def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
-        """The hosts that `requests` will name, for the limits to check before any address is known.
+        """Returns the hosts that will get a request, so that the limits can be checked before addresses are known.
 
         Args:
             hosts: As for `effects`.
@@ -469,19 +472,16 @@ class FaultType:
         return hosts
 
     def pick_params(self, rng: random.Random, variant: str) -> Params:
-        """Draw the parameters of a fault.
+        """Returns random values for `params`.
 
         Args:
-            rng: The storm's generator.
-            variant: The `variant` of one of this kind's templates.
-
-        Returns:
-            Values for `params`.
+            rng: The random generator of the schedule.
+            variant: The `variant` of one of this fault type's templates.
         """
         return {}
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        """Describe the start or the end of a fault for a report.
+        """Describes the start or the end of a fault for a report.
 
         Args:
             begins: True for its start, False for its end.
@@ -494,11 +494,11 @@ class FaultType:
         raise NotImplementedError
 
     def describe_change(self, hosts: list[str]) -> str:
-        """Like `describe`, for the step `change`."""
+        """Describes the fault's intermediate step (`change`) for a report, as a clause like that of `describe`."""
         return f"the {self.noun or self.name} of {join_names(hosts)} changes"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
-        """Say what the fault changed on one host, if its parameters leave that open.
+        """Describes what the fault changed on one host, where the parameters alone do not say.
 
         Args:
             evidence: What that host read back at the fault's start.
@@ -507,22 +507,22 @@ class FaultType:
             A phrase such as "3 files deleted"; empty if there is nothing to add.
 
         Raises:
-            KeyError, TypeError, ValueError: The evidence is not that of this kind.
+            KeyError, TypeError, ValueError: The evidence comes from another fault type.
         """
         return ""
 
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
-        """Like `describe_evidence`, for what a host measured while the fault held, and reported at its end."""
+        """Describes what one host measured during the fault, from the evidence of its stop. May return ""."""
         return ""
 
 
 class OnServers(FaultType):
-    """A kind that acts on the servers of its targets."""
+    """The base class of the fault types that affect the targeted servers themselves."""
 
     start_verbs: ClassVar[tuple[str, str]]
-    """The verb that follows one server, and several, when the fault begins."""
+    """The singular and plural verbs that describe the fault's start, such as "is paused" and "are paused"."""
     stop_verbs: ClassVar[tuple[str, str]] = ("is restarted", "are restarted")
-    """The same when it ends.  The default suits only a server that was down."""
+    """The verbs that describe the fault's end. The default only suits a server that was down."""
 
     def declaration_problems(self) -> Iterator[str]:
         yield from super().declaration_problems()
@@ -540,7 +540,7 @@ class OnServers(FaultType):
 
     def requests(
         self,
-        fault: Fault,
+        fault: FaultSpec,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
@@ -548,14 +548,15 @@ class OnServers(FaultType):
         return {host: {**self.request, "fault": fault.id, **fault.params} for host in hosts}
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        return f"{join_names(hosts)} {(self.start_verbs if begins else self.stop_verbs)[len(hosts) > 1]}"
+        singular, plural = self.start_verbs if begins else self.stop_verbs
+        return f"{join_names(hosts)} {plural if len(hosts) > 1 else singular}"
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:
         return "its daemon process runs in a separate session and was not affected" if "daemons" in evidence else ""
 
 
 class OnPrograms(OnServers):
-    """A kind that signals a whole server, or with the parameter `process` only one of its programs."""
+    """The base class of the fault types that signal a whole server, or only the program named by `process`."""
 
     params: ClassVar[Mapping[str, Param]] = {
         PROCESS: Param("the name of a single program to target, such as patroni", optional=True, text=r"[\w.+-]{1,100}")
@@ -572,10 +573,10 @@ class OnPrograms(OnServers):
 
 
 class OnLinks(FaultType):
-    """A kind that acts on the links of a grudge: a host drops or loses what *comes to* it.
+    """The base class of network faults. For each link of the grudge, the receiver drops or degrades packets.
 
-    Every such kind whose action is `net` takes the parameter `port`.  Other traffic then passes, so the links are
-    degraded and never cut.
+    Every subclass that uses the `net` action also takes the parameter `port`. Traffic on other ports still passes, so
+    with a port the links count as degraded, and never as partitioned.
     """
 
     shaped = True
@@ -583,9 +584,9 @@ class OnLinks(FaultType):
     request = {"do": "net"}
     backends: ClassVar[tuple[Backend, ...]] = (NFT,)
     at_sender: ClassVar[bool] = False
-    """Whether the kernel does it to what a host *sends* (queues, routes), so that the senders have to act."""
+    """Whether the kernel applies the fault to outgoing packets (queues, routes), so that the senders have to act."""
     link_state: ClassVar[str] = ""
-    """The state of its links, to follow "are": "losing packets"."""
+    """The words that describe the affected links after "are", such as "losing packets"."""
     healed_state: ClassVar[str] = "back to normal"
 
     def __init_subclass__(cls) -> None:
@@ -604,13 +605,15 @@ class OnLinks(FaultType):
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         loses_all = (self.size(params) or {}).get("loss") == 1
-        return [{"degraded" if "port" in params else "drops" if loses_all else self.effect: grudge}]
+        if "port" in params:
+            return [{"degraded": grudge}]
+        return [{"drops" if loses_all else self.effect: grudge}]
 
     def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
         return list(by_sender(grudge)) if self.at_sender else hosts
 
     def link(self, params: Params) -> dict[str, Any]:
-        """What the injector does to the packets of each link.
+        """Returns what the injector should do to the packets of each link.
 
         Args:
             params: The fault's parameters.
@@ -622,19 +625,19 @@ class OnLinks(FaultType):
         return params
 
     def extra_fields(self, params: Params) -> Request:
-        """Extra fields of the `net` request, given the fault's parameters."""
+        """Returns extra fields for the `net` request, given the fault's parameters."""
         return {}
 
     def requests(
         self,
-        fault: Fault,
+        fault: FaultSpec,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
     ) -> dict[str, Request]:
-        own = {name: value for name, value in fault.params.items() if name != "port"}
-        link = self.link(own)
-        extra = self.extra_fields(own) | {name: value for name, value in fault.params.items() if name == "port"}
+        link_params = {name: value for name, value in fault.params.items() if name != "port"}
+        link = self.link(link_params)
+        extra = self.extra_fields(link_params) | {name: value for name, value in fault.params.items() if name == "port"}
         return {
             host: {
                 **self.request,
@@ -653,7 +656,7 @@ class OnLinks(FaultType):
 
 
 class AtSender(OnLinks):
-    """A kind that a queue in the sender's kernel applies.  The queue has the kind's name."""
+    """The base class of network faults applied by a queue on the sending host. The queue is named like the type."""
 
     at_sender = True
 
@@ -665,12 +668,12 @@ class AtSender(OnLinks):
 
 
 def on_port(params: Mapping[str, Any]) -> str:
-    """The words " on port 2888" if these parameters of a fault name a port; otherwise empty."""
+    """Returns a phrase such as " on port 2888" if a fault's parameters name a port, and otherwise ""."""
     return f" on port {params['port']}" if params.get("port") else ""
 
 
 def by_sender(grudge: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
-    """The links of a grudge, as the receivers of each sender."""
+    """Inverts a grudge: maps each sender to the receivers that drop or degrade its packets."""
     receivers: dict[str, list[str]] = {}
     for host, others in grudge.items():
         for other in others:
@@ -679,7 +682,7 @@ def by_sender(grudge: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
 
 
 def log_uniform(rng: random.Random, low: float, high: float) -> int:
-    """Draw a whole number on a logarithmic scale, for parameters whose order of magnitude is what matters.
+    """Returns a random integer on a logarithmic scale, for parameters whose order of magnitude matters.
 
     Args:
         rng: The generator; it is called once.
@@ -693,4 +696,4 @@ PERCENT = Param("percentage of packets affected", 0.01, 100)
 DELAY_MS = Param("delay added to each packet", 1, 60_000)
 BYTES_PER_S = Param("bandwidth in each direction", 100, 1e9)
 BURST_BYTES = 65_536
-"""A limit of bandwidth counts as the delay of this many bytes: TCP's greatest window without scaling."""
+"""A bandwidth limit counts as the time to send this many bytes, which is TCP's largest window without scaling."""

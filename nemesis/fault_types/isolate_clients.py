@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from onethrone.nemesis.fault_types.backends import REJECT
-from onethrone.nemesis.fault_types.interface import PORT, Effects, Fault, FaultTemplate, OnServers, Params, Request
+from onethrone.nemesis.fault_types.interface import PORT, Effects, FaultSpec, FaultTemplate, OnServers, Params, Request
 
 
 class IsolateClients(OnServers):
-    """The run adds to each request which ports clients use, and who is spared (`harness.runs.deployment`)."""
+    """Blocks a server's clients. `harness.runs.deployment` adds the client ports and exemptions to each request."""
 
     name = "isolate-clients"
     noun = "client isolation"
@@ -28,6 +28,7 @@ class IsolateClients(OnServers):
     simulation = "IsolateClients"
 
     def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+        """Returns a grudge in which each target drops the packets of all candidates. Empty without a lease."""
         return {host: list(candidates) for host in hosts if candidates}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
@@ -38,7 +39,7 @@ class IsolateClients(OnServers):
 
     def requests(
         self,
-        fault: Fault,
+        fault: FaultSpec,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],

@@ -28,8 +28,10 @@ class Kill(OnPrograms):
     synonyms = ("crash",)
 
     def verified_fields(self, params: Params, evidence: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
-        """A server may end with one of its programs, as a container does with its process 1."""
-        ended = [host for host, own in evidence.items() if own.get("gone")] if PROCESS in params else []
+        """Returns corrected `effects` if killing one program ended the whole server, as with a container's PID 1."""
+        if PROCESS not in params:
+            return {}
+        ended = [host for host, reported in evidence.items() if reported.get("gone")]
         effects = {"down": ended, "program": [host for host in evidence if host not in ended]}
         return {"effects": [{name: hosts} for name, hosts in effects.items() if hosts]} if ended else {}
 

@@ -1,4 +1,4 @@
-"""Bursts of writes.  The run's clients cause them (`harness.workloads.bursts`)."""
+"""Bursts of writes, which the run's clients send (`harness.workloads.bursts`)."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from onethrone.nemesis.fault_types.backends import CLIENTS
 from onethrone.nemesis.fault_types.interface import OnServers, Param, Params
 
 WORKLOAD = "workload"
-"""Who gets its requests, in place of an injector."""
+"""The `by` of a load request, which goes to the workload instead of an injector."""
 IN_FLIGHT = 3
 """Number of writes that one writer sends without waiting for an answer."""
 
 
-class Load(OnServers):
+class WriteBurst(OnServers):
     name = "load"
     noun = "burst of writes"
     synonyms = ("burst",)

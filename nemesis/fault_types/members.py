@@ -1,18 +1,18 @@
-"""Members that join and leave.
+"""Membership changes: servers join and leave the cluster.
 
-The model.  A fault of these kinds is what an operator does: its start is a whole procedure, which the controller runs
-through the system's own interface (`harness.runs.member_changes`).  The rules:
+These faults imitate an operator. Starting one runs a whole procedure, which the controller carries out through the
+system's own interface (`harness.runs.member_changes`). The rules:
 
-1.  A change is never undone.  So a fault needs no length, and leaves no server broken.
-2.  It has no effect, unless its server is stopped before it is removed (`removed = "returns"`).  That server is down
-    until the fault ends, and then starts with its old data.
-3.  Removals overlap: it is up to the system to put them in order.  Any other procedure runs alone (`overlaps`).  A
-    fault that has to wait for its turn chooses its server then.
-4.  A replacement has two hosts: the one that leaves (`@f1.1`), and the one that joins (`@f1.2`).
+1.  A change is never undone, so the fault needs no duration, and leaves no server broken.
+2.  A change has no `effects`, unless the server is stopped before its removal (`removed = "returns"`). That server is
+    down until the fault ends, and then restarts with its old data.
+3.  Removals may overlap, and the system must put them in order. Any other procedure runs alone (`overlaps`). A fault
+    that has to wait for its turn picks its server when its turn comes.
+4.  A replacement has two hosts: the host that leaves (`@f1.1`), and the host that joins (`@f1.2`).
 
 Example: a spare host replaces the leader, which is left running.
 
-    Fault("f1", "replace-member", 5.0, None, "leader", params={"removed": "running"})
+    FaultSpec("f1", "replace-member", 5.0, None, "leader", params={"removed": "running"})
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from onethrone.nemesis.fault_types.backends import MEMBERS
 from onethrone.nemesis.fault_types.interface import (
     DefaultUse,
     Effects,
-    Fault,
     FaultError,
+    FaultSpec,
     FaultTemplate,
     FaultType,
     Param,
@@ -38,7 +38,7 @@ from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.targets import REMOVED, SPARE, TARGETS, ClusterView
 
 PROCEDURE = "procedure"
-"""The `by` of their requests, which no injector gets."""
+"""The `by` of a membership request, which the controller executes instead of an injector."""
 STOPPED, RUNNING, RETURNS = "stopped", "running", "returns"
 SAME = "same"
 MIN_VOTERS, VIA = "min_voters", "via"
@@ -58,7 +58,7 @@ _VIA = Param("the server to send the request to first; default: the leader", tar
 
 
 class MembershipFaultType(FaultType):
-    """A kind that changes the members."""
+    """The base class of the fault types that add, remove or replace a member."""
 
     adds: ClassVar[bool] = False
     removes: ClassVar[bool] = False
@@ -71,19 +71,27 @@ class MembershipFaultType(FaultType):
     not_attached = "Onethrone never changes the membership of an attached cluster"
     hits_services = False
 
+    @property
+    def size_change(self) -> int:
+        """The change in the number of members: 1, -1, or 0 for a replacement."""
+        if self.adds == self.removes:
+            return 0
+        return 1 if self.adds else -1
+
     def leaving(self, hosts: Sequence[str]) -> str:
-        """Which of a resolved fault's hosts leaves; empty if none does."""
+        """Returns the host of a resolved fault that leaves the cluster, or "" if no host leaves."""
         return hosts[0] if hosts and self.removes else ""
 
     def joining(self, hosts: Sequence[str]) -> str:
-        """Which of a resolved fault's hosts joins; empty if none does."""
+        """Returns the host of a resolved fault that joins the cluster, or "" if no host joins."""
         return hosts[-1] if hosts and self.adds else ""
 
-    def takes_spare(self, fault: Fault) -> bool:
-        """Whether the fault uses up the next spare host."""
+    def takes_spare(self, fault: FaultSpec) -> bool:
+        """Returns True if the fault uses up the next spare host."""
         return False
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
+        """Raises FaultError unless the target and `via` each select one suitable server, and the duration fits."""
         terms = target_lists.parse(fault.targets)
         if len(terms) > 1 or not target_lists.one_each(terms):
             raise FaultError("targets", f"{self.name} takes a single server, but {fault.targets!r} selects several")
@@ -102,9 +110,10 @@ class MembershipFaultType(FaultType):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
-        """A reference to a replacement means two hosts.  It is the member that leaves, and the other that joins."""
-        if len(view.voters) + self.adds - self.removes < params.get(MIN_VOTERS, 0):
+        """Returns the one host to add or remove, or no host if fewer than `min_voters` would remain. No grudge."""
+        if len(view.voters) + self.size_change < params.get(MIN_VOTERS, 0):
             return (), {}
+        # A reference to a replacement has two hosts. A removal takes the member, and an addition takes the other host.
         return tuple(sorted(hosts, key=lambda host: (host in view.servers) != self.removes)[:1]), {}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
@@ -112,7 +121,7 @@ class MembershipFaultType(FaultType):
 
     def requests(
         self,
-        fault: Fault,
+        fault: FaultSpec,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
@@ -126,7 +135,12 @@ class MembershipFaultType(FaultType):
             return f"{leaves} returns with its old data" if fate == RETURNS else f"the {self.noun} is over"
         if not leaves:
             return f"{joins} is added"
-        change = f"replaced by {'an empty server on its host' if joins == leaves else joins}" if joins else "removed"
+        if not joins:
+            change = "removed"
+        elif joins == leaves:
+            change = "replaced by an empty server on its host"
+        else:
+            change = f"replaced by {joins}"
         sequel = ", and left running" if fate == RUNNING else ""
         return f"{leaves} is {'stopped and ' if fate == RETURNS else ''}{change}{sequel}"
 
@@ -144,10 +158,11 @@ class AddMember(MembershipFaultType):
     usual_targets = SPARE
     others = (FaultTemplate(name, SPARE),)
 
-    def takes_spare(self, fault: Fault) -> bool:
+    def takes_spare(self, fault: FaultSpec) -> bool:
         return target_lists.names(fault.targets)[:1] == [SPARE]
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
+        """Also raises FaultError if the target is a role that selects a current member."""
         super().check_params(fault)
         for name in (term.name for term in target_lists.parse(fault.targets)):
             if name in TARGETS and name not in (SPARE, REMOVED):
@@ -181,10 +196,11 @@ class ReplaceMember(MembershipFaultType):
     usual_targets = "follower"
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "leader"))
 
-    def takes_spare(self, fault: Fault) -> bool:
+    def takes_spare(self, fault: FaultSpec) -> bool:
         return fault.params.get("onto") != SAME
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
+        """Also raises FaultError if the old server would keep running on the host that the new server needs."""
         super().check_params(fault)
         if fault.params.get("onto") == SAME and fault.params.get("removed", STOPPED) != STOPPED:
             raise FaultError(
@@ -195,26 +211,30 @@ class ReplaceMember(MembershipFaultType):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        """Returns the leaving host, followed by a spare host unless `onto` is "same". No hosts if no spare is left."""
         hosts, _ = super().aim(params, hosts, view, rng)
         if params.get("onto") == SAME or not hosts:
             return hosts, {}
         spares = [host for host in view.spares if host not in view.protected]
-        return (hosts[0], spares[0]) if spares else (), {}
+        if not spares:
+            return (), {}
+        return (hosts[0], spares[0]), {}
 
 
-def overlaps(fault: Fault) -> bool:
-    """Whether a change may run beside others that do.
+def overlaps(fault: FaultSpec) -> bool:
+    """Returns True if this membership change may run at the same time as other such changes.
 
-    Otherwise the mistake would be the operator's.  A new server is configured with the members, and may never start if
-    they change meanwhile.  Servers that are stopped before their removals may be the quorum that those need.
+    Only plain removals may. Overlapping any other change would be an operator's mistake, not the system's. A new server
+    is configured with the current members, and may never start if they change meanwhile. Servers that are stopped
+    before their removal may be needed for the quorum that commits the removals.
     """
     return fault.type == RemoveMember.name and fault.params.get("removed") != RETURNS
 
 
-def spares_needed(faults: Iterable[Fault], servers: int) -> int:
-    """The number of spare hosts that these faults need beside so many members.  They are called n4, n5 and so on.
+def spares_needed(faults: Iterable[FaultSpec], servers: int) -> int:
+    """Returns how many spare hosts these faults need in a cluster of `servers` members, named n1, n2 and so on.
 
-    >>> add, add_n6 = Fault("f1", "add-member", 1.0, None, "spare"), Fault("f2", "add-member", 2.0, None, "n6")
+    >>> add, add_n6 = FaultSpec("f1", "add-member", 1.0, None, "spare"), FaultSpec("f2", "add-member", 2.0, None, "n6")
     >>> spares_needed([add, add], 3), spares_needed([add, add_n6], 3)
     (2, 3)
     """
@@ -225,6 +245,7 @@ def spares_needed(faults: Iterable[Fault], servers: int) -> int:
         if host == fault.targets and not fault_type.removes:
             used.add(int(host[1:]))
         elif fault_type.takes_spare(fault) or (host and not fault_type.removes and not has_removed):
-            used.add(min(set(range(1, len(used) + 2)) - used))
+            lowest_unused = min(set(range(1, len(used) + 2)) - used)
+            used.add(lowest_unused)
         has_removed |= fault_type.removes
     return max(used, default=servers) - servers

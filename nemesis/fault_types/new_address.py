@@ -1,17 +1,17 @@
-"""Hosts that come back with another address, as pods do.
+"""The `new-address` fault: a server restarts with a different IP address, as a rescheduled pod does.
 
-The model.  The server is killed, and its host gets another address, which it keeps.  The server starts again `late_s`
-before the fault ends, and its name follows at the end:
+The server is killed, and its host gets a new address permanently. The server restarts `late_s` before the fault ends,
+and its DNS record is updated at the end:
 
-    at_s                       end - late_s                  end = at_s + for_s
-     |--- down, and cut off ---|--- runs; the name is stale ---|--- the name is right
+    at_s                       end - late_s                     end = at_s + for_s
+     |--- down and isolated ---|--- running, with stale DNS ---|--- DNS is correct
 
-Without `late_s`, the name is right before the server starts.  With a `late_s` of at least `for_s`, or in a fault
-without a length, the server starts again at once.  `harness.runs.faults.moves` says how other faults follow.
+Without `late_s`, the DNS record is updated before the server starts. If `late_s` is at least `for_s`, or the fault has
+no duration, the server restarts at once. `harness.runs.faults.moves` explains how other faults follow the new address.
 
 Example: two followers swap addresses, are down for 1 s, and then have each other's names for 20 s.
 
-    Fault("f1", "new-address", 5.0, 21.0, "follower, follower", params={"address": "swap", "late_s": 20})
+    FaultSpec("f1", "new-address", 5.0, 21.0, "follower, follower", params={"address": "swap", "late_s": 20})
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from onethrone.nemesis import target_lists, targets
 from onethrone.nemesis.fault_types.backends import NFT, RESOLVER
 from onethrone.nemesis.fault_types.interface import (
     ENDLESS_S,
-    Change,
     DefaultUse,
     Effects,
-    Fault,
+    FaultChange,
+    FaultSpec,
     FaultTemplate,
     OnServers,
     Param,
@@ -42,7 +42,7 @@ MOVE, LATE_S = "move", "late_s"
 
 
 class NewAddress(OnServers):
-    """With a late name, its grudge maps each host that asks to those that move."""
+    """Gives hosts new addresses. With `late_s`, the grudge maps each host that gets stale answers to those hosts."""
 
     name = "new-address"
     noun = "address change"
@@ -79,8 +79,8 @@ class NewAddress(OnServers):
     def works_with(self, capabilities: Collection[str]) -> bool:
         return super().works_with(capabilities) and NFT.name in capabilities
 
-    def why_not(self, capabilities: Mapping[str, str]) -> str:
-        return super().why_not(capabilities) or capabilities.get(NFT.name, "")
+    def why_not(self, capabilities: Mapping[str, str]) -> str | None:
+        return super().why_not(capabilities) or capabilities.get(NFT.name) or None
 
     def simulation_of(self, params: Params) -> str:
         return "" if params.get("address") == SWAP and params.get(LATE_S) else self.simulation
@@ -88,6 +88,7 @@ class NewAddress(OnServers):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: targets.ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        """Returns the hosts to move, adding a partner to a single swapping host, and the grudge of stale lookups."""
         if params.get("address") == SWAP and len(hosts) == 1:
             others = [f"{word} except {target_lists.name_of(hosts[0])}" for word in ("follower", "random")]
             partner = next(filter(None, (targets.pick(other, view, rng).hosts for other in others)), ())
@@ -96,34 +97,43 @@ class NewAddress(OnServers):
         return hosts, {host: list(hosts) for host in asking}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
-        return [{"down": list(hosts)}, *([{"names": grudge}] if grudge else [])]
+        effects: Effects = [{"down": list(hosts)}]
+        if grudge:
+            effects.append({"names": grudge})
+        return effects
 
-    def change(self, fault: Fault, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Change | None:
+    def change(self, fault: FaultSpec, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> FaultChange | None:
+        """Returns the step that restarts the servers while their DNS records are stale, or None without `late_s`."""
         if not (late_s := fault.params.get(LATE_S)):
             return None
         down_s = max(0.0, (fault.for_s or 0.0) - late_s)
-        return Change(down_s, {host: {"do": "arrive", "fault": fault.id} for host in hosts}, [{"names": grudge}])
+        return FaultChange(down_s, {host: {"do": "arrive", "fault": fault.id} for host in hosts}, [{"names": grudge}])
 
     def history_fields(self, params: Params) -> dict[str, Any]:
         return {"lookups": {"answer": "stale"}} if params.get(LATE_S) else {}
 
     def verified_fields(self, params: Params, evidence: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+        """Returns the stale names, their old addresses, and the new owner of each address, as the field `lookups`."""
         if not params.get(LATE_S):
             return {}
         moves = {host: own for host, own in evidence.items() if "to" in own}
-        names, owners = next(iter(moves.values()))["names"], {own["to"]: host for host, own in moves.items()}
+        names = next(iter(moves.values()))["names"]
+        owners = {move["to"]: host for host, move in moves.items()}
         addresses = {name: moves[host]["from"] for name, host in names.items()}
         whose = {name: owners.get(address) for name, address in addresses.items()}
         return {"lookups": {"answer": "stale", "names": names, "addresses": addresses, "owners": whose}}
 
     def requests(
         self,
-        fault: Fault,
+        fault: FaultSpec,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
     ) -> dict[str, Request]:
-        """A host that moves may also ask.  Its request then has that one as `stale`."""
+        """Returns a `move` request for each moving host, and a `dns` request for each host that gets stale answers.
+
+        A host that needs both gets the `dns` request inside its `move` request, as `stale`.
+        """
         old = {host: addresses[host][0] for host in hosts}
         stale = {"do": "dns", "fault": fault.id, "answer": "stale", "hosts": list(hosts), "addresses": old}
         asking = {host: {**stale, "own": host in hosts} for host in grudge}

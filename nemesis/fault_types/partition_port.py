@@ -1,4 +1,4 @@
-"""A partition of a single port, as a kind that storms can be asked for."""
+"""A partition of a single port. It is a separate fault type so that users can select it for random faults."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class PartitionPort(OnLinks):
         return {"drop": True}
 
     def pick_params(self, rng: random.Random, variant: str) -> Params:
-        """The ports of the simulated servers.  A run on hosts draws again, from those of its system."""
+        """Picks a port of the simulated servers. A run on hosts replaces it with one of its own system's ports."""
         return {"port": rng.choice((2888, 3888))}
 
     def simulation_of(self, params: Params) -> str:

@@ -1,4 +1,4 @@
-"""Links that drop what is over a rate."""
+"""The `rate` fault, which drops the packets that exceed a bandwidth limit."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from onethrone.nemesis.fault_types.interface import (
 )
 
 
-class Rate(OnLinks):
+class BandwidthLimit(OnLinks):
     name = "rate"
     noun = "bandwidth limit"
     link_state = "rate-limited"

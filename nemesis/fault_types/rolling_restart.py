@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 import msgspec
 
-from onethrone.nemesis.fault_types.interface import DefaultUse, Fault, FaultError, FaultTemplate, OnServers
+from onethrone.nemesis.fault_types.interface import DefaultUse, FaultError, FaultSpec, FaultTemplate, OnServers
 
 
 class RollingRestart(OnServers):
-    """Its parts are as many restarts as there are servers, and each resolves its target when it starts."""
+    """A sequence of as many restarts as there are servers. Each restart resolves its target when it starts."""
 
     name = "rolling-restart"
     noun = "rolling restart"
@@ -23,11 +23,12 @@ class RollingRestart(OnServers):
     default_use = DefaultUse.ALWAYS
     simulation = "GracefulStop"
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
         if fault.for_s is None:
             raise FaultError("for_s", f"{self.name} needs a duration")
 
-    def parts(self, fault: Fault, servers: int) -> Sequence[Fault]:
+    def parts(self, fault: FaultSpec, servers: int) -> Sequence[FaultSpec]:
+        """Divides the duration into one turn per server. The server is down for the first half of its turn."""
         turn_s = (fault.for_s or 0.0) / servers
         return [
             msgspec.structs.replace(

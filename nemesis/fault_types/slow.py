@@ -1,4 +1,4 @@
-"""Links that queue what is over a rate."""
+"""The `slow` fault, which queues the packets that exceed a bandwidth limit."""
 
 from __future__ import annotations
 

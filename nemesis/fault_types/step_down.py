@@ -6,7 +6,7 @@ from onethrone.nemesis.fault_types.backends import STEP_DOWN
 from onethrone.nemesis.fault_types.interface import DefaultUse, FaultTemplate, OnServers
 
 
-class StepDown(OnServers):
+class StepDownFault(OnServers):
     name = "step-down"
     doc = "The server is asked to give up its leadership."
     backends = (STEP_DOWN,)

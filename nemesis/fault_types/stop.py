@@ -18,4 +18,4 @@ class Stop(OnServers):
     start_verbs = ("is stopped", "are stopped")
     default_use = DefaultUse.ALWAYS
     simulation = "GracefulStop"
-    synonyms = ("restart",)  # by its spelling, that is closest to `restore`, which changes data
+    synonyms = ("restart",)  # by spelling alone, the closest match would be `restore`, which changes data

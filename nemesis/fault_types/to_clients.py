@@ -1,8 +1,8 @@
-"""Servers whose clients get their answers late, out of order or damaged.
+"""Faults that delay, reorder or corrupt a server's responses to its clients.
 
-The clients of a store are the candidates.  A fault that is aimed at a candidate hits what every server of the store
-sends to it.  One that is aimed at a server of the store hits what that server sends to every candidate.  Without a
-lease, it hits the server's ports for clients, as `isolate-clients` does.
+The clients of a lock service are the candidates. A fault that targets a candidate affects what every server of the lock
+service sends to that candidate. A fault that targets a server of the lock service affects what that server sends to
+every candidate. Without a lease, the fault affects the server's client ports, as `isolate-clients` does.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from onethrone.nemesis.fault_types.interface import (
     AtSender,
     DefaultUse,
     Effects,
-    Fault,
     FaultError,
+    FaultSpec,
     FaultTemplate,
     OnServers,
     Params,
@@ -34,7 +34,7 @@ from onethrone.nemesis.targets import ClusterView
 
 
 class ToClients(OnServers):
-    """Does to the packets for clients what `model` does to those between hosts."""
+    """The base class of the fault types that apply the network fault `model` to packets sent to clients."""
 
     model: ClassVar[AtSender]
     backends = (DELAY_LINE,)
@@ -51,6 +51,7 @@ class ToClients(OnServers):
             cls.others = (FaultTemplate(cls.name, "leader"), FaultTemplate(cls.name, "follower"))
 
     def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+        """Maps each candidate to the lock service's servers whose packets to that candidate are affected."""
         senders = {host: [store for store in stores if store in hosts or host in hosts] for host in candidates}
         return {host: stores for host, stores in senders.items() if stores}
 
@@ -70,16 +71,17 @@ class ToClients(OnServers):
         return self.model.pick_params(rng, variant)
 
     def link(self, params: Params) -> dict[str, Any]:
-        """As `OnLinks.link`."""
+        """Returns what the injector should do to the packets of each link, like `OnLinks.link`."""
         return self.model.link(params)
 
     def requests(
         self,
-        fault: Fault,
+        fault: FaultSpec,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
     ) -> dict[str, Request]:
+        """Returns a request for each affected lock service server or, without any, for each target's client ports."""
         request, link = {**self.request, "fault": fault.id}, self.link(fault.params)
         of_stores = {
             store: request | {"links": {address: link for host in candidates for address in addresses[host]}}
@@ -137,12 +139,15 @@ class SlowStore(ToClients):
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
     ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
-        """The clients of deciders on hosts of their own are the members.  Other services have none that we know."""
+        """Returns the hosts and the grudge. If coordinators have their own hosts, their clients are the members.
+
+        Other supporting services are removed from the targets, because their clients are unknown.
+        """
         stores = [host for host in view.coordinators if host in view.services]
         hosts = tuple(host for host in hosts if host in stores or host not in view.services)
         return (hosts, self.grudge(hosts, stores, view.servers)) if stores else super().aim(params, hosts, view, rng)
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
         if "jitter_ms" in fault.params and "delay_ms" not in fault.params:
             raise FaultError(
                 "params", "jitter_ms needs delay_ms; without delay_ms, responses are held until the fault ends"
@@ -168,10 +173,10 @@ class SlowStore(ToClients):
 
 
 def _ends(hosts: list[str], value: Mapping[str, Any]) -> tuple[str, str]:
-    """Who sends the packets that a fault hits, and who receives them."""
+    """Returns the senders and the receivers of the affected packets, as text for a report."""
     grudge = value.get("grudge")
     return ("the lock service", join_names(list(grudge))) if grudge else (join_names(hosts), "clients")
 
 
 TO_CLIENTS = tuple(fault_type.name for fault_type in ToClients.__subclasses__())
-"""The names of these kinds."""
+"""The names of the fault types in this module."""

@@ -7,16 +7,16 @@ from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar
 
 from onethrone.nemesis.fault_types.backends import RELEASES
-from onethrone.nemesis.fault_types.interface import Fault, FaultError, FaultTemplate, OnServers, Param, Params
+from onethrone.nemesis.fault_types.interface import FaultError, FaultSpec, FaultTemplate, OnServers, Param, Params
 from onethrone.nemesis.fault_types.rolling_restart import RollingRestart
 from onethrone.nemesis.formatting import join_names
 
 VERSION = r"(?!.*\.toml)[0-9A-Za-z][0-9A-Za-z._+-]{0,39}"
-"""A schedule may be somebody else's, and `etcd@1.toml` would name a system file with commands of its own."""
+"""A valid version. `.toml` is excluded, because in an untrusted schedule `etcd@1.toml` could run commands."""
 
 
 class Upgrade(OnServers):
-    """The run adds the release's files and command to each request (`harness.runs.servers.releases`)."""
+    """Restarts a server on another release. `harness.runs.servers.releases` adds its files to each request."""
 
     name = "upgrade"
     doc = "The server is stopped, and restarted on a newer or older release. It keeps its data."
@@ -29,14 +29,14 @@ class Upgrade(OnServers):
     not_attached = "Onethrone never upgrades or downgrades an attached server"
     hits_services = False
 
-    def check_params(self, fault: Fault) -> None:
+    def check_params(self, fault: FaultSpec) -> None:
         if fault.for_s is None:
             raise FaultError(
                 "for_s", f"{self.name} needs a duration, because the new release starts when the fault ends"
             )
 
     def pick_params(self, rng: random.Random, variant: str) -> Params:
-        """A placeholder, which a run replaces with the release after its own."""
+        """Returns a placeholder version, which a run replaces with the release that follows the one it tests."""
         return {"version": "next"}
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
@@ -50,5 +50,5 @@ class RollingUpgrade(Upgrade):
     doc = "A `rolling-restart` in which each restart is an `upgrade`."
     others = (FaultTemplate(name, "oldest", low=1),)
 
-    def parts(self, fault: Fault, servers: int) -> Sequence[Fault]:
+    def parts(self, fault: FaultSpec, servers: int) -> Sequence[FaultSpec]:
         return RollingRestart().parts(fault, servers)

@@ -1,7 +1,7 @@
 """The injector's commands.
 
-`serve` starts the daemon, `attach` relays to it, and `capabilities` prints what this host can do.  `heal` undoes what a
-daemon left that was killed together with its watchdog.  `clean` does so for all runs below a folder.
+`serve` starts the daemon, `attach` relays to it, and `capabilities` prints what this host can do. `heal` undoes what a
+daemon left that was killed together with its watchdog. `clean` does so for all runs below a folder.
 
     python3 onethrone-injector.pyz serve --dir /run/onethrone --heal-after 30
     {"ready": 812, "already": false}
@@ -28,6 +28,7 @@ FAILED = 255
 
 
 def main(arguments: list[str] | None = None) -> int:
+    """Runs the command that `arguments` name (by default `sys.argv`), and returns the exit code."""
     parser = argparse.ArgumentParser(prog="onethrone-injector", description=__doc__)
     parser.add_argument("command", choices=("serve", "attach", "capabilities", "heal", "clean"))
     parser.add_argument("--dir", required=True, help="the injector's working directory on this host")
@@ -49,7 +50,7 @@ def main(arguments: list[str] | None = None) -> int:
         return _fail("--dir: %s: %s" % (folder, error.strerror), USAGE_ERROR)
     if options.command == "attach":
         return attach(os.path.join(folder, "socket"))
-    # Only now: while a relay starts, no heartbeat arrives, and a slow host takes seconds to import the rest.
+    # Imported late so that a relay starts fast: no heartbeat arrives meanwhile, and a slow host needs seconds for this.
     from onethrone.nemesis.injector import capabilities, leftovers, watchdog
 
     commands: dict[str, Callable[[], object]] = {
@@ -67,7 +68,7 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def attach(path: str) -> int:
-    """Relays between our standard streams and the daemon that listens at `path`, until either ends."""
+    """Relays between stdin/stdout and the daemon's socket at `path` until one closes. Returns the exit code."""
     try:
         error_text = relay.relay(path)
     except OSError as error:
@@ -76,11 +77,15 @@ def attach(path: str) -> int:
 
 
 def serve(folder: str, heal_after_s: float) -> int:
-    """Prints one line when the daemon is up, or says why it is not."""
+    """Starts the daemon in the background, waits until it is ready, and returns the exit code.
+
+    Prints a line of JSON with the daemon's pid on success, and an error message otherwise.
+    """
     path = os.path.join(folder, "socket")
-    if len(path.encode()) > 100:
+    if len(path.encode()) > 100:  # the kernel allows about 108 bytes
         return _fail("--dir: %s is too long for a Unix socket path" % folder, USAGE_ERROR)
     read_fd, write_fd = os.pipe()
+    # Fork twice, so that the daemon is neither our child nor a session leader.
     if os.fork() == 0:
         os.setsid()
         if os.fork() == 0:
@@ -105,7 +110,11 @@ def serve(folder: str, heal_after_s: float) -> int:
 
 
 def _become_daemon(folder: str, path: str, heal_after_s: float, write_fd: int) -> None:
-    """Never returns."""
+    """Runs the daemon in this forked process, and then exits the process.
+
+    Writes one line of JSON to the pipe `write_fd`: the pid of the daemon that listens at `path` (which may have been
+    running already), or the reason why the daemon cannot start.
+    """
     import traceback
 
     from onethrone.nemesis.injector.network import net
@@ -139,7 +148,10 @@ _ANOTHER_INJECTOR = (
 
 
 def _detach_from_channel(folder: str) -> None:
-    """No descriptor of the SSH channel stays open, or sshd would wait for us."""
+    """Changes into `folder`, reads stdin from /dev/null, and sends all output to `injector.log`.
+
+    sshd would wait for the daemon if it kept a descriptor of the SSH channel open.
+    """
     os.chdir(folder)
     os.umask(0o077)
     null = os.open(os.devnull, os.O_RDWR)
@@ -151,6 +163,10 @@ def _detach_from_channel(folder: str) -> None:
 
 
 def _run_daemon(folder: str, path: str, heal_after_s: float, report: Callable[[object], None]) -> None:
+    """Starts the watchdog, and serves requests on the Unix socket `path` until the daemon is told to exit.
+
+    Calls `report` once: when the daemon is ready, or with an error if an earlier run left faults that cannot be undone.
+    """
     from onethrone.nemesis.injector.daemon import Daemon
     from onethrone.nemesis.injector.leftovers import abandon, still_broken
     from onethrone.nemesis.injector.watchdog import Watchdog
@@ -173,7 +189,7 @@ def _run_daemon(folder: str, path: str, heal_after_s: float, report: Callable[[o
     report({"ready": os.getpid(), "already": False})
     try:
         daemon.serve()
-        if daemon.silent_periods == 2:
+        if daemon.silent_periods == 2:  # the daemon exited because the controller was gone
             abandon(folder)
     finally:
         for name in (path, "pid"):
@@ -182,7 +198,7 @@ def _run_daemon(folder: str, path: str, heal_after_s: float, report: Callable[[o
 
 
 def _daemon_pid(path: str) -> int | None:
-    """The pid of the daemon of this folder, if it listens."""
+    """Returns the pid of the daemon that listens on the Unix socket `path`, or None if nobody listens."""
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
             sock.settimeout(2)
@@ -194,6 +210,7 @@ def _daemon_pid(path: str) -> int | None:
 
 
 def _fail(message: str, code: int) -> int:
+    """Prints an error message to stderr, and returns `code` for use as the exit code."""
     print("onethrone-injector: " + message, file=sys.stderr)
     return code
 

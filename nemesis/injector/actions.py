@@ -1,19 +1,19 @@
-"""Actions: what faults do to this host.  There is one class for each request (`do`) that starts a fault.
+"""Actions: what faults do to this host. There is one class for each request (`do`) that starts a fault.
 
-The model.  A kind of fault builds requests (`FaultType.requests`), and an action applies them.  For each fault an
-action holds something here: firewall rules, servers that are down or paused, a skewed clock.  An action registers
-itself under its `do`, and several kinds may share one.  Every request has `do` and `fault`; the docstring of each
-action lists the other fields.  The rules:
+A fault type builds requests (`FaultType.requests`), and an action applies them. While a fault is active, it *holds*
+something on this host: firewall rules, a server that is down or paused, a skewed clock. An action registers itself
+under its `do`, and several fault types may share an action. Every request has the fields `do` and `fault`; the
+docstring of each action lists the others. The rules:
 
-1.  `apply` returns the evidence once it has read back that the fault is in effect.  Before it changes anything, it
-    sends the watchdog what would have to be undone.
+1.  `apply` returns the evidence once it has read back that the fault is in effect. Before it changes anything, it
+    tells the watchdog what would have to be undone.
 2.  If `apply` raises Refused, the caller undoes the fault.
-3.  Every action's `undo` is called for every fault.  It returns what it verified, or nothing if the fault held nothing.
-    It lists the fault in `faults` until it has read back that the fault is gone.  Otherwise a second try would find
-    nothing to undo, and report success.
-4.  Whatever a second fault holds too stays held.
-5.  Every wait is a `yield` of seconds, so the daemon can serve other requests meanwhile.
-6.  A server may exit because it cannot write.  It is restarted when the last fault of its disk is over.
+3.  Every action's `undo` is called for every fault. It returns what it verified, or {} if the fault held nothing. The
+    action lists the fault in `faults` until it has read back that the fault is gone. Otherwise a second attempt would
+    find nothing to undo, and report success.
+4.  Whatever a second fault also holds stays held.
+5.  An action waits by yielding a number of seconds, so the daemon can serve other requests meanwhile.
+6.  A server may exit because it cannot write. It is restarted when its last disk fault is over.
 
 Example: `PauseAction` stops the server in `apply` and resumes it in `undo`.
 """
@@ -36,28 +36,28 @@ from onethrone.nemesis.injector import capabilities, linux
 from onethrone.nemesis.injector.clock import clocks, wall_clock
 from onethrone.nemesis.injector.data_faults import DataFaults
 from onethrone.nemesis.injector.deadlines import DEADLINES
-from onethrone.nemesis.injector.disk.syncs import Syncs, untrapped_ways
-from onethrone.nemesis.injector.disk.volume import Volume
+from onethrone.nemesis.injector.disk.syncs import SyncSupervisorClient, untrapped_ways
+from onethrone.nemesis.injector.disk.volume import DataVolume
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.network import net, packet_queues, tcp_retries
 from onethrone.nemesis.injector.network.addresses import check_book, check_home, mac_of
-from onethrone.nemesis.injector.network.delay_line import BACKEND, LOOPBACK, Impairment, Line, free_number
+from onethrone.nemesis.injector.network.delay_line import BACKEND, LOOPBACK, DelayLine, Impairment, free_number
 from onethrone.nemesis.injector.server import releases
 from onethrone.nemesis.injector.server.processes import Operation, ServerProcess, check_definition
 from onethrone.nemesis.injector.server.programs import HeldProgram
-from onethrone.nemesis.injector.server.throttle import Throttle
+from onethrone.nemesis.injector.server.throttle import ServerThrottle
 
 POWER_OFF_S = 3.0
-"""Seconds from the start of a power cut to its kill, on a busy host.  Syncs go on after that, should it have failed."""
+"""Maximum seconds from the start of a power cut to its kill. If no kill follows, delayed syncs then go on."""
 CLOCK_GAP_S = 0.06
 """Seconds between the two readings that measure a clock's rate: much longer than the error of a reading."""
 STEP_DOWN_S = 5.0
 """Maximum seconds for a server to answer a request to step down, unless its definition has `step_down_s`."""
 ANSWER_BYTES = 400
-"""Maximum bytes of that answer in the evidence."""
+"""Maximum bytes of the step-down command's output in the evidence."""
 DRIFT_STEP_S = 0.05
-"""Seconds between two steps of a host's clock that drifts."""
+"""Seconds between two adjustments of a drifting host clock."""
 DRIFT_VERIFY_S = 0.25
 """Seconds until a drift is read back."""
 CLOCK_RETRY_S = 5.0
@@ -67,31 +67,35 @@ CLOCK_SEARCH_S = 0.1
 RELEASE_S = 8.0
 """Maximum seconds from the start of an upgraded server until one of its processes runs the new release."""
 IMPORTS_S = 1.0
-"""Seconds after which the search path of a Python is evidence enough of that."""
+"""Seconds after which a Python server's PYTHONPATH counts as proof that it runs the new release."""
 LINE_CHECK_S = 0.1
 """Seconds between two checks of whether a delay line still works."""
 FILL_S = 2.0
 """Maximum seconds to retry filling the disk, which fails if the server writes at that instant."""
 EXIT_S = 1.0
-"""Seconds that a server gets to exit after its syncs failed.  Without the wait, it might exit just after the fault."""
+"""Seconds that a server gets to exit after its syncs failed. Without the wait, it might exit just after the fault."""
 NAME_CACHE_S = 45.0
-"""Seconds for which a server may still exit after its own name was wrong: a hung lookup, and the JVM's cache."""
+"""Seconds for which a server may still exit after a DNS fault on its own name.
+
+This covers a hung lookup and the JVM's DNS cache.
+"""
 
 Handler = Callable[[dict[str, Any]], Operation]
 
 ACTIONS: dict[str, type[Action]] = {}
-"""By the request's `do`, in the order of their definitions."""
+"""All action classes by the request's `do`, in the order of their definitions."""
 
 
 class Action:
-    """One way to inject a fault on this host, and to undo it.  Subclasses set `do`, and define `apply` and `undo`."""
+    """One way to inject a fault on this host, and to undo it. Subclasses set `do`, and define `apply` and `undo`."""
 
     do: ClassVar[str]
-    """The request that it applies."""
+    """The `do` field of the requests that this action applies."""
     undo_stage: ClassVar[int] = 0
     """Actions are undone by stage, and within a stage in the order of their definitions: the network comes first."""
 
     def __init_subclass__(cls) -> None:
+        """Registers the subclass in `ACTIONS`. Raises TypeError if it is incomplete or its `do` is taken."""
         missing = [] if "do" in vars(cls) else ["do"]
         missing += [name for name in ("apply", "undo") if getattr(cls, name) is getattr(Action, name)]
         if missing:
@@ -102,25 +106,28 @@ class Action:
     def __init__(self, host: Host) -> None:
         self.host = host
         self.held: dict[str, Any] = {}
-        """What each fault holds, by its id.  An action that keeps this elsewhere overrides `faults`."""
+        """What each fault holds, by its id. An action that keeps this elsewhere overrides `faults`."""
 
     def apply(self, request: dict[str, Any]) -> Operation:
-        """Inject the fault, verify it, and return the evidence.  Raises Refused."""
+        """Injects the fault, verifies it, and returns the evidence. Raises Refused."""
         raise NotImplementedError
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
-        """Release what the fault holds, and read back that it is gone.  Raises Refused if that cannot be confirmed.
+        """Releases what the fault holds, and returns the evidence that it is gone. Raises Refused if it is not.
 
         `retry` is true if an earlier undo of this fault has failed.
         """
         raise NotImplementedError
 
     def faults(self) -> set[str]:
-        """The ids of the faults that hold something, or whose undo has not been confirmed yet."""
+        """Returns the ids of the faults that hold something, or whose undo has not been confirmed yet."""
         return set(self.held)
 
     def heal(self) -> Operation:
-        """Undo all faults, but start no server: an action whose `undo` starts one overrides this.  Raises Refused."""
+        """Undoes all faults of this action, but starts no server. Raises Refused with all the failures.
+
+        An action whose `undo` starts a server must override this method.
+        """
         problems = []
         for fault_id in sorted(self.faults()):
             try:
@@ -130,24 +137,24 @@ class Action:
         return _raise_problems(problems)
 
     def other_requests(self) -> dict[str, Handler]:
-        """Its requests that start no fault, such as its preparation (`Backend.prepare`), by their `do`."""
+        """Returns handlers, by `do`, for requests that start no fault, such as `Backend.prepare`'s."""
         return {}
 
 
 class NetAction(Action):
-    """Packets to or from some addresses are dropped, lost or delayed.
+    """Drops, rejects or delays packets to or from some addresses. The request has these fields:
 
     links     {address: what}
-              what comes from there:  {"drop": true}, {"refuse": true}, {"loss_percent": 5}, {"bytes_per_s": 1000}
-              what goes there:        {"slow": {"bytes_per_s"}}, {"delay": {"delay_ms", "jitter_ms"}}, {"hold": {}},
-                                      {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}}
-    flap      {"cut_ms", "whole_ms"}: the fault comes and goes
-    routed    [address]: it is refused if there is no route to one of them
-    port      only what goes to or comes from that port
-    clients   {"ports", "spared": [address], "user"}: nobody else reaches these ports
-    backend   "delay-line": a line does to all links what the first one says (`nemesis.injector.network.delay_line`).
-              With `clients`, it does what their "link" says, and nobody is cut off.  With `only_data`, TCP itself is
-              spared
+              incoming packets:  {"drop": true}, {"refuse": true}, {"loss_percent": 5}, {"bytes_per_s": 1000}
+              outgoing packets:  {"slow": {"bytes_per_s"}}, {"delay": {"delay_ms", "jitter_ms"}}, {"hold": {}},
+                                 {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}}
+    flap      {"cut_ms", "whole_ms"}: the links alternate between broken and working for these times
+    routed    [address]: the request is refused if there is no route to one of these addresses
+    port      affects only packets to or from this port
+    clients   {"ports", "spared": [address], "user"}: only the spared addresses and the user can reach these ports
+    backend   "delay-line": a delay line (`nemesis.injector.network.delay_line`) treats all links like the first one.
+              With `clients`, it applies their "link" instead, and isolates nobody. With `only_data`, it lets TCP's
+              handshakes and acknowledgments through
     """
 
     do = "net"
@@ -155,12 +162,15 @@ class NetAction(Action):
     def __init__(self, host: Host) -> None:
         super().__init__(host)
         self._toggles: dict[str, list[int]] = {}
-        self._lines: dict[str, Line] = {}
+        """For each flapping fault, the times at which it started and at which it switched on or off."""
+        self._lines: dict[str, DelayLine] = {}
         self._impaired_since = 0.0
-        """When this host last had no fault of the network, by `time.monotonic`."""
+        """When this host last had no network fault, by `time.monotonic`."""
 
     def apply(self, request: dict[str, Any]) -> Operation:
-        fault_id, port = request["fault"], net.check_port(request["port"]) if "port" in request else 0
+        """Installs the fault's firewall rules and its queues or delay line, and returns the evidence."""
+        fault_id = request["fault"]
+        port = net.check_port(request["port"]) if "port" in request else 0
         clients = net.check_clients(request["clients"]) if "clients" in request else None
         links = {} if clients and not request.get("links") else net.check_links(request.get("links"))
         flap = request.get("flap")
@@ -193,20 +203,31 @@ class NetAction(Action):
             self.host.later(flap["cut_ms"] / 1000, lambda: self._toggle(fault_id, flap))
         return verified
 
-    def _start_line(self, request: dict[str, Any], fault: net.NetFault) -> Line:
+    def _start_line(self, request: dict[str, Any], fault: net.NetFault) -> DelayLine:
+        """Starts and returns a delay line on the devices that lead to the fault's peers or clients."""
         link = request["clients"].get("link", {}) if fault.clients else next(iter(fault.links.values()))
-        impairment = Impairment.of(link, bool(request.get("only_data")))
-        peers = [*fault.links, *(fault.clients.spared_addresses if fault.clients else ())]
-        peers = [self.host.rules.address_of(home) for home in peers]
-        devices = {*map(packet_queues.device_to, peers), LOOPBACK} - ({""} if fault.clients else {"", LOOPBACK})
+        impairment = Impairment.from_link(link, bool(request.get("only_data")))
+        homes = list(fault.links)
+        if fault.clients:
+            homes += fault.clients.spared_addresses
+        peers = [self.host.rules.address_of(home) for home in homes]
+        devices = {device for device in map(packet_queues.device_to, peers) if device}
+        if fault.clients:  # clients may run on this host
+            devices.add(LOOPBACK)
+        else:
+            devices.discard(LOOPBACK)
         if not devices:
             raise Refused("there is no route to %s" % ", ".join(peers))
-        line = self._lines[request["fault"]] = Line(free_number([*self._lines.values()]), sorted(devices), impairment)
+        line = DelayLine(free_number([*self._lines.values()]), sorted(devices), impairment)
+        self._lines[request["fault"]] = line
         self._watch_line(request["fault"], line)
         return line
 
-    def _watch_line(self, fault_id: str, line: Line) -> None:
-        """A line's timer.  The rules of a broken line would drop every packet, so they go."""
+    def _watch_line(self, fault_id: str, line: DelayLine) -> None:
+        """Checks a delay line periodically. If the line has failed, reports that and removes its rules.
+
+        The firewall rules of a failed line would drop every packet.
+        """
         if self._lines.get(fault_id) is not line:
             return
         if not line.error:
@@ -217,12 +238,16 @@ class NetAction(Action):
             self.host.rules.set(fault_id, None)
 
     def _stop_line(self, fault_id: str) -> dict[str, Any]:
+        """Stops and forgets the fault's delay line, and returns its packet statistics."""
         evidence = self._lines[fault_id].stop()
         del self._lines[fault_id]
         return evidence
 
     def _with_queues(self, fault_id: str, links: dict[str, net.Link]) -> dict[str, net.Link]:
-        """The links, where each one that needs a queue is replaced by the class of a new queue."""
+        """Creates a tc queue for each link that needs one, and returns the links for the firewall.
+
+        In the result, each queued link is replaced by `{"class": the queue's class id}`.
+        """
         homes = {self.host.rules.address_of(home): home for home in links}
         slow = {address: links[home] for address, home in homes.items() if set(links[home]) & set(packet_queues.VERBS)}
         if not slow:
@@ -234,26 +259,29 @@ class NetAction(Action):
         return {**others, **{homes[address]: {"class": queue.classid} for address, queue in planned.items()}}
 
     def _toggle(self, fault_id: str, flap: dict[str, float]) -> None:
-        """The timer of a flap: cuts or restores the links, until the fault is undone."""
+        """Switches a flapping fault's links between broken and working, and schedules the next switch."""
         fault = self.host.rules.faults.get(fault_id)
         if fault is None or fault_id not in self._toggles:
             return
         try:
-            self.host.rules.set(fault_id, fault._replace(cut=not fault.cut))
+            self.host.rules.set(fault_id, fault._replace(is_active=not fault.is_active))
         except Refused as error:
             self.host.notify("flap-failed", fault=fault_id, error=str(error))
             return
         self._toggles[fault_id].append(time.monotonic_ns())
-        self.host.notify("toggle", fault=fault_id, cut=not fault.cut)
-        self.host.later(flap["whole_ms" if fault.cut else "cut_ms"] / 1000, lambda: self._toggle(fault_id, flap))
+        self.host.notify("toggle", fault=fault_id, cut=not fault.is_active)
+        # `fault` still has the state from before the switch.
+        next_phase_ms = flap["whole_ms" if fault.is_active else "cut_ms"]
+        self.host.later(next_phase_ms / 1000, lambda: self._toggle(fault_id, flap))
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Removes the fault's firewall rules, delay line and queues, and returns what they did to packets."""
         yield from ()
         verified: dict[str, Any] = {}
         if fault_id in self.host.rules.faults:
             addresses = map(self.host.rules.address_of, self.host.rules.faults[fault_id].links)
             verified.update(self.host.rules.set(fault_id, None))
-            # TCP waits no longer than it has failed, and the kernel takes 20 ms to list its connections.
+            # Listing connections takes 20 ms. Skip that after a short fault: TCP backs off no longer than the outage.
             may_back_off = time.monotonic() - self._impaired_since > tcp_retries.REPORTED_MIN_MS / 2000
             if may_back_off and (silent := tcp_retries.long_backoffs(addresses)):
                 verified["silent_ms"] = silent
@@ -269,9 +297,11 @@ class NetAction(Action):
         return verified
 
     def faults(self) -> set[str]:
+        """Returns the ids of the faults that have firewall rules, queues or a delay line."""
         return {*self.host.rules.faults, *self.host.queues.faults, *self._lines}
 
     def heal(self) -> Operation:
+        """Removes the firewall rules, queues and delay lines of all faults. Raises Refused if some remain."""
         yield from ()
         self._toggles = {}
         problems = []
@@ -286,12 +316,13 @@ class NetAction(Action):
 
 
 class DnsAction(Action):
-    """Lookups of the names of `hosts` get a wrong `answer` here (`nemesis.injector.network.resolver`).
+    """Makes this host's resolver give a wrong `answer` for the names of `hosts`.
 
-    A slow answer needs `delay_s`, and a stale one `addresses` ({host: address}).  If this host is one of the
-    hosts, its server may exit because it cannot bind its name.  It is then restarted, as a supervisor would do.
+    See `nemesis.injector.network.resolver`. A slow answer needs `delay_s`, and a stale answer needs `addresses`
+    ({host: address}). If this host is one of the `hosts`, its server may exit because it cannot bind to its own name.
+    The server is then restarted, as a process supervisor would do.
 
-    The request `names` starts no fault.  It sets `names` ({name: [host]}) and `addresses` ({host: address}), and keeps
+    The request `names` starts no fault. It sets `names` ({name: [host]}) and `addresses` ({host: address}), and keeps
     the records that it does not mention.
     """
 
@@ -301,39 +332,52 @@ class DnsAction(Action):
         return {"names": self._set_records}
 
     def _set_records(self, request: dict[str, Any]) -> Operation:
-        self.host.names.claim()
+        """Handles the request `names`: sets DNS records, and returns the answers of test lookups."""
+        self.host.names.take_over_folder()
         self.host.update_watchdog()
         return (yield from self.host.names.set_records(request))
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Starts the DNS fault. If it affects this host's own name, servers that exit are restarted."""
         fault_id, names = request["fault"], self.host.names
-        names.claim()
+        names.take_over_folder()
         self.held[fault_id] = is_own = names.includes_this_host(request)
         self.host.undo_commands.setdefault(fault_id, []).append(["rm", "-f", *names.files_of(fault_id)])
         self.host.update_watchdog()
-        for server in self.host.servers.values() if is_own else ():
-            server.restarts_until = math.inf
+        if is_own:
+            for server in self.host.servers.values():
+                server.restarts_until = math.inf
         if isinstance(homes := request.get("addresses"), dict):
             request = {**request, "addresses": {host: self.host.rules.address_of(str(homes[host])) for host in homes}}
         return (yield from names.begin(fault_id, request))
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Ends the DNS fault, and returns the lookups that it affected.
+
+        After the last fault on this host's own name, pending restarts happen at once, and servers that exit are
+        restarted for another NAME_CACHE_S.
+        """
         if fault_id not in self.held:
             return {}
         verified = yield from self.host.names.undo(fault_id)
         if self.held.pop(fault_id, False) and not any(self.held.values()):
             for server in self.host.servers.values():
                 server.restarts_until = time.monotonic() + NAME_CACHE_S
-                server.restart_at = server.restart_at and time.monotonic()
+                if server.restart_at:
+                    server.restart_at = time.monotonic()
         return verified
 
 
 class ClockAction(Action):
-    """The server's clock jumps, drifts, strobes or freezes: `change`, and `offset_ms`, `rate` or `period_ms`."""
+    """Makes the server's clock jump, drift, strobe or freeze, without changing the host's clock.
+
+    The request has `change`, and `offset_ms`, `rate` or `period_ms`.
+    """
 
     do = "clock"
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Skews the server's clock, starts the timers that maintain the skew, and returns the evidence."""
         fault_id, server = request["fault"], self.host.server(request)
         if server.clock is None:
             raise Refused("%s was started without support for clock skew (server: clock)" % server.name)
@@ -351,7 +395,11 @@ class ClockAction(Action):
         return (yield from self._read_clock(server))
 
     def _watch(self, server: ServerProcess) -> None:
-        """The timer that skews new processes during a fault, and looks for waits that hang through our doing."""
+        """Skews the server's new processes, and reschedules itself while the server's clock is skewed.
+
+        Sends the event `wait-escaped` if a process waits for a skewed deadline that we failed to convert, and so may
+        hang.
+        """
         clock = server.clock
         assert clock is not None
         if clock.faults:
@@ -364,7 +412,7 @@ class ClockAction(Action):
             self.host.later(CLOCK_SEARCH_S, lambda: self._watch(server))
 
     def _strobe(self, server: ServerProcess, fault_id: str, period_ms: float) -> None:
-        """A strobe's timer: leap and stop again; ends with the fault."""
+        """Makes a strobing clock catch up and stop again, every `period_ms` until the fault ends."""
         clock = server.clock
         if clock is None or fault_id not in clock.faults:
             return
@@ -378,7 +426,10 @@ class ClockAction(Action):
         self.host.later(period_ms / 1000, lambda: self._strobe(server, fault_id, period_ms))
 
     def _read_clock(self, server: ServerProcess) -> Operation:
-        """Put the skew in force, and read it from the server's own clock or a probe's.  Raises Refused."""
+        """Applies the current skew to the server's processes, and returns the evidence.
+
+        The skew is verified by reading the server's own clock, or else that of a probe process. Raises Refused.
+        """
         clock, until = server.clock, time.monotonic() + DEADLINES.scaled(CLOCK_RETRY_S)
         assert clock is not None
         while True:
@@ -399,29 +450,31 @@ class ClockAction(Action):
                 if time.monotonic() > until:
                     raise Refused("the server's processes exit too quickly for their clocks to be read") from None
                 continue
-            # Another fault that begins or ends between the readings makes them a rate that nobody asked for.
+            # If another fault began or ended between the two readings, they show a meaningless rate, so read again.
             unchanged = list(clock.faults) == faults and server.proc == proc
             if unchanged or time.monotonic() > until:
                 return {"pid": proc.pid, **clocks.verify_readings(readings, clock, source)}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Removes the fault's skew, and verifies that none of the server's processes still has it."""
         server = self.held.get(fault_id)
         if server is None:
             return {}
         server.clock.undo(fault_id)
         verified = yield from self._read_clock(server)
-        # The reading is of one process.  The others, and daemons that have inherited the skew, are checked here.
+        # The reading is of one process. The others, and daemons that have inherited the skew, are checked here.
         server.clock.confirm([process for tree in server.trees for process in tree.members(helpers=True)])
         self.held.pop(fault_id, None)
         return {"clock": verified}
 
 
 class HostClockAction(Action):
-    """The host's own wall clock jumps or drifts: `change`, and `offset_ms` or `rate`."""
+    """Makes the host's real wall clock jump or drift. The request has `change`, and `offset_ms` or `rate`."""
 
     do = "host-clock"
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Shifts the host's clock, and returns how far ahead it is. Raises Refused for a shared clock."""
         fault_id, clock, shift = request["fault"], self.host.clock, wall_clock.shift_of(request)
         if reason := capabilities.why_clock_is_shared():
             raise Refused(reason)
@@ -436,7 +489,7 @@ class HostClockAction(Action):
         return verified
 
     def _drift(self, fault_id: str) -> None:
-        """A drift's timer: the next step; ends with the fault."""
+        """Moves a drifting host clock by one step, and schedules the next step until the fault ends."""
         if fault_id not in self.host.clock.faults:
             return
         try:
@@ -447,6 +500,7 @@ class HostClockAction(Action):
         self.host.later(DRIFT_STEP_S, lambda: self._drift(fault_id))
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Removes the fault's shift, and returns how far ahead the host's clock was and now is."""
         yield from ()
         if fault_id not in self.held:
             return {}
@@ -457,11 +511,12 @@ class HostClockAction(Action):
 
 
 class PauseAction(Action):
-    """Every process of the server is stopped with SIGSTOP, or only those with the name `process`."""
+    """Pauses the server with SIGSTOP: all its processes, or only those with the name in `process`."""
 
     do = "pause"
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Pauses the server or one of its programs, and returns once /proc shows that it has stopped."""
         fault_id, server = request["fault"], self.host.server(request)
         if "process" in request:
             self.held[fault_id] = server
@@ -469,13 +524,14 @@ class PauseAction(Action):
         server.paused.add(fault_id)
         self.host.update_watchdog()
         verified = yield from server.pause()
-        if server.attached:  # what the pause has found must be resumed even if its parent is gone by then
+        if server.attached:  # the watchdog must know each paused process, in case its parent exits
             self.host.update_watchdog()
         return verified
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Resumes the server's processes, except for those that another fault keeps paused."""
         for server in self.host.servers.values():
-            if fault_id in server.paused:  # also by a power cut that failed before its kill
+            if fault_id in server.paused:  # this includes a power cut that failed before its kill
                 self.held[fault_id] = server
         if fault_id not in self.held:
             return {}
@@ -487,24 +543,28 @@ class PauseAction(Action):
         return verified
 
     def faults(self) -> set[str]:
+        """Returns the ids of the faults that pause a server or a program, or whose undo is unconfirmed."""
         return {fault for server in self.host.servers.values() for fault in server.paused}.union(self.held)
 
 
 def _hold_program(host: Host, request: dict[str, Any], number: int) -> Operation:
+    """Sends signal `number` to the program named in `request["process"]`, and again whenever it restarts."""
     return HeldProgram(host.server(request), request, number, host.later, host.update_watchdog).start()
 
 
 class ThrottleAction(Action):
-    """The server runs for only `percent` of each `period_ms` (`nemesis.injector.server.throttle`)."""
+    """Lets the server run for only `percent` of each `period_ms` (`nemesis.injector.server.throttle`)."""
 
     do = "throttle"
 
     def apply(self, request: dict[str, Any]) -> Operation:
-        throttle = Throttle(self.host.server(request), request, self.host.later, self.host.update_watchdog)
+        """Starts to stop and resume the server periodically, and returns once the first stop is verified."""
+        throttle = ServerThrottle(self.host.server(request), request, self.host.later, self.host.update_watchdog)
         self.held[request["fault"]] = throttle
         return (yield from throttle.start())
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Stops throttling, resumes the server, and returns the share of time for which it really ran."""
         throttle = self.held.get(fault_id)
         if throttle is None:
             return {}
@@ -515,16 +575,17 @@ class ThrottleAction(Action):
 
 
 class KillAction(Action):
-    """The server is killed, or with `how` "stop" stopped gracefully.  With `isolate`, the host is cut off first.
+    """Kills the server, or stops it gracefully if `how` is "stop". With `isolate`, isolates the host first.
 
-    With `process`, only the processes of that name are killed.  Only the server knows how to start them, so the end of
-    the fault restarts all of it.
+    With `process`, only the processes of that name are killed. Only the server knows how to start them, so the end of
+    the fault restarts the whole server.
     """
 
     do = "kill"
     undo_stage = 1  # servers start when all else is undone
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Kills or stops the server, or one of its programs, and keeps it down until the fault is undone."""
         fault_id, how = request["fault"], request.get("how", "kill")
         if how not in ("kill", "stop"):
             raise Refused("how: %r is neither kill nor stop" % (how,))
@@ -536,7 +597,7 @@ class KillAction(Action):
             raise Refused("a single program of an attached server can be paused, but not killed")
         server.down.add(fault_id)
         if "process" in request:
-            return (yield from server.lose_program(_hold_program(self.host, request, signal.SIGKILL)))
+            return (yield from server.kill_program(_hold_program(self.host, request, signal.SIGKILL)))
         if server.attached:
             self.host.update_watchdog()
         verified.update((yield from server.kill(how)))
@@ -544,9 +605,10 @@ class KillAction(Action):
         return verified
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
-        """The server starts into a healed network, because `NetAction` has already undone the isolation.
+        """Restarts each server that the fault keeps down, unless another fault also keeps it down.
 
-        If it does not come up, the fault still holds it down, so that undoing it again tries again.
+        The server starts into a healed network, because `NetAction` has already undone the isolation. If the server
+        fails to start, the fault stays active, so that the next undo tries again.
         """
         verified: dict[str, Any] = {}
         for server in self.host.servers.values():
@@ -564,10 +626,14 @@ class KillAction(Action):
         return verified
 
     def faults(self) -> set[str]:
+        """Returns the ids of the faults, of any action, that keep a server down."""
         return {fault for server in self.host.servers.values() for fault in server.down}
 
     def heal(self) -> Operation:
-        """Start attached servers.  One of ours stays down, as nobody would watch it, so its fault remains in force."""
+        """Restarts the attached servers that faults keep down. Raises Refused if one does not start.
+
+        A server that we run ourselves stays down, because nobody would monitor it. Its fault therefore stays active.
+        """
         problems = []
         for server in self.host.servers.values():
             if server.down and server.attached:
@@ -582,10 +648,10 @@ class KillAction(Action):
 
 
 class MoveAction(Action):
-    """The server is killed, and the host is cut off until it has another address (`harness.runs.faults.moves`).
+    """Kills the server, and isolates the host until it has a new IP address (`harness.runs.faults.moves`).
 
-    The request has the host's `home` address.  The fault holds the server down, so `KillAction` starts it, unless the
-    request `arrive` has done so earlier.  The request `addresses` starts no fault.  It has the `book`
+    The request has the host's `home` address. The fault keeps the server down, so `KillAction` restarts it, unless the
+    request `arrive` has done so earlier. The request `addresses` starts no fault. It has the address `book`
     (`nemesis.injector.network.addresses`), all `addresses` by host, `home`, and the server's `files`.
     """
 
@@ -595,7 +661,7 @@ class MoveAction(Action):
         return {"addresses": self._follow, "arrive": self._arrive}
 
     def apply(self, request: dict[str, Any]) -> Operation:
-        """The kill comes first, so that the peers see their connections end."""
+        """Kills the server and then isolates the host. In this order, the peers see their connections close."""
         fault_id, server = request["fault"], self.host.server(request)
         if server.attached:
             raise Refused("Onethrone never changes the address of an attached server's host")
@@ -606,18 +672,23 @@ class MoveAction(Action):
         return {**verified, **set_net(self.host, fault_id, net.NetFault({}, isolate=True))}
 
     def _follow(self, request: dict[str, Any]) -> Operation:
+        """Handles the request `addresses`: updates the firewall and DNS records for a new address book.
+
+        If the book gives this host a new address, switches to it. Returns this host's current address.
+        """
         book, home, own = check_book(request.get("book")), request.get("home"), self.host.address
         self.host.rules.follow(book)
         if home in book and book[home] != own.current:
             own.files = request.get("files", [])
             own.move(home, book[home])
             self.host.notify("address", address=own.current)
-        self.host.names.claim()
+        self.host.names.take_over_folder()
         self.host.update_watchdog()
         yield from self.host.names.set_records({"addresses": request.get("addresses")})
         return {"address": own.current or home}
 
     def _arrive(self, request: dict[str, Any]) -> Operation:
+        """Handles the request `arrive`: announces the new address, ends the isolation, starts the server."""
         fault_id = request["fault"]
         if fault_id not in self.held:
             raise Refused("fault %s is not active on this host" % fault_id)
@@ -632,7 +703,10 @@ class MoveAction(Action):
             raise
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
-        """In a swap, the other host may have answered for our address after we first announced it."""
+        """Announces this host's address by ARP once more, and returns the address if the host has moved.
+
+        When two hosts swap addresses, the other host may have answered for our address after our first announcement.
+        """
         yield from ()
         if fault_id not in self.held:
             return {}
@@ -642,9 +716,9 @@ class MoveAction(Action):
 
 
 class PowerCutAction(Action):
-    """The host is cut off.  Its server is killed and loses what it has not synced (`nemesis.injector.disk.unsynced`).
+    """Simulates a power cut: isolates the host, kills the server, and discards its unsynced writes.
 
-    The fault holds the server down, so `KillAction` starts it.
+    See `nemesis.injector.disk.unsynced`. The fault keeps the server down, so `KillAction` restarts it.
     """
 
     do = "power-off"
@@ -652,16 +726,19 @@ class PowerCutAction(Action):
     def other_requests(self) -> dict[str, Handler]:
         return {"sync-data": lambda request: self._supervisor(request).ask("sync-data")}
 
-    def _supervisor(self, request: dict[str, Any]) -> Syncs:
+    def _supervisor(self, request: dict[str, Any]) -> SyncSupervisorClient:
+        """Returns the server's sync supervisor. Raises Refused unless it tracks unsynced writes."""
         server = self.host.server(request)
         if server.syncs is None or not server.syncs.has_snapshots:
             raise Refused("%s was started without tracking of unsynced writes (server: syncs)" % server.name)
         return server.syncs
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Freezes, isolates and kills the server, discards its unsynced writes, and returns what it lost."""
         fault_id, server = request["fault"], self.host.server(request)
-        is_resting = server.syncs is None and server.definition.get("syncs")  # it has not joined yet, or has left
-        supervisor = None if is_resting else self._supervisor(request)
+        # A server that has not joined the cluster yet, or has left it, has no supervisor and nothing to lose.
+        is_outside_cluster = server.syncs is None and server.definition.get("syncs")
+        supervisor = None if is_outside_cluster else self._supervisor(request)
         if supervisor and server.sync_faults:  # a held sync would complete even though its server is stopped
             yield from supervisor.ask("power-off", within_s=DEADLINES.scaled(POWER_OFF_S))
         server.paused.add(fault_id)  # or it would sync its last writes while the firewall is set
@@ -684,19 +761,21 @@ class PowerCutAction(Action):
         return {**verified, "backend": "snapshots", **loss}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Does nothing, because `NetAction` ends the isolation and `KillAction` restarts the server."""
         yield from ()
         return {}
 
 
 class UpgradeAction(Action):
-    """The server is stopped, and another release takes its place (`nemesis.injector.server.releases`).
+    """Stops the server, and replaces it with another release (`nemesis.injector.server.releases`).
 
-    The request has `version`, `server`, `files` ({path: source}), `symlinks` ({path: target}) and `marks` ([path]).
-    The fault holds the server down, so `KillAction` starts it.  The release stays: its data may not suit the old one.
+    The request has `version`, `server`, `files` ({path: source}), `symlinks` ({path: target}) and `marks` ([path]). The
+    fault keeps the server down, so `KillAction` restarts it. The new release stays after the fault, because the old
+    release may be unable to read the new one's data.
     """
 
     do = "upgrade"
-    undo_stage = 2
+    undo_stage = 2  # `undo` checks the server that `KillAction` has started
 
     def __init__(self, host: Host) -> None:
         super().__init__(host)
@@ -704,6 +783,7 @@ class UpgradeAction(Action):
         """The request whose release is in place."""
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Stops the server gracefully, installs the requested release, and returns the replaced paths."""
         server, definition = self.host.server(request), check_definition(request.get("server"))
         if server.attached:
             raise Refused("Onethrone never upgrades or downgrades an attached server")
@@ -721,7 +801,7 @@ class UpgradeAction(Action):
         return {**verified, "version": request["version"], "replaced": replaced}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
-        """Verifies which release runs, unless another fault keeps the server from running."""
+        """Verifies that the restarted server runs the new release, unless a fault keeps it down or paused."""
         server, until = self.held.get(fault_id), time.monotonic() + DEADLINES.scaled(RELEASE_S)
         if server is None:
             return {}
@@ -739,17 +819,19 @@ class UpgradeAction(Action):
         return {"version": self._latest["version"], "runs": mark}
 
     def heal(self) -> Operation:
+        """Forgets all upgrade faults without verifying anything. The installed release stays."""
         yield from ()
         self.held.clear()
         return {}
 
 
 class StepDownAction(Action):
-    """The server is asked to give up its leadership, by its definition's `step_down`.  This holds nothing."""
+    """Asks the server to give up its leadership, by running the `step_down` command of its definition."""
 
     do = "step-down"
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Runs the step-down command, and returns its output as `answer`, which is None on a timeout."""
         server = self.host.server(request)
         command = server.definition.get("step_down")
         if not command:
@@ -775,12 +857,13 @@ class StepDownAction(Action):
         return {"answer": answer}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Does nothing, because a step-down leaves nothing to undo."""
         yield from ()
         return {}
 
 
 class DiskFullAction(Action):
-    """The file system of the server's data is full."""
+    """Makes the file system with the server's data full (`nemesis.injector.disk.volume`)."""
 
     do = "fill"
 
@@ -788,14 +871,15 @@ class DiskFullAction(Action):
         return {"mount": self._mount}
 
     def _mount(self, request: dict[str, Any]) -> Operation:
-        """Mount a small file system in memory at `path`."""
+        """Handles the request `mount`: mounts a tmpfs at `path` for later faults to fill."""
         yield from ()
-        self.host.volume = Volume(_absolute_path(request))
+        self.host.volume = DataVolume(_absolute_path(request))
         self.host.update_watchdog()
         self.host.volume.mount()
         return {"free_bytes": self.host.volume.free_bytes()}
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Takes away all free space of the data volume, retrying for up to FILL_S."""
         volume, until = self.host.volume, time.monotonic() + DEADLINES.scaled(FILL_S)
         if volume is None:
             raise Refused("the server's data is on the host's real disk, which Onethrone never fills")
@@ -809,7 +893,7 @@ class DiskFullAction(Action):
             yield 0.01
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
-        """A server that exited meanwhile is restarted, unless another fault holds it down."""
+        """Restores the free space unless another fault keeps the disk full, and restarts exited servers."""
         volume = self.host.volume
         if volume is None or not (retry or fault_id in self.held):
             return {}
@@ -821,6 +905,7 @@ class DiskFullAction(Action):
         return {"free_bytes": free_bytes, **(yield from restart_exited(self.host))}
 
     def heal(self) -> Operation:
+        """Restores the free space and forgets all faults, but restarts no server."""
         yield from ()
         if self.held and self.host.volume is not None:
             self.host.volume.empty()
@@ -829,11 +914,16 @@ class DiskFullAction(Action):
 
 
 class SyncAction(Action):
-    """Each sync of the server is held for `delay_ms`, or `fails` (`nemesis.injector.disk.sync_supervisor`)."""
+    """Delays each disk sync of the server by `delay_ms`, or makes it fail if `fails` is set.
+
+    See `nemesis.injector.disk.sync_supervisor`. For each fault, `held` has the server, whether the fault fails syncs,
+    and the sync supervisor that was running when the fault began.
+    """
 
     do = "syncs"
 
     def apply(self, request: dict[str, Any]) -> Operation:
+        """Tells the server's sync supervisor to delay or fail syncs from now on."""
         server = self.host.server(request)
         if not server.definition.get("syncs"):
             raise Refused("%s was started without interception of disk syncs (server: syncs)" % server.name)
@@ -845,13 +935,18 @@ class SyncAction(Action):
         return {"backend": "seccomp", **(yield from server.syncs.ask("begin", fault=request["fault"], **change))}
 
     def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Ends the fault, and returns how many syncs it affected.
+
+        Restarts a server that has exited, unless another fault still fails its syncs.
+        """
         if fault_id not in self.held:
             return {}
         server, fails, _ = self.held[fault_id]
         verified = yield from self._end(fault_id)
         if ways := untrapped_ways(server.pids()):
             verified["untrapped"] = ways
-        until = time.monotonic() + (DEADLINES.scaled(EXIT_S) if fails and verified.get("syncs") else 0)
+        has_failed_a_sync = fails and verified.get("syncs")
+        until = time.monotonic() + (DEADLINES.scaled(EXIT_S) if has_failed_a_sync else 0)
         while server.proc is not None and time.monotonic() < until:
             yield 0.01
         if not any(fails for _, fails, _ in self.held.values()):
@@ -859,25 +954,27 @@ class SyncAction(Action):
         return verified
 
     def _end(self, fault_id: str) -> Operation:
+        """Tells the sync supervisor to end the fault, forgets the fault, and returns its sync statistics."""
         server, _, first = self.held[fault_id]
         server.sync_faults.pop(fault_id, None)
         supervisor = server.syncs
         verified = {} if supervisor is None else (yield from supervisor.ask("end", fault=fault_id))
         if first not in (None, supervisor) and not verified.get("syncs"):
-            verified.pop("syncs", None)  # it may have met those of the server before
+            verified.pop("syncs", None)  # the count is unknown: an earlier supervisor may have seen syncs
         self.held.pop(fault_id, None)
         return verified
 
     def heal(self) -> Operation:
+        """Ends all sync faults, but restarts no server."""
         while self.held:
             yield from self._end(next(iter(self.held)))
         return {}
 
 
 class DataAction(DataFaults, Action):
-    """The server is killed, and its data is changed.  `nemesis.injector.data_faults` does all of that.
+    """Kills the server and changes its data files. `nemesis.injector.data_faults` has the implementation.
 
-    The request has `change` ("wipe", "restore", "truncate" or "bitflip"), the parameters of that kind, and `serves`.
+    The request has `change` ("wipe", "restore", "truncate" or "bitflip"), the parameters of that change, and `serves`.
     """
 
     do = "data"
@@ -887,7 +984,10 @@ class DataAction(DataFaults, Action):
 
 
 def set_net(host: Host, fault_id: str, fault: net.NetFault) -> dict[str, Any]:
-    """Put a fault of the network in force, and return what was read back.  Raises Refused; nothing is in force then."""
+    """Installs a network fault's firewall rules, and returns the evidence.
+
+    On failure, removes the fault's queues and raises Refused.
+    """
     host.update_watchdog(table=True)
     try:
         return host.rules.set(fault_id, fault)
@@ -897,6 +997,7 @@ def set_net(host: Host, fault_id: str, fault: net.NetFault) -> dict[str, Any]:
 
 
 def _absolute_path(request: dict[str, Any]) -> str:
+    """Returns the request's `path`. Raises Refused unless it is an absolute path."""
     path = request.get("path")
     if not isinstance(path, str) or not os.path.isabs(path):
         raise Refused("path: %r is not an absolute path" % (path,))
@@ -904,6 +1005,7 @@ def _absolute_path(request: dict[str, Any]) -> str:
 
 
 def _delay_ms(request: dict[str, Any]) -> float:
+    """Returns the request's `delay_ms`. Raises Refused unless it is a positive number below 2**31."""
     delay_ms = request.get("delay_ms")
     if not isinstance(delay_ms, (int, float)) or not 0 < delay_ms < 2**31:
         raise Refused("delay_ms: %r is not a number above 0" % (delay_ms,))
@@ -911,15 +1013,17 @@ def _delay_ms(request: dict[str, Any]) -> float:
 
 
 def _raise_problems(problems: list[str]) -> dict[str, Any]:
+    """Raises Refused with all the `problems` in one message, or returns {} if there are none."""
     if problems:
         raise Refused("; ".join(problems))
     return {}
 
 
 def _spread_skew(server: ServerProcess) -> Generator[float, None, list[int]]:
-    """Give every process of the server its skew.  Raises Refused.
+    """Applies the current clock skew to every process of the server. Raises Refused on a timeout.
 
-    Returns the processes that another fault has stopped in mid-computation.  `ClockAction._watch` skews them later.
+    Returns the pids that could not be skewed because another fault stopped them in the middle of a computation.
+    `ClockAction._watch` skews those processes later.
     """
     until = time.monotonic() + DEADLINES.scaled(CLOCK_RETRY_S)
     server.spread_skew()
@@ -932,8 +1036,11 @@ def _spread_skew(server: ServerProcess) -> Generator[float, None, list[int]]:
     return missed
 
 
-def _query_clock(address: list[Any]) -> Generator[float, None, list[clocks.Reading] | None]:
-    """Two readings of the server's own clock, by the four-letter word `clck`; None if it does not answer."""
+def _query_clock(address: list[Any]) -> Generator[float, None, list[clocks.ClockReading] | None]:
+    """Reads the server's own clock twice, by sending the command `clck` to `address` ([host, port]).
+
+    Returns None if the server does not answer.
+    """
     readings = []
     for gap_s in (0.0, CLOCK_GAP_S):
         yield gap_s
@@ -958,14 +1065,14 @@ def _query_clock(address: list[Any]) -> Generator[float, None, list[clocks.Readi
                     else:
                         text += chunk
                 reply = json.loads(text)
-                readings.append(clocks.Reading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
+                readings.append(clocks.ClockReading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
             except (OSError, ValueError, KeyError):
                 return None
     return readings
 
 
 def restart_exited(host: Host) -> Operation:
-    """Start each server that exited by itself, unless a fault holds it down."""
+    """Starts each server that exited by itself, unless a fault keeps it down. Returns the evidence."""
     verified: dict[str, Any] = {}
     for server in host.servers.values():
         if server.proc is None and server.should_run and not server.down:

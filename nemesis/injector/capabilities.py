@@ -1,10 +1,11 @@
-"""What this host can do, found by trying: by capability, "" where it can, otherwise the reason why not.
+"""Finds out which faults this host supports, by trying each capability.
 
-A capability is tested, never inferred from a version.  What is tried is undone, and touches nothing that is the
-host's own, or the injector's: it works in a table of its own in nftables, and queues in a network namespace of its own.
+A capability is tested, never inferred from a version. Each test cleans up after itself, and touches neither the host's
+configuration nor the injector's: it uses its own nftables table, and its own network namespace for queues. In the JSON
+result, a capability maps to the reason why it is missing, or to "" if the host has it.
 
-The module uses the standard library alone, and nothing of the injector.  So the daemon imports it, and `onethrone
-hosts check` sends its source to a host that has no injector yet, where it runs as a program and prints `facts` as JSON:
+The module imports only the standard library. The daemon imports it, and `onethrone hosts check` sends its source to a
+host that has no injector yet, where it runs as a program and prints `facts` as JSON:
 
     ssh n1 sudo python3 - /var/lib/onethrone < capabilities.py
 
@@ -29,13 +30,13 @@ TABLE = "onethrone_probe"
 TOOLS = ("nft", "tc", "ip", "timeout", "sha256sum", "java")
 
 FIRST_NAMESPACES = {"cgroup": 0xEFFFFFFB, "pid": 0xEFFFFFFC, "user": 0xEFFFFFFD, "uts": 0xEFFFFFFE, "ipc": 0xEFFFFFFF}
-"""The numbers that each kernel gives to the namespaces of the machine itself (`linux/proc_ns.h`)."""
+"""The fixed inode numbers of the kernel's initial namespaces (`linux/proc_ns.h`)."""
 CAP_SYS_TIME = 25
 NOBODY = 65534
 TIME_SERVICES = ("chronyd", "ntpd", "openntpd", "systemd-timesyncd", "ptp4l", "phc2sys", "VBoxService")
 """Programs that set the clock."""
 
-# What every fault of the network asks of nftables.  192.0.2.0/24 is reserved for documentation, so no packet ever
+# What every network fault needs from nftables. 192.0.2.0/24 is reserved for documentation, so no packet ever
 # comes from there.
 RULES = """
 add table inet {0}
@@ -66,7 +67,7 @@ ON_DEVICE = (
     " && tc qdisc add dev {0} root {1} {2} && tc qdisc show dev {0}"
 )
 
-# A thread installs a filter that allows everything, with a listener.  Since Linux 5.8 that hangs up as the thread ends.
+# A thread installs a filter that allows everything, with a listener. Since Linux 5.8 that hangs up as the thread ends.
 SECCOMP = """
 import ctypes, os, select, struct, sys, threading
 number = {"x86_64": 317, "aarch64": 277}.get(os.uname().machine if sys.maxsize > 2**32 else "")
@@ -90,7 +91,10 @@ sys.exit(0 if poll.poll(2000) else "intercepting disk syncs needs Linux 5.8 or l
 
 
 def probe() -> Generator[float, None, dict[str, str]]:
-    """Tries every capability.  Yields between two of them, so that a daemon can serve other requests meanwhile."""
+    """Tests every capability, and returns for each the reason why it is missing, or "" if the host has it.
+
+    Yields between two tests, so that the daemon can serve other requests meanwhile.
+    """
     results: dict[str, str] = {}
     for capability, test in (
         ("nft", nft),
@@ -106,13 +110,13 @@ def probe() -> Generator[float, None, dict[str, str]]:
         ("seccomp", seccomp),
         ("snapshots", lambda: results["seccomp"] or results["nft"]),
     ):
-        results[capability] = test()
+        results[capability] = test() or ""
         yield 0.0
     return results
 
 
 def probe_all() -> dict[str, str]:
-    """The same, for a program that has nothing else to do."""
+    """Runs `probe` to its end without pausing, and returns its result."""
     steps = probe()
     while True:
         try:
@@ -122,7 +126,8 @@ def probe_all() -> dict[str, str]:
             return results
 
 
-def nft() -> str:
+def nft() -> str | None:
+    """Adds, lists and deletes a test table in nftables. Returns the reason if that fails, and None if it works."""
     try:
         result = _run(["nft", "-f", "-"], stdin=RULES)
         if result.returncode != 0:
@@ -132,23 +137,27 @@ def nft() -> str:
             return "nft accepted a test rule, but does not list it"
     finally:
         _run(["nft", "delete", "table", "inet", TABLE])
-    return "nft could not delete the test table" if TABLE in _run(["nft", "list", "tables"]).stdout else ""
+    if TABLE in _run(["nft", "list", "tables"]).stdout:
+        return "nft could not delete the test table"
+    return None
 
 
-def feature(name: str) -> str:
-    """Whether nftables has one of `FEATURES`.  The script is one transaction, which leaves nothing."""
+def feature(name: str) -> str | None:
+    """Tests one of the nftables `FEATURES`. Returns the reason if it is missing, and None if it works.
+
+    The test is one transaction, which leaves nothing behind.
+    """
     result = _run(["nft", "-f", "-"], stdin=FEATURE_RULES.format(TABLE, *FEATURES[name]))
-    return (
-        "nftables does not support %s: %s" % (name, _reason(result).split("Error: ")[-1])
-        if result.returncode != 0
-        else ""
-    )
+    if result.returncode != 0:
+        return "nftables does not support %s: %s" % (name, _reason(result).split("Error: ")[-1])
+    return None
 
 
-def queueing(kind: str, parameters: str) -> str:
-    """Whether the kernel has a queueing discipline, on the loopback of a network namespace that ends with the test.
+def queueing(kind: str, parameters: str) -> str | None:
+    """Tests the tc queueing discipline `kind`. Returns the reason if it is missing, and None if it works.
 
-    Root of a container may not make such a namespace, and have queues: then on a device that is made for the test.
+    The test uses the loopback device of a temporary network namespace. Root in a container may be allowed to create
+    queues but not namespaces, and then a temporary device is used.
     """
     script = "ip link set lo up && tc qdisc add dev lo root %s %s && tc qdisc show dev lo" % (kind, parameters)
     result = _run(["unshare", "--net", "--", "sh", "-c", script])
@@ -156,32 +165,35 @@ def queueing(kind: str, parameters: str) -> str:
         result = _run(["sh", "-c", ON_DEVICE.format(DEVICE, kind, parameters)])
     if result.returncode != 0:
         return "tc rejected %s: %s" % (kind, _reason(result))
-    return "" if kind in result.stdout else "tc accepted %s, but does not list it" % kind
+    return None if kind in result.stdout else "tc accepted %s, but does not list it" % kind
 
 
-def frames() -> str:
-    """Whether root may send frames of its own making, which takes a right that some containers lack."""
+def frames() -> str | None:
+    """Tries to open a raw packet socket, which some containers forbid. Returns the reason if that fails, or None."""
     try:
         socket.socket(socket.AF_PACKET, socket.SOCK_RAW).close()
     except OSError as error:
         return "cannot open a raw socket: %s" % error.strerror
-    return ""
+    return None
 
 
-def shell(script: str) -> str:
-    """Whether a shell script succeeds."""
+def shell(script: str) -> str | None:
+    """Runs a shell script. Returns None if it succeeds, and otherwise the first line of its error output."""
     result = _run(["sh", "-c", script])
-    return "" if result.returncode == 0 else _reason(result)
+    return None if result.returncode == 0 else _reason(result)
 
 
-def seccomp() -> str:
-    """Whether a server's system calls can be trapped (`nemesis.injector.disk.seccomp`)."""
+def seccomp() -> str | None:
+    """Tests whether system calls can be trapped (`nemesis.injector.disk.seccomp`). Returns why not, or None."""
     result = _run([sys.executable, "-I", "-S", "-c", SECCOMP])
-    return "" if result.returncode == 0 else (result.stderr.strip() or _reason(result)).splitlines()[-1]
+    return None if result.returncode == 0 else (result.stderr.strip() or _reason(result)).splitlines()[-1]
 
 
-def vdso() -> str:
-    """Whether root may write to the vDSO of a process of another user, as servers often are."""
+def vdso() -> str | None:
+    """Tests whether root can write to another process's vDSO, as clock skew needs. Returns why not, or None.
+
+    The test process belongs to another user if possible, because servers often do.
+    """
     if os.uname().machine != "x86_64":
         return "clocks can be skewed only on x86-64, not on %s" % os.uname().machine
     try:
@@ -198,16 +210,17 @@ def vdso() -> str:
                 for line in maps:
                     if line.endswith(b" [vdso]\n"):
                         os.pwrite(memory.fileno(), b"\x7fELF", int(line.split(b"-")[0], 16))
-                        return ""
+                        return None
     except OSError as error:
         return "writing to the vDSO of another process is not permitted (%s)" % error.strerror
     return "the kernel provides no vDSO"
 
 
-def why_clock_is_shared() -> str:
-    """Why this host's wall clock may not be set; empty where it is the host's own and nobody else sets it.
+def why_clock_is_shared() -> str | None:
+    """Returns why we must not set this host's wall clock, or None if we may.
 
-    A container and the machine that it runs on have one clock.  Nothing is tried, since that would set it.
+    A container shares its clock with the underlying machine, and a time service would correct the clock. Unlike the
+    other tests, this one only inspects the host, because trying would change the clock.
     """
     for kind, first in FIRST_NAMESPACES.items():
         try:
@@ -226,7 +239,7 @@ def why_clock_is_shared() -> str:
         except OSError:
             continue
         for service in TIME_SERVICES:
-            if name == service[:15]:  # the kernel keeps no more
+            if name == service[:15]:  # the kernel truncates a process name to 15 characters
                 return (
                     "%s would correct the clock; stop that service before the run, and start it again afterward"
                     % service
@@ -235,19 +248,20 @@ def why_clock_is_shared() -> str:
         capabilities = next(int(line.split()[1], 16) for line in status if line.startswith("CapEff:"))
     if not capabilities >> CAP_SYS_TIME & 1:
         return "root cannot set the clock on this host (the SYS_TIME capability is missing)"
-    return ""
+    return None
 
 
 def boot_id() -> str:
-    """The id of the current boot."""
+    """Returns the kernel's random id of the current boot."""
     with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
         return file.read().strip()
 
 
 def facts(folder: str, scripts: dict[str, str]) -> dict[str, Any]:
-    """The capabilities, and what else a run wants to know of a host.
+    """Returns the host's capabilities, along with its tools, versions, free disk space and boot id.
 
-    `folder` is the folder for its files.  `scripts` test more capabilities, by their names.
+    `folder` is where runs will keep their files; it need not exist yet. `scripts` maps the names of further
+    capabilities to the shell scripts that test them.
     """
     while not os.path.isdir(folder):
         folder = os.path.dirname(folder) or "/"
@@ -260,17 +274,18 @@ def facts(folder: str, scripts: dict[str, str]) -> dict[str, Any]:
         "disk_free_bytes": disk.f_bavail * disk.f_frsize,
         "disk_writable": os.access(folder, os.W_OK),
         "boot_id": boot_id(),
-        "own_clock": why_clock_is_shared(),
-        "capabilities": {**probe_all(), **{name: shell(script) for name, script in scripts.items()}},
+        "own_clock": why_clock_is_shared() or "",
+        "capabilities": {**probe_all(), **{name: shell(script) or "" for name, script in scripts.items()}},
     }
 
 
 def _path() -> str:
+    """Returns $PATH, extended by the sbin folders."""
     return os.environ.get("PATH", "") + ":/usr/local/sbin:/usr/sbin:/sbin"
 
 
 def _run(command: list[str], stdin: str = "") -> subprocess.CompletedProcess[str]:
-    """A command with a deadline.  A command that is missing or passes its deadline fails, and says so."""
+    """Runs a command with a timeout. If it cannot start or times out, returns a failed result that says why."""
     try:
         return subprocess.run(
             command,
@@ -290,7 +305,7 @@ def _run(command: list[str], stdin: str = "") -> subprocess.CompletedProcess[str
 
 
 def _reason(result: subprocess.CompletedProcess[str]) -> str:
-    """Why a command failed: the first line of its output."""
+    """Returns why a command failed: the first line of its output, or else its exit status."""
     lines = (result.stderr.strip() or result.stdout.strip() or "exit status %d" % result.returncode).splitlines()
     return lines[0].strip()
 

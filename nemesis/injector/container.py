@@ -1,10 +1,10 @@
-"""A server's container, as the injector sees it.  `harness.systems.container_on_host` starts it, and has the model.
+"""The injector's view of a server's container, which `harness.systems.container_on_host` starts and describes.
 
-A server's definition has the container's folder as `container`.  There, the launcher keeps `status.json`:
+The key `container` of a server's definition is the container's folder. The launcher keeps `status.json` there:
 
     {"relay": [pid, started], "init": [pid, started], "stop_signal": 15}        or {"failed": "why"}
 
-`relay` copies the container's output to the log, and `init` is its process 1.
+`relay` copies the container's output to the log, and `init` is the container's process 1.
 """
 
 from __future__ import annotations
@@ -19,13 +19,17 @@ from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.errors import Refused
 
 
-class Container:
-    """Without a `folder`, the server has no container, and nothing here has an effect."""
+class ServerContainer:
+    """A server's container, whose status file is in `folder`.
+
+    For a server without a container, `folder` is None and the methods do nothing.
+    """
 
     def __init__(self, folder: str | None) -> None:
         self._path = folder and os.path.join(folder, "status.json")
 
     def _status(self) -> dict[str, Any]:
+        """Returns the content of `status.json`, or {} if it is missing or unreadable."""
         with contextlib.suppress(OSError, ValueError):
             if self._path:
                 with open(self._path, encoding="utf-8") as file:
@@ -33,42 +37,47 @@ class Container:
         return {}
 
     def _living(self, role: str) -> linux.Identity | None:
+        """Returns the container's "init" or "relay" process, or None if that process is not running."""
         process = linux.Identity(*self._status().get(role, (0, 0)))
         return process if linux.alive(process) else None
 
     @property
     def init(self) -> linux.Identity | None:
-        """Process 1, while it runs.  It leads a process group."""
+        """The container's process 1, which leads a process group, or None if it is not running."""
         return self._living("init")
 
     def stop(self) -> bool:
-        """Send process 1 its stop signal, as Docker does.  False if there is no such process."""
+        """Sends process 1 its stop signal, as Docker does. Returns False if there is no such process."""
         if init := self.init:
             linux.send(init, self._status().get("stop_signal", 0))
         return init is not None
 
     def has_output(self) -> bool:
-        """Whether lines may still be on their way to the log.  Call this once the server's processes are gone."""
+        """Returns True if the relay may still be copying output to the log.
+
+        Call this once the server's processes are gone.
+        """
         return self._living("relay") is not None
 
-    def pop_failure(self) -> str:
-        """Why we could not start it; empty if we could."""
+    def pop_failure(self) -> str | None:
+        """Returns why the container failed to start and deletes that record, or None if it did not fail."""
         failure = str(self._status().get("failed", ""))
         if failure and self._path:
             os.unlink(self._path)
-        return failure
+        return failure or None
 
 
 class Layers(NamedTuple):
-    """The two folders of which an overlay makes a container's root."""
+    """The two folders that an overlay mount combines into a container's root file system."""
 
     writable: str
     image: str
 
-    def below(self, path: str) -> str:
-        """The file in the writable layer that a path through /proc stands for.  Raises OSError and Refused.
+    def writable_path(self, path: str) -> str:
+        """Translates a path that leads through /proc into the container to its path in the writable layer.
 
-        The overlay gives it another device, and only the name tells which file it is.
+        The overlay reports a different device for the file, so only its name can identify it. Raises FileNotFoundError
+        if the writable layer has no such file, and Refused if the file is being renamed.
         """
         descriptor = os.open(path, os.O_PATH)
         try:
@@ -82,21 +91,21 @@ class Layers(NamedTuple):
         finally:
             os.close(descriptor)
 
-    def is_of_image(self, path: str) -> bool:
-        """Whether this file of the writable layer covers one of the image."""
+    def is_from_image(self, path: str) -> bool:
+        """Returns True if the image also has a file at this path of the writable layer."""
         name = os.path.relpath(path, os.path.realpath(self.writable))
         return not name.startswith("../") and os.path.isfile(os.path.join(self.image, name))
 
 
 def image_of(pid: int) -> list[str]:
-    """The folder of the image in which the process runs, if it does."""
+    """Returns the image folder (the overlay's `lowerdir`) of a process in a container, or [] for other processes."""
     with open("/proc/%d/mountinfo" % pid, "rb") as mounts:
-        roots = [line for line in mounts if line.split()[4] == b"/" and is_inside(pid)]
+        roots = [line for line in mounts if line.split()[4] == b"/" and is_in_container(pid)]
     return [os.fsdecode(folder) for root in roots for folder in re.findall(rb"lowerdir=([^,]+)", root)]
 
 
-def is_inside(pid: int) -> bool:
-    """Whether the process has a PID namespace below ours, as those of a container do."""
+def is_in_container(pid: int) -> bool:
+    """Returns True if the process is in a different PID namespace than we are, as in a container."""
     try:
         return os.readlink("/proc/%d/ns/pid" % pid) != os.readlink("/proc/self/ns/pid")
     except OSError:

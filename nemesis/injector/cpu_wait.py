@@ -1,19 +1,19 @@
 """Measures how long a server waited for a CPU because other processes had it.
 
 For each thread, Linux counts the time that it ran and the time that it was ready to run but had to wait
-(/proc/PID/task/TID/schedstat).  The injector reads these counters twice a second, for all processes of the server.
+(/proc/PID/task/TID/schedstat). The injector reads these counters twice a second, for all processes of the server.
 
-A server with many busy threads also waits for itself, even on an idle machine, and that is no excuse for being late.
+A server with many busy threads also waits for itself, even on an idle machine, which does not explain a late response.
 So we count a wait only as far as the server got less than one whole CPU:
 
     in 500 ms                                    threads ran    threads waited    we report
     idle, or stuck, or stopped by a fault           1 ms            3 ms          nothing
     eight threads spin on two idle cores         1000 ms         3000 ms          nothing
-    one thread works beside busy loops            100 ms          400 ms          400 ms
-    a JVM boots beside busy loops                 100 ms         1400 ms          400 ms
+    one thread competes with busy loops           100 ms          400 ms          400 ms
+    a booting JVM competes with busy loops        100 ms         1400 ms          400 ms
 
-`checker.facts.cpu_waits` decides what the reports excuse.  A kernel without these counters reports nothing, and then
-only `nemesis.injector.starvation` notices a busy host.
+`checker.facts.cpu_waits` decides which delays these waits explain. A kernel without these counters reports nothing, and
+then only `nemesis.injector.starvation` notices a busy host.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import NamedTuple
 from onethrone.nemesis.injector import linux
 
 SAMPLE_PERIOD_S = 0.5
-"""Seconds between two samples.  One sample of a JVM with 60 threads takes about a millisecond."""
+"""Seconds between two samples. One sample of a JVM with 60 threads takes about a millisecond."""
 REPORTED_SHARE_MIN = 0.05
 """A wait for less than this share of the time is normal, and is not reported."""
 TICK_NS = 10**9 // os.sysconf("SC_CLK_TCK")
@@ -62,7 +62,7 @@ class CpuWaitMeter:
 
 
 def take_sample(pids: Collection[int]) -> Sample:
-    """Reads the counters of these processes.  Any that exit meanwhile are skipped."""
+    """Reads the counters of these processes. Any that exit meanwhile are skipped."""
     threads = {}
     for pid in pids:
         for thread in linux.thread_ids(pid):
@@ -89,7 +89,7 @@ def wait_between(before: Sample, after: Sample) -> dict[str, int] | None:
         ran_ns += now.ran_ns - earlier.ran_ns
         waited_ns += now.waited_ns - earlier.waited_ns
 
-    # Threads and children that have exited left only their CPU time behind.  Assume that they waited as the others did.
+    # Threads and children that have exited left only their CPU time behind. Assume that they waited as the others did.
     exited_ns = (sum(after.process_ticks) - sum(before.process_ticks)) * TICK_NS - ran_ns
     rounding_ns = (2 * len(after.process_ticks) + 1) * TICK_NS
     if exited_ns > rounding_ns and ran_ns > 0:

@@ -1,18 +1,18 @@
-"""The daemon: one loop over the controller's connection, timers, streams and the end of children.
+"""The daemon: one event loop for the controller's connection, timers, file streams and exiting children.
 
-The model.  One thread does everything; a second one only measures (`nemesis.injector.starvation`).  A request becomes
-an *operation*, a generator that yields how many seconds it wants to wait and returns what it verified
-(`nemesis.injector.operations`).  So a stop that takes ten seconds delays no other request.  Every wait has a bound.
+One thread does all the work; a second one only measures (`nemesis.injector.starvation`). Each request becomes an
+*operation*: a generator that yields how many seconds it wants to wait, and returns what it verified
+(`nemesis.injector.operations`). So a stop that takes ten seconds delays no other request. Every wait has a timeout.
 
 The rules:
 
-1.  A request's answer is kept (the last 4,096), so that the same id, sent again after a reconnect, is answered from the
-    record.  An operation continues when the connection is lost; its answer is there when the controller is back.
-2.  There is one connection; a new one replaces the old one.  Its streams have to be asked for again, from the offsets
-    that the controller has.  Events are numbered and kept (the last 4,096) for the same reason.
-3.  What cannot be sent is not collected: above a bound no stream is read, and above a larger one the connection is cut.
+1.  The last 4,096 responses are cached, so a request that is sent again after a reconnect is not executed twice. An
+    operation continues when the connection is lost, and its response is ready when the controller reconnects.
+2.  There is only one connection; a new one replaces the old one. The controller must then request its streams again,
+    from the offsets that it has reached. The last 4,096 events are numbered and kept for the same reason.
+3.  Unsent data does not pile up. Above one limit no stream is read, and above a larger one the connection is closed.
 4.  A ping says how far the controller has processed each stream, and we send at most `UNPROCESSED_MAX_BYTES` beyond
-    that.  So the controller can always read the next reply, and the rest of a flood of log lines waits in its file.
+    that. So the controller can always read the next response, and the rest of a flood of log lines waits in its file.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.file_streams import FileStream
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.network import net
-from onethrone.nemesis.injector.operations import Operations
+from onethrone.nemesis.injector.operations import HostOperations
 from onethrone.nemesis.injector.server.processes import Operation
 from onethrone.nemesis.injector.server.sockets import Peers
 from onethrone.nemesis.injector.starvation import StarvationMonitor
@@ -51,28 +51,29 @@ STREAMS_PAUSE_BYTES = 1 << 20
 """Read no stream while more than this waits to be sent."""
 UNPROCESSED_MAX_BYTES = 8 << 20
 """Stop reading a stream while the controller has yet to process this much of it."""
-CONNECTION_CUT_BYTES = 16 << 20
+DISCONNECT_BYTES = 16 << 20
 """Close the connection when more than this waits to be sent."""
 TAIL_PERIOD_S = 0.02
-"""Seconds between two reads of the streamed files.  A slow host reads less often."""
+"""Seconds between two reads of the streamed files. A slow host reads less often."""
 DISK_PERIOD_S = 0.5
 """Seconds between two scans for new folders with watched files."""
 STARVATION_PERIOD_S = 0.1
-"""Seconds between two checks of whether the host is starved."""
+"""Seconds between two checks of whether the host is short of CPU time."""
 PEERS_PERIOD_S = 1.0
+"""Seconds between two scans for new network peers."""
 RESTART_PERIOD_S = 0.1
 """Seconds between two checks for servers that are due to be restarted, or for a health check."""
 HEAL_AGAIN_S = 1.0
-"""Seconds until faults that could not be undone are undone once more."""
+"""Seconds before the next attempt to undo faults that could not be undone."""
 AHEAD_MAX_NS = 1_000_000_000
-"""How far ahead `at` of a request may be."""
+"""How far in the future a request's `at` may be."""
 
 STAMP_TRIES, STAMP_ERROR_NS = 5, 20_000
 """Read the clocks again, up to this many times, while the two monotonic readings are further apart than this."""
 
 
 class ControlConnection:
-    """The controller's end, through its relay."""
+    """The connection to the controller, through its relay, with its buffers and requested streams."""
 
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
@@ -81,10 +82,10 @@ class ControlConnection:
         self.tails: dict[str, FileStream] = {}
         self.processed: dict[str, int] = {}  # by stream, the offset that the controller's last ping gave
         self.too_long = False  # we are inside a line that is too long, and drop it
-        self.greeted = False  # `hello` came: from then on events are pushed when they happen
+        self.greeted = False  # whether `hello` has arrived; only then are events sent as they happen
 
     def has_room_for(self, tail: FileStream) -> bool:
-        """Whether more lines of this stream may be sent now."""
+        """Returns True if more lines of this stream may be sent without flooding the controller."""
         unprocessed_bytes = tail.offset - self.processed.get(tail.stream, tail.offset)
         return len(self.outgoing) < STREAMS_PAUSE_BYTES and unprocessed_bytes < UNPROCESSED_MAX_BYTES
 
@@ -102,31 +103,33 @@ class Daemon:
         self.timers: list[tuple[float, int, Callable[[], None]]] = []
         self.numbers = itertools.count()
         self.answers: collections.OrderedDict[int, bytes | None] = collections.OrderedDict()
+        """The cached responses by request id. None means that the request is still being executed."""
         self.evicted_id = 0
+        """The highest request id whose response was dropped from the cache."""
         self.events: collections.deque[dict[str, Any]] = collections.deque(maxlen=REPLAY_MAX)
         self._peers = Peers()
         self.event_seq = 0
-        self.last_request_at = (
-            time.monotonic() + DEADLINES.scaled(heal_after_s) - heal_after_s
-        )  # no fault precedes the first request
+        # A slow host gets extra time for the first request. That is safe, because there is no fault before it.
+        self.last_request_at = time.monotonic() + DEADLINES.scaled(heal_after_s) - heal_after_s
         self.silent_periods = 0
+        """How many times `heal_after_s` has passed since the controller's last line: 0, 1 or 2."""
         self.running = True
         self.host = Host(folder, self.notify, self.later, self.update_watchdog)
-        self.operations = Operations(self.host)
+        self.operations = HostOperations(self.host)
         self.starvation = StarvationMonitor()
         self._cpu_wait = cpu_wait.CpuWaitMeter()
 
     # ---- the loop --------------------------------------------------------------------------------------------------
 
     def serve(self) -> None:
-        """Returns when all faults are undone and all servers have stopped."""
+        """Runs the event loop until the daemon is told to exit. Then undoes all faults and kills our servers."""
         self.listener.setblocking(False)
         self.selector.register(self.listener, selectors.EVENT_READ, self._accept)
         wakeup_read, wakeup_write = socket.socketpair()
         for end in (wakeup_read, wakeup_write):
             end.setblocking(False)
         signal.set_wakeup_fd(wakeup_write.fileno(), warn_on_full_buffer=False)
-        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.signal(signal.SIGCHLD, lambda *_: None)  # only a signal with a handler writes to the wakeup socket
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self._stop)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -152,25 +155,34 @@ class Daemon:
                 self.watchdog.dismiss()
 
     def _run_once(self) -> None:
+        """Runs one iteration of the loop: waits up to a second for I/O, handles it, and calls the due timers."""
         wait = max(0.0, self.timers[0][0] - time.monotonic()) if self.timers else 1.0
         for key, _ in self.selector.select(min(wait, 1.0)):
             key.data()
-        now = time.monotonic()  # once: on a busy host some timer is always due, and no request would be read
+        # Read the time only once. On a busy host some timer is always due, and we would never get to read a request.
+        now = time.monotonic()
         while self.timers and self.timers[0][0] <= now:
             heapq.heappop(self.timers)[2]()
 
     def later(self, delay_s: float, call: Callable[[], None]) -> None:
+        """Schedules `call` to run once in the event loop, after `delay_s` seconds."""
         heapq.heappush(self.timers, (time.monotonic() + delay_s, next(self.numbers), call))
 
     def _stop(self, *_: object) -> None:
+        """Makes the event loop exit. Also serves as the handler for SIGTERM and SIGINT."""
         self.running = False
 
     def _on_signal(self, wakeup_read: socket.socket) -> None:
+        """Empties the signal wakeup socket, and checks whether a server has exited."""
         with contextlib.suppress(BlockingIOError):
             wakeup_read.recv(4096)
         self.host.reap()
 
     def _watch_silence(self) -> None:
+        """Checks periodically for how long the controller has been silent.
+
+        Undoes all faults after `heal_after_s`, and makes the daemon exit after twice that time.
+        """
         self.later(min(0.1, self.heal_after_s / 10), self._watch_silence)
         silent_s = time.monotonic() - self.last_request_at
         if self.silent_periods == 0 and silent_s > self.heal_after_s:
@@ -182,8 +194,7 @@ class Daemon:
             self.silent_periods, self.running = 2, False
 
     def _heal(self) -> None:
-        """The controller is silent: undo every fault, and report it.  Failures are retried until the controller is
-        back."""
+        """Undoes every fault and sends the event `healed`. Retries failures while the controller stays silent."""
         held = self.operations.possibly_in_force()
 
         def healed(result: dict[str, Any]) -> None:
@@ -199,10 +210,12 @@ class Daemon:
         self._drive(self.operations.undo_all(), healed, on_failure)
 
     def _watch_starvation(self) -> None:
+        """Reports periodically whether the host has become short of CPU time or has recovered."""
         self.later(STARVATION_PERIOD_S, self._watch_starvation)
         self._report_starvation()
 
     def _watch_cpu_wait(self) -> None:
+        """Measures periodically how long the server waited for a CPU, and reports long waits."""
         self.later(DEADLINES.scaled(cpu_wait.SAMPLE_PERIOD_S), self._watch_cpu_wait)
         server = self.host.servers.get("server")  # the others are our own helpers
         pids = []
@@ -215,10 +228,12 @@ class Daemon:
             self.notify("cpu-wait", **report)
 
     def _watch_disks(self) -> None:
+        """Scans periodically for new folders with state files that must be watched."""
         self.later(DISK_PERIOD_S, self._watch_disks)
         self.host.state_files.scan()
 
     def _restart_servers(self) -> None:
+        """Looks periodically for exited servers and children, runs health checks, and does due restarts."""
         self.later(RESTART_PERIOD_S, self._restart_servers)
         self.host.reap()  # no signal announces the end of a process that has lost its guardian
         for server in self.host.servers.values():
@@ -228,6 +243,7 @@ class Daemon:
                 self._drive(self.operations.restart(server), lambda verified: None)
 
     def _watch_peers(self) -> None:
+        """Sends a `peer` event periodically for each new network peer, if a server has `reports_peers`."""
         self.later(PEERS_PERIOD_S, self._watch_peers)
         for server in self.host.servers.values():
             if server.definition.get("reports_peers"):
@@ -235,11 +251,12 @@ class Daemon:
                     self.notify("peer", **peer._asdict())
 
     def _report_starvation(self) -> None:
+        """Sends the controller the `starved` and `recovered` events since the last call."""
         for event, fields in self.starvation.pop_events():
             self.notify(event, **fields)
 
     def update_watchdog(self, state: dict[str, Any]) -> None:
-        """Before an action: send the watchdog what would have to be undone."""
+        """Sends the watchdog what it would have to undo. Raises Refused if the watchdog is gone."""
         try:
             self.watchdog.update(state)
         except OSError as error:
@@ -255,7 +272,7 @@ class Daemon:
         on_success: Callable[[dict[str, Any]], None],
         on_failure: Callable[[str, bool], None] = lambda error, indeterminate: log(error),
     ) -> None:
-        """Run an operation to its end, step by step between other work.
+        """Starts an operation, and lets the event loop run its further steps until it succeeds or fails.
 
         `on_failure` receives the error, and whether part of the operation may be in force.
         """
@@ -276,6 +293,10 @@ class Daemon:
         step()
 
     def _on_request(self, line: bytes, received: int) -> None:
+        """Parses a request line and schedules the request, or replies with an error or a cached response.
+
+        `received` is when the line was read, in monotonic nanoseconds.
+        """
         try:
             request = json.loads(line)
             if not isinstance(request, dict):
@@ -303,6 +324,7 @@ class Daemon:
         self._schedule(request_id, request, received)
 
     def _schedule(self, request_id: int, request: dict[str, Any], received: int) -> None:
+        """Executes a request now, at the time in its `at` field, or after the event in its `when` field."""
         if "when" in request:
             self._await_event(request_id, request, received)
             return
@@ -318,6 +340,7 @@ class Daemon:
             self._execute(request_id, request, received)
 
     def _await_event(self, request_id: int, request: dict[str, Any], received: int) -> None:
+        """Arms a trigger that executes the request after its `when` event, or else replies with an error."""
         fault, when = str(request.get("fault")), request.pop("when")
         try:
             self.host.triggers.arm(
@@ -330,7 +353,10 @@ class Daemon:
             self._answer(request_id, received, error=str(error))
 
     def _execute(self, request_id: int, request: dict[str, Any], received: int, due: int | None = None) -> None:
-        """`due`: it waited for an event, and had to begin then."""
+        """Starts the request's operation, and replies when the operation ends.
+
+        For a request that waited for an event, `due` is when it should have begun, and the reply says how late it was.
+        """
         began = time.monotonic_ns()
 
         def on_success(verified: dict[str, Any]) -> None:
@@ -345,6 +371,7 @@ class Daemon:
         self._drive(self._operation(request), on_success, on_failure)
 
     def _operation(self, request: dict[str, Any]) -> Operation:
+        """Runs the handler for the request's `do`, and returns its evidence. Raises Refused."""
         do = request.get("do")
         handlers: dict[object, Callable[[dict[str, Any]], Operation]] = {
             "ping": self._ping, "hello": self._hello, "tail": self._tail, "drain": self._drain,
@@ -352,7 +379,9 @@ class Daemon:
         }  # fmt: skip
         if not isinstance(do, str):
             raise Refused('a request needs a string in "do", not %r' % (do,))
-        return (yield from handlers[do](request) if do in handlers else self.operations.operation(request))
+        if do in handlers:
+            return (yield from handlers[do](request))
+        return (yield from self.operations.operation(request))
 
     def _answer(
         self,
@@ -364,9 +393,17 @@ class Daemon:
         error: str = "",
         indeterminate: bool = False,
     ) -> None:
+        """Sends and caches the response to a request: a failure if `error` is given, otherwise a success.
+
+        `indeterminate` means that part of a failed request may have taken effect. Times are in monotonic nanoseconds.
+        """
         answer: dict[str, Any] = {"id": request_id, "ok": not error, "received": received}
-        answer.update({"unsure": True} if indeterminate else {})
-        answer.update({"error": error} if error else {"verified": verified, "began": began, "done": done})
+        if indeterminate:
+            answer["unsure"] = True
+        if error:
+            answer["error"] = error
+        else:
+            answer.update(verified=verified, began=began, done=done)
         line = json.dumps({**answer, **timestamps()}).encode() + b"\n"
         if request_id in self.answers:
             self.answers[request_id] = line
@@ -375,7 +412,7 @@ class Daemon:
     # ---- requests about the connection itself ------------------------------------------------------------------------
 
     def _ping(self, request: dict[str, Any]) -> Operation:
-        """`processed`: by stream, the offset up to which the controller has processed it."""
+        """Handles `ping`: records the offset up to which the controller has `processed` each stream."""
         yield from ()
         processed = request.get("processed", {})
         if not isinstance(processed, dict) or not all(isinstance(offset, int) for offset in processed.values()):
@@ -385,7 +422,7 @@ class Daemon:
         return {}
 
     def _hello(self, request: dict[str, Any]) -> Operation:
-        """`events_from`: the number of the first event that the controller does not have."""
+        """Handles `hello`: resends the events from number `events_from` on, and returns the injector's status."""
         yield from ()
         if self.connection is not None:
             self.connection.greeted = True
@@ -396,6 +433,7 @@ class Daemon:
         return {"protocol": PROTOCOL, "pid": os.getpid(), **self.operations.status()}
 
     def _tail(self, request: dict[str, Any]) -> Operation:
+        """Handles `tail`: starts to stream the file at `path` to the controller, from byte `offset` on."""
         yield from ()
         stream, path, offset = request.get("stream"), request.get("path"), request.get("offset", 0)
         if not isinstance(stream, str) or not isinstance(path, str) or not isinstance(offset, int) or offset < 0:
@@ -406,7 +444,7 @@ class Daemon:
         return {}
 
     def _drain(self, request: dict[str, Any]) -> Operation:
-        """What the streams hold now, and whether the host is starved, has been pushed when this is answered."""
+        """Handles `drain`: sends all pending stream lines and starvation events, and summarizes each stream."""
         connection = self.connection
         until = time.monotonic() + DEADLINES.scaled(60)
         while connection is not None and connection is self.connection and time.monotonic() < until:
@@ -418,7 +456,7 @@ class Daemon:
         return {"streams": {tail.stream: tail.summary() for tail in tails.values()}}
 
     def _shutdown(self, request: dict[str, Any]) -> Operation:
-        """Undo everything, stop the servers (each has `stop_s` to exit by itself), and exit."""
+        """Handles `shutdown`: undoes all faults, stops the servers gracefully, and makes the daemon exit."""
         undone = yield from self.operations.undo_all()
         servers = yield from self.operations.end_servers()
         self.later(0, self._stop)
@@ -427,6 +465,7 @@ class Daemon:
     # ---- the connection --------------------------------------------------------------------------------------------
 
     def _accept(self) -> None:
+        """Accepts a new connection from a relay, and closes the previous connection."""
         try:
             sock, _ = self.listener.accept()
         except OSError:
@@ -437,12 +476,14 @@ class Daemon:
         self.selector.register(sock, selectors.EVENT_READ, self._on_ready)
 
     def _disconnect(self) -> None:
+        """Closes the connection to the controller, if there is one, and discards its unsent data."""
         connection, self.connection = self.connection, None
         if connection is not None:
             self.selector.unregister(connection.sock)
             connection.sock.close()
 
     def _on_ready(self) -> None:
+        """Sends pending output and handles new input when the connection's socket is ready."""
         connection = self.connection
         if connection is None:
             return
@@ -459,6 +500,10 @@ class Daemon:
             self._disconnect()
 
     def _on_data(self, connection: ControlConnection, data: bytes) -> None:
+        """Adds received bytes to the buffer, and handles each complete line, which also counts as a heartbeat.
+
+        A line that grows beyond LINE_MAX_BYTES is discarded with an error.
+        """
         received = time.monotonic_ns()
         connection.incoming += data
         *lines, connection.incoming = connection.incoming.split(b"\n")
@@ -478,42 +523,48 @@ class Daemon:
                 self._on_request(line, received)
 
     def _on_attach(self, line: bytes) -> None:
-        """The relay's first line: the SSH connection that it came through."""
+        """Handles the relay's first line, which names its SSH connection: exempts that from network faults."""
         try:
             path = net.control_path(str(json.loads(line)["attach"]))
         except (ValueError, KeyError):
             return
         if path is not None and path not in self.host.rules.control:
-            self.host.rules.control = [*self.host.rules.control[-7:], path]
+            self.host.rules.control = [*self.host.rules.control[-7:], path]  # keep the latest eight
             try:
                 self.host.rules.refresh()
             except Refused as error:
                 log(str(error))
 
     def notify(self, event: str, **fields: Any) -> None:
-        """Send the controller an event."""
-        if event == "stopped":  # or the lines of a brief process would pass for those of its successor
+        """Sends the controller an event, and keeps it for resending after a reconnect."""
+        if event == "stopped":  # send its last lines first, or they would be attributed to the next process
             self._read_tails_once()
         fields.setdefault("host_time", time.monotonic_ns())
         self.events.append({"event": event, "seq": self.event_seq, **fields})
         self.event_seq += 1
-        if self.connection is not None and self.connection.greeted:  # else `hello` gives it, after those before it
+        if self.connection is not None and self.connection.greeted:  # otherwise `hello` sends it, in order
             self._push(self.events[-1])
 
     def _push(self, message: dict[str, Any]) -> None:
+        """Adds timestamps to a message, and sends it to the controller as a line of JSON."""
         self._write(json.dumps({**message, **timestamps()}).encode() + b"\n")
 
     def _write(self, line: bytes) -> None:
+        """Queues a line for the controller and tries to send it. Does nothing without a connection.
+
+        Closes the connection if too much unsent data has piled up.
+        """
         connection = self.connection
         if connection is None:
             return
         connection.outgoing += line
         self._flush(connection)
-        if len(connection.outgoing) > CONNECTION_CUT_BYTES:
+        if len(connection.outgoing) > DISCONNECT_BYTES:
             log("the controller is not reading: closing its connection")
             self._disconnect()
 
     def _flush(self, connection: ControlConnection) -> None:
+        """Sends as much queued output as the socket takes without blocking. Disconnects on an error."""
         try:
             while connection.outgoing:
                 sent = connection.sock.send(connection.outgoing[: 1 << 18])
@@ -529,18 +580,20 @@ class Daemon:
             self.selector.modify(connection.sock, interest, self._on_ready)
 
     def _send_all(self, deadline_s: float) -> None:
+        """Blocks until all queued output is sent, the connection is lost, or `deadline_s` has passed."""
         until = time.monotonic() + deadline_s
         while self.connection is not None and self.connection.outgoing and time.monotonic() < until:
             self._flush(self.connection)
             time.sleep(0.005)
 
     def _read_tails(self) -> None:
+        """Polls the triggers and sends the new lines of all streamed files, periodically."""
         self.later(DEADLINES.scaled(TAIL_PERIOD_S), self._read_tails)
         self.host.triggers.poll()
         self._read_tails_once()
 
     def _read_tails_once(self) -> bool:
-        """Push what is new; whether there was anything."""
+        """Sends the controller the new lines of all streamed files. Returns True if any were sent."""
         pushed = False
         connection = self.connection
         if connection is None:
@@ -563,17 +616,18 @@ class Daemon:
 
 
 def log(text: str) -> None:
-    """Write to the injector's own log, ignoring errors."""
+    """Writes a line to the injector's own log, and ignores errors."""
     with contextlib.suppress(OSError):
         print("%s %s" % (time.strftime("%H:%M:%S"), text), file=sys.stderr, flush=True)
 
 
 def timestamps() -> dict[str, Any]:
-    """The timestamps on every message, by which the controller maps this host's clocks to its own.
+    """Returns the timestamps for a message, with which the controller maps this host's clocks to its own.
 
         {"sent": 81231200350, "wall": [1701446399018000100, 1701446399018000350]}
 
-    `sent` is CLOCK_MONOTONIC now.  `wall` bounds how far the wall clock is ahead of it.  Both are in nanoseconds.
+    `sent` is the current CLOCK_MONOTONIC. `wall` has a lower and an upper estimate of how far the wall clock is ahead
+    of it. All are in nanoseconds.
     """
     readings = []
     for _ in range(STAMP_TRIES):

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 
 class DeadlineScale:
-    """Scales the time that this host has for one step.  Never `heal_after_s`, or how long a fault lasts."""
+    """Extends timeouts on a slow host. It never changes `heal_after_s` or how long a fault lasts."""
 
     def __init__(self, slowness: float = 1.0, heal_after_s: float = 0.0) -> None:
         self.slowness = slowness
         self.heal_after_s = heal_after_s
 
     def scaled(self, seconds: float) -> float:
+        """Returns a timeout multiplied by the host's slowness."""
         return seconds * self.slowness
 
     def blocking(self, seconds: float) -> float:
-        """For a step during which no heartbeat is read: it grows to half of `heal_after_s` at most."""
+        """Returns the scaled timeout for a step that blocks the event loop, so no heartbeat is read.
+
+        Scaling raises the timeout to at most half of `heal_after_s`, and never lowers it.
+        """
         return max(seconds, min(self.scaled(seconds), self.heal_after_s / 2))
 
 

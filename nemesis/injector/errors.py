@@ -4,8 +4,7 @@ from __future__ import annotations
 
 
 class Refused(Exception):
-    """The request failed; the message says why and what to do.  None of it is in force, unless this is
-    `Indeterminate`."""
+    """A request failed. No part of it is in effect, unless the error is an `Indeterminate`."""
 
 
 class NotInstalled(Refused):
@@ -13,8 +12,8 @@ class NotInstalled(Refused):
 
 
 class Indeterminate(Refused):
-    """The request failed, and part of it may be in force."""
+    """A request failed, and part of it may be in effect."""
 
 
 class Unsupported(Refused):
-    """The fault cannot be made safely for this program, so the run leaves it out by name."""
+    """The fault cannot be injected safely into this program, so the run skips it and says so."""

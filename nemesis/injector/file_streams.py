@@ -1,12 +1,12 @@
-"""Files of the host, streamed line by line as they grow.
+"""Streams files on the host to the controller, line by line as they grow.
 
-The model.  A stream is a file and an offset.  Whole lines after the offset are pushed with the offsets where they begin
-and end, so that a reader can resume the stream anywhere: nothing is lost and nothing comes twice.  The file
-itself is the buffer: while the connection is full, nothing is read.  The lines of a push had not appeared yet at its
-`since`, and had at its message's stamp.
+A stream is a file and an offset. Complete lines after the offset are sent in a message (a *push*) with their start and
+end offsets, so that a reader can resume anywhere without losing or repeating a line. The file itself is the buffer:
+while the connection is full, nothing is read. The lines of a push were written between its `since` and the timestamp of
+the message.
 
-A line that is not text (it is too long, or not UTF-8) is pushed in its place as an object, so that nobody takes a part
-of it for a line, and the lines after it are streamed as ever:
+A line that is too long or is not UTF-8 is replaced by an object, so that nobody mistakes a part of it for a whole line.
+The lines after it are streamed as usual:
 
     {"line": "the first 500 characters", "why": "it is not UTF-8: byte 0xff at 17"}
 """
@@ -22,13 +22,13 @@ LINE_MAX_BYTES = 256 << 10
 SEARCHED_MAX_BYTES = 64 << 20
 """Maximum number of bytes in which one read searches for the end of a line that is too long."""
 LINE_SHOWN = 500
-"""Maximum number of characters that are pushed of a line that is not text."""
+"""Maximum number of characters that are sent of an unreadable line."""
 
 Line = Union[str, dict[str, str]]
 
 
 class FileStream:
-    """One stream."""
+    """Reads the lines that are appended to the file at `path`, from byte `offset` on. `stream` is its name."""
 
     def __init__(self, stream: str, path: str, offset: int) -> None:
         self.stream = stream
@@ -37,14 +37,14 @@ class FileStream:
         self.error = ""
         """Why the file could not be read at the last read."""
         self.since = 0
-        """The last time (CLOCK_MONOTONIC, in nanoseconds) at which every line there was had been pushed; 0: never."""
+        """When a read last found no new complete line, in monotonic nanoseconds; 0 if none has yet."""
         self._whole_at = 0
-        """The same, but without the start of another line after them."""
+        """When a read last found no new bytes at all, not even the start of a line."""
         self._searched = 0
-        """Up to where the end of a line that is too long was searched for."""
+        """The offset up to which we have searched for the end of an overlong line."""
 
     def read(self) -> dict[str, Any] | None:
-        """The next push, or None when there is no whole new line.  Raises OSError."""
+        """Returns a message with the next complete lines, or None if there are none yet. Raises OSError."""
         read_at = time.monotonic_ns()
         push = self._read(read_at)
         if push is None:
@@ -52,10 +52,14 @@ class FileStream:
         return push
 
     def _read(self, read_at: int) -> dict[str, Any] | None:
+        """Returns a message with the next complete lines, or None. `read_at` is the current monotonic time.
+
+        A file that does not exist yet counts as empty. Raises OSError if the file has been truncated or deleted.
+        """
         try:
             if self.offset and os.stat(self.path).st_size == self.offset:
                 self._whole_at = read_at
-                return None  # as at most reads, which must cost a slow host little
+                return None  # the usual case, which must be cheap on a slow host
             with open(self.path, "rb") as file:
                 size = os.fstat(file.fileno()).st_size
                 if size < self.offset:
@@ -78,12 +82,13 @@ class FileStream:
             return None
 
     def _push(self, new_lines: list[Line], after: int) -> dict[str, Any]:
+        """Returns the message for these lines, and advances the stream to the offset `after` them."""
         push = {"stream": self.stream, "offset": self.offset, "next": after, "since": self.since, "lines": new_lines}
         self.offset = after
         return push
 
     def _end_of_line(self, file: Any) -> int | None:
-        """The offset after the line that begins at ours and is longer than was read; None where it has no end yet."""
+        """Returns the offset after the overlong line at our offset, or None if no end was found yet."""
         at = max(self._searched, self.offset + LINE_MAX_BYTES)
         until = at + SEARCHED_MAX_BYTES
         file.seek(at)
@@ -99,8 +104,11 @@ class FileStream:
         return None
 
     def summary(self) -> dict[str, Any]:
-        """How long the file is, how many whole lines it holds, how far it was read, and the `rest` beyond that: a line
-        without an end, or null.  It began after the time `whole_at`.  Raises OSError."""
+        """Returns the file's `size`, its number of complete `lines`, and the `offset` that was reached.
+
+        `rest` is the unterminated line beyond that offset, or None. It was begun after the time `whole_at`. Raises
+        OSError.
+        """
         size = line_count = 0
         rest: Line | None = None
         try:
@@ -120,7 +128,7 @@ class FileStream:
 
 
 def lines(data: bytes) -> list[Line]:
-    """Whole lines, without their ends."""
+    """Splits `data`, which ends with a newline, into decoded lines without their newlines."""
     try:
         return list(data.decode("utf-8").split("\n")[:-1])
     except UnicodeDecodeError:
@@ -128,6 +136,7 @@ def lines(data: bytes) -> list[Line]:
 
 
 def _line(data: bytes) -> Line:
+    """Decodes a line as UTF-8, or returns a placeholder object if it is not valid UTF-8."""
     try:
         return data.decode("utf-8")
     except UnicodeDecodeError as error:
@@ -135,4 +144,5 @@ def _line(data: bytes) -> Line:
 
 
 def _unreadable(data: bytes, why: str) -> Line:
+    """Returns the placeholder for a line that cannot be sent as text: its beginning, and the reason."""
     return {"line": data[:LINE_SHOWN].decode("utf-8", "backslashreplace")[:LINE_SHOWN], "why": why}

@@ -11,7 +11,7 @@ from typing import Any, Callable
 
 from onethrone.nemesis.injector.clock.wall_clock import ShiftedClock
 from onethrone.nemesis.injector.disk.state_files import StateFileWatcher
-from onethrone.nemesis.injector.disk.volume import Volume, unmount
+from onethrone.nemesis.injector.disk.volume import DataVolume, unmount
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.network import addresses, net, packet_queues
 from onethrone.nemesis.injector.network.dns_control import DnsControl
@@ -21,7 +21,10 @@ from onethrone.nemesis.injector.triggers import Later, Triggers
 
 
 class Host:
-    """What actions work on.  `notify` sends an event to the controller, `send_state` sends a state to the watchdog."""
+    """Everything on this host that actions work on: servers, firewall, queues, clock, DNS and disks.
+
+    `notify` sends an event to the controller, `later` schedules a call, and `send_state` updates the watchdog.
+    """
 
     def __init__(
         self,
@@ -34,10 +37,10 @@ class Host:
         self.notify = notify
         self.later = later
         self._send_state = send_state
-        self.rules = net.Rules(folder)
+        self.rules = net.NftFirewall(folder)
         self.queues = packet_queues.Queues()
         self.address = addresses.OwnAddress()
-        self.volume: Volume | None = None
+        self.volume: DataVolume | None = None
         """The file system of the servers' data, where a run may fill it."""
         self.data_copies = os.path.join(folder, "data-copies")
         """The folder for copies of the server's data (`nemesis.injector.data_faults`)."""
@@ -47,17 +50,20 @@ class Host:
         self.state_files = StateFileWatcher()
         self.servers: dict[str, ServerProcess] = {}
         self.undo_commands: dict[str, list[list[str]]] = {}
-        """By fault, the commands with which the watchdog undoes it.  Each must succeed if there is nothing to undo."""
+        """By fault, the commands with which the watchdog undoes it. Each must succeed if there is nothing to undo."""
 
     def server(self, request: dict[str, Any]) -> ServerProcess:
-        """The server that a request is about.  Raises Refused."""
+        """Returns the server in the request's `name`, by default the main one. Raises Refused if it is unknown."""
         name = request.get("name", "server")
         if not isinstance(name, str) or name not in self.servers:
             raise Refused("no server %r has been started on this host" % (name,))
         return self.servers[name]
 
     def bring_up(self, server: ServerProcess) -> Operation:
-        """Start the server, and update the watchdog as soon as there is a process."""
+        """Starts the server with this host's current address, and returns the evidence.
+
+        Updates the watchdog after each step, so that it learns of the new process at once.
+        """
         if server.proc is None:
             server.definition = self.address.follow(server.definition)
         operation = server.start()
@@ -74,7 +80,7 @@ class Host:
             self.update_watchdog()
 
     def end(self) -> bool:
-        """Clean up at once, because the daemon exits: undo all faults and kill our servers.
+        """Undoes all faults, kills our servers and deletes our files at once, because the daemon is exiting.
 
         Returns False if something could not be undone, and is left to the watchdog.
         """
@@ -89,7 +95,7 @@ class Host:
                     os.unlink(os.path.join(self.folder, name))
                 except OSError:
                     continue
-        undone.append(not addresses.why_not_restored())
+        undone.append(addresses.try_restore() is None)
         shutil.rmtree(self.data_copies, ignore_errors=True)
         self.names.end()
         if self.volume is not None:
@@ -103,11 +109,15 @@ class Host:
         return all(undone) and not self.undo_commands
 
     def reap(self) -> None:
+        """Checks each server for an exit, and reports any that it finds."""
         for server in self.servers.values():
             server.reap()
 
     def update_watchdog(self, table: bool = False, devices: Iterable[str] = ()) -> None:
-        """Send the watchdog what would have to be undone now; `table` and `devices` are about to be used."""
+        """Sends the watchdog everything that it would have to undo if the daemon died now.
+
+        Pass `table` before adding firewall rules, and `devices` before adding queues to them.
+        """
         running = [server for server in self.servers.values() if server.proc is not None and not server.attached]
         attached = [server for server in self.servers.values() if isinstance(server, AttachedServer)]
         self._send_state(

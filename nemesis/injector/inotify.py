@@ -1,4 +1,4 @@
-"""Files and folders that change, as the kernel reports them (inotify)."""
+"""A minimal wrapper for inotify(7), with which the kernel reports changes to files and folders."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 MODIFIED, WRITTEN, MOVED_HERE = 0x2, 0x8, 0x80
-"""The file grew or was overwritten; whoever wrote it has closed it; it took its name from another one."""
+"""Event masks: a file was written to; a writer closed it; a file was renamed into the watched folder."""
 CLOSED = 0x8 | 0x10
 """A writer or a reader has closed the file."""
 ONCE = 0x80000000
@@ -18,7 +18,7 @@ _EVENT = struct.Struct("iIII")
 
 
 class Inotify:
-    """Some watches, and what they saw."""
+    """A non-blocking inotify instance. If the host has no inotify, `fd` is -1 and `watch` always fails."""
 
     def __init__(self) -> None:
         self._libc = _libc()
@@ -27,14 +27,18 @@ class Inotify:
         """Readable when something has changed; -1 without inotify."""
 
     def watch(self, path: str, mask: int) -> int:
-        """The number of the watch; -1 if there can be none.  A folder's is about the files in it."""
+        """Watches a file, or the files in a folder, for the events in `mask`. Returns the watch id, or -1."""
         return int(self._libc.inotify_add_watch(self.fd, os.fsencode(path), mask)) if self.fd >= 0 else -1
 
     def forget(self, watch: int) -> None:
+        """Removes the watch with this id."""
         self._libc.inotify_rm_watch(self.fd, watch)
 
     def changed(self) -> Iterator[tuple[int, str]]:
-        """The watches that saw something, each with the name of the file in its folder; "" if the watch is over."""
+        """Yields the watch id and the file name of each pending event, without blocking.
+
+        The name is "" if the event is about the watched path itself, as when the watch ends.
+        """
         try:
             data = os.read(self.fd, 1 << 16)
         except BlockingIOError:
@@ -47,7 +51,7 @@ class Inotify:
 
 
 def _libc() -> Any:
-    """The C library; None for a Python that was built without ctypes."""
+    """Returns the C library, or None if Python was built without ctypes."""
     try:
         import ctypes
     except ImportError:

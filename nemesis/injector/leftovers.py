@@ -1,12 +1,12 @@
-"""What killed runs left on this host: their folders, and in each what its injector had done and could not undo.
+"""Cleans up after killed runs: removes their folders, and undoes the faults that their injectors left behind.
 
-A run's folder has another one in it, `injector`.  It is in use while the injector or its watchdog lives.  An injector
-that has ended in order leaves no state; then its run may still fetch files, and a run that begins has no injector yet.
-So a folder without a state is left alone while it is recent, unless its injector ended because the controller was gone.
-By `force`, whatever a run has here is ended, too.
+A run's folder contains the folder `injector`, which is in use while the injector or its watchdog is alive. There is no
+state file in it before the injector starts or after it exits cleanly, but the run may still need its files at those
+times. So a recent folder without a state file is left alone, unless its injector exited because the controller was
+gone. With `force`, active runs are stopped and removed too.
 
-Where no injector is running, our table of rules and our queues are nobody's, and go as well: their folder may be gone.
-A host that has moved gets its first address back.
+If no injector is running, our firewall tables and queues belong to nobody, and are removed even if their run's folder
+is gone. A host whose address was changed gets its original address back.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from onethrone.nemesis.injector.network import addresses, net, packet_queues
 from onethrone.nemesis.injector.watchdog import STATE, heal_folder
 
 RECENT_S = 900.0
-"""More than a run needs before its injector, and after it."""
+"""Seconds for which a folder without a state file is kept: more than a run needs before or after its injector."""
 REMOVE_S = 3.0
 """Maximum seconds to remove a folder."""
 ABANDONED = "abandoned"
@@ -35,16 +35,16 @@ ABANDONED = "abandoned"
 
 
 def abandon(injector: str) -> None:
-    """Mark the folder as one that no run needs any more."""
-    with contextlib.suppress(OSError):  # on a full disk it goes when it is old
+    """Marks an injector's folder as no longer needed, so that `clean` removes it even if it is recent."""
+    with contextlib.suppress(OSError):  # on a full disk, the folder is removed once it is old
         open(os.path.join(injector, ABANDONED), "wb").close()
 
 
 def clean(parent: str, force: bool = False) -> dict[str, dict[str, str]]:
-    """Remove the folders below `parent`, and undo what was done from there.
+    """Removes the run folders below `parent`, and undoes their faults. With `force`, also stops active runs.
 
-    Returns, by name, those that are `gone`, those of runs that are `live` or may be (`needed`), those that are `stuck`,
-    and why.
+    Returns four groups that each map a name to a reason: `gone` (removed), `live` (its injector is running), `needed`
+    (too recent to remove) and `stuck` (could not be cleaned up).
     """
     outcome: dict[str, dict[str, str]] = {"gone": {}, "live": {}, "needed": {}, "stuck": {}}
     for injector in sorted(glob.glob(glob.escape(parent) + "/*/injector")):
@@ -74,7 +74,10 @@ def clean(parent: str, force: bool = False) -> dict[str, dict[str, str]]:
 
 
 def still_broken(parent: str) -> list[str]:
-    """What earlier runs below `parent` left broken, after one more try to undo it.  No injector may be running."""
+    """Retries the cleanups that failed for earlier runs below `parent`, and returns what is still broken.
+
+    Call this only while no injector is running.
+    """
     stuck: list[str] = []
     for injector in sorted(glob.glob(glob.escape(parent) + "/*/injector")):
         if _is_ours(os.path.basename(os.path.dirname(injector)), injector):
@@ -86,18 +89,22 @@ def still_broken(parent: str) -> list[str]:
 
 
 def _is_ours(name: str, injector: str) -> bool:
-    """Whether the folder has a run's name or our program.  Other people's folders may hold an `injector`, too."""
+    """Returns True if the folder `name` is named like a run, or its `injector` folder contains our program.
+
+    Other people's folders may have a subfolder named `injector`, too.
+    """
     has_run_name = re.search(r"-\d{8}T\d{6}Z|^clean-[0-9a-f]{8}$", name)
     return bool(has_run_name or glob.glob(glob.escape(injector) + "/onethrone-*"))
 
 
 def _may_be_needed(injector: str) -> bool:
+    """Returns True if the injector's folder was modified recently and is not marked as abandoned."""
     young = time.time() - os.stat(injector).st_mtime < RECENT_S
     return young and not os.path.exists(os.path.join(injector, ABANDONED))
 
 
 def _no_injector_runs(within_s: float) -> bool:
-    """Whether no injector is running.  One that was killed just now may take a moment to be gone."""
+    """Returns True if no injector is running, waiting up to `within_s` for a killed one to exit."""
     until = time.monotonic() + within_s
     while net.lock_host() is None:
         if time.monotonic() >= until:
@@ -107,7 +114,7 @@ def _no_injector_runs(within_s: float) -> bool:
 
 
 def _remove(folder: str) -> None:
-    """A program of an injector that was killed just now may still write its last file there."""
+    """Deletes a folder, retrying for a few seconds, because a dying injector may still be writing there."""
     until = time.monotonic() + DEADLINES.scaled(REMOVE_S)
     while True:
         try:
@@ -119,7 +126,7 @@ def _remove(folder: str) -> None:
 
 
 def _remove_orphans(outcome: dict[str, dict[str, str]]) -> None:
-    """Delete the rules and queues of ours that no folder knows of, and add them to the outcome."""
+    """Removes our firewall tables and queues, restores the host's address, and records that in `outcome`."""
     for kind, remove in (("rules", _remove_tables), ("queues", _remove_queues), ("address", addresses.restore)):
         try:
             outcome["gone"].update(dict.fromkeys(remove(), ""))
@@ -130,6 +137,7 @@ def _remove_orphans(outcome: dict[str, dict[str, str]]) -> None:
 
 
 def _remove_tables() -> list[str]:
+    """Deletes our nftables tables, and returns their names. Raises Refused if any remain."""
     ours = net.our_tables()
     remaining = net.delete_tables() if ours else []
     if remaining:
@@ -138,6 +146,7 @@ def _remove_tables() -> list[str]:
 
 
 def _remove_queues() -> list[str]:
+    """Deletes our tc queues from all devices, and returns a description of each. Raises Refused."""
     devices = packet_queues.our_devices()
     for device in devices:
         if not packet_queues.delete_root(device):
@@ -146,13 +155,15 @@ def _remove_queues() -> list[str]:
 
 
 def _is_alive(state: dict[str, Any]) -> bool:
+    """Returns True if the daemon or the watchdog that wrote this state file is still running."""
     return any(proc is not None and linux.alive(linux.Identity(*proc)) for proc in state["injector"])
 
 
 def _state(injector: str) -> dict[str, Any] | None:
+    """Returns the content of the state file in an injector's folder, or None if it is missing or corrupt."""
     try:
         with open(os.path.join(injector, STATE), encoding="ascii") as file:
             state: dict[str, Any] = json.load(file)
             return state
-    except (FileNotFoundError, ValueError):  # the host lost its power while it was written, and all that it says
+    except (FileNotFoundError, ValueError):  # a power loss corrupted the file, and also ended all faults in it
         return None

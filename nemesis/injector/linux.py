@@ -1,4 +1,4 @@
-"""Processes: their state in /proc, and signals to them."""
+"""Reads the state of processes from /proc, sends them signals, and runs commands."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 
 COMMAND_S = 10.0
-"""Maximum seconds that one command may take, while the injector answers nobody: far below `heal_after_s`."""
+"""Maximum seconds for one command. It blocks the event loop, so this is far below `heal_after_s`."""
 LISTINGS_MAX = 10
 """Maximum number of times that /proc is listed for one table of processes."""
 
 
 class Identity(NamedTuple):
-    """A process, told apart from a later one with the same number by its start time (clock ticks since boot)."""
+    """A pid with its start time (clock ticks since boot), which distinguishes it from a later reuse of the pid."""
 
     pid: int
     started: int
 
 
-class Process(NamedTuple):
-    """A process as /proc showed it.  A zombie still `lives` while threads other than its first one do."""
+class ProcessInfo(NamedTuple):
+    """A snapshot of a process from /proc. A zombie still `lives` while it has threads other than its main thread."""
 
     pid: int
     started: int
@@ -38,10 +38,15 @@ class Process(NamedTuple):
 
     @property
     def identity(self) -> Identity:
+        """The pid and start time, which identify this process uniquely."""
         return Identity(self.pid, self.started)
 
 
 def _stat(path: str) -> list[str] | None:
+    """Returns the fields after the command name in a /proc stat file, or None if the file cannot be read.
+
+    Index 0 is the state, which is field 3 in proc(5).
+    """
     try:
         with open(path, encoding="utf-8", errors="replace") as stream:
             return stream.read().rsplit(")", 1)[1].split()
@@ -49,18 +54,25 @@ def _stat(path: str) -> list[str] | None:
         return None
 
 
-def read_process(pid: int) -> Process:
-    """Raises ProcessLookupError."""
+def read_process(pid: int) -> ProcessInfo:
+    """Reads a process's state from /proc. Raises ProcessLookupError if there is no such process."""
     fields = _stat("/proc/%d/stat" % pid)
     if fields is None:
         raise ProcessLookupError(pid)
     state, threads = fields[0], int(fields[17])
-    return Process(pid, int(fields[19]), int(fields[1]), int(fields[3]), state, state not in "ZX" or threads > 1)
+    lives = state not in "ZX" or threads > 1
+    return ProcessInfo(
+        pid, started=int(fields[19]), parent=int(fields[1]), session=int(fields[3]), state=state, lives=lives
+    )
 
 
-def processes() -> dict[int, Process]:
-    """All processes, by number.  Lists /proc until nothing is new, or one that forks and exits would slip through."""
-    table: dict[int, Process] = {}
+def processes() -> dict[int, ProcessInfo]:
+    """Returns all processes by pid.
+
+    Lists /proc repeatedly until nothing is new, because one pass could miss the child of a process that forks and
+    exits.
+    """
+    table: dict[int, ProcessInfo] = {}
     listed: set[str] = set()
     for _ in range(LISTINGS_MAX):
         fresh = [name for name in os.listdir("/proc") if name.isdigit() and name not in listed]
@@ -74,7 +86,7 @@ def processes() -> dict[int, Process]:
 
 
 def identity(pid: int) -> Identity | None:
-    """None if there is no such process, or only its zombie."""
+    """Returns the pid with its start time, or None if the process is gone or is only a zombie."""
     try:
         process = read_process(pid)
     except ProcessLookupError:
@@ -83,17 +95,21 @@ def identity(pid: int) -> Identity | None:
 
 
 def alive(proc: Identity) -> bool:
+    """Returns True if this process is still running, and its pid has not been reused."""
     return identity(proc.pid) == proc
 
 
 def zombie_status(proc: Identity) -> int | None:
-    """The wait status of a dead process that its parent has not reaped.  It reads as 0 if we may not see it."""
+    """Returns the wait status of a dead process that its parent has not reaped, or None if it is gone.
+
+    The status reads as 0 if we lack the permission to see it.
+    """
     fields = _stat("/proc/%d/stat" % proc.pid)
     return int(fields[49]) if fields and int(fields[19]) == proc.started else None
 
 
 def thread_ids(pid: int) -> list[int]:
-    """The ids of a process's threads; none if it is gone."""
+    """Returns the ids of a process's threads, or [] if it is gone."""
     try:
         return [int(name) for name in os.listdir("/proc/%d/task" % pid)]
     except OSError:
@@ -101,7 +117,7 @@ def thread_ids(pid: int) -> list[int]:
 
 
 def thread_states(pid: int) -> dict[int, str]:
-    """The state letter of each thread: T is stopped, and t is stopped while it is traced."""
+    """Returns each thread's state letter by thread id. T means stopped, and t stopped by a tracer."""
     states = {}
     for thread in thread_ids(pid):
         fields = _stat("/proc/%d/task/%d/stat" % (pid, thread))
@@ -111,19 +127,19 @@ def thread_states(pid: int) -> dict[int, str]:
 
 
 def states_of(pids: Iterable[int]) -> list[str]:
-    """The state letters among the threads of these processes, with T for both kinds of stop."""
+    """Returns the distinct state letters of all threads of these processes, with T for both kinds of stop."""
     return sorted({state.upper() for pid in pids for state in thread_states(pid).values()})
 
 
 def send(proc: Identity, number: int) -> None:
-    """Send a signal to this process alone, unless it is gone.  The caller verifies its effect."""
+    """Sends signal `number` to one process, unless it is gone. Errors are ignored: the caller verifies the effect."""
     if alive(proc):
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.kill(proc.pid, number)
 
 
 def signal_group(proc: Identity, number: int) -> bool:
-    """Send a signal to the process and its group; False if it is gone."""
+    """Sends signal `number` to the process group that this process leads. Returns False if it is gone."""
     if not alive(proc):
         return False
     try:
@@ -134,7 +150,7 @@ def signal_group(proc: Identity, number: int) -> bool:
 
 
 def program(pid: int) -> str | None:
-    """The file that the process runs; None if there is no such process."""
+    """Returns the path of the process's executable, or None if that cannot be read."""
     try:
         return os.readlink("/proc/%d/exe" % pid)
     except OSError:
@@ -142,7 +158,7 @@ def program(pid: int) -> str | None:
 
 
 def kill_one(proc: Identity, deadline_s: float = 5.0) -> None:
-    """SIGKILL to this process alone, and wait until it is gone, at most `deadline_s`."""
+    """Kills one process with SIGKILL, and blocks until it is gone or `deadline_s` has passed."""
     until = time.monotonic() + deadline_s
     while alive(proc) and time.monotonic() < until:
         send(proc, signal.SIGKILL)
@@ -150,22 +166,24 @@ def kill_one(proc: Identity, deadline_s: float = 5.0) -> None:
 
 
 def program_name(pid: int) -> str:
-    """What to call the process in a message."""
+    """Returns the base name of the process's executable for a message, or else "process PID"."""
     return os.path.basename(program(pid) or "process %d" % pid)
 
 
 def cpu_ticks(pid: int, thread: int) -> int:
-    """The CPU time of a thread, in clock ticks; 0 if it is gone."""
-    return sum(map(int, (_stat("/proc/%d/task/%d/stat" % (pid, thread)) or [])[11:13]))
+    """Returns a thread's CPU time in clock ticks, or 0 if it is gone."""
+    fields = _stat("/proc/%d/task/%d/stat" % (pid, thread)) or []
+    return sum(map(int, fields[11:13]))  # utime and stime
 
 
 def total_cpu_ticks(pid: int) -> int:
-    """The CPU time of a process and of the children that it has reaped, in clock ticks; 0 if it is gone."""
-    return sum(map(int, (_stat("/proc/%d/stat" % pid) or [])[11:15]))
+    """Returns the CPU time of a process and its reaped children in clock ticks, or 0 if it is gone."""
+    fields = _stat("/proc/%d/stat" % pid) or []
+    return sum(map(int, fields[11:15]))  # utime, stime, cutime and cstime
 
 
 def run(*command: str, deadline_s: float | None = None) -> str:
-    """The output of a command.  Raises Refused with its output if it fails."""
+    """Runs a command, and returns its combined stdout and stderr. Raises Refused if it fails or times out."""
     environment = dict(os.environ, PATH=os.environ.get("PATH", "") + ":/usr/sbin:/sbin", LC_ALL="C")
     try:
         result = subprocess.run(

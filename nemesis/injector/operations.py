@@ -1,30 +1,31 @@
-"""The requests that a host accepts.  Each becomes an operation that acts, verifies, and can be undone.
+"""The requests that a host accepts. Each becomes an operation that makes a change and verifies it.
 
-The model.  A request with a `fault` starts one, and an action applies it (`nemesis.injector.actions`).  `undo` releases
-everything that the fault holds here, and verifies that.  Whatever a second fault holds too stays held.
+A request with a `fault` id starts that fault, and an action applies it (`nemesis.injector.actions`). `undo` releases
+everything that the fault holds on this host, and verifies that. Whatever a second fault also holds stays held.
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
                 "step_down", "step_down_s", "disk", "watch", "restart_s", "exits", "reader", "supervisor", "syncs",
                 "restart", "health", "service", "reports_peers", "proxy_ports", "data": {"path", "installed", "seed"}}}
-                or none: as before
-                with {"booted": true}, what a power cut left of its "disk" is reported first
-    define      {"server", "empty"}                         for the next `start`; faults keep their hold on the server
-                with {"empty": true}, its data is deleted
+                without "server", the previous definition is used
+                with {"booted": true}, what a power cut left of the "disk" files is reported first
+    define      {"server", "empty"}                 sets the definition for the next `start`; active faults still apply
+                with {"empty": true}, the server's data is deleted
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
-                                                            somebody else's (`nemesis.injector.server.attached`)
-    stop        {"how": "stop" | "kill", "stop_s"}          stop the server permanently; not a fault
-    retry                                                   start a server again soon that has exited by itself
+                                                    uses a server that we do not run
+                                                    (`nemesis.injector.server.attached`)
+    stop        {"how": "stop" | "kill", "stop_s"}  stops the server permanently; not a fault
+    retry                                           schedules a restart of a server that has exited by itself
     undo        {"fault"}
-    disarm      {"fault"}                                   it waits for its event no more (`nemesis.injector.triggers`)
+    disarm      {"fault"}                           cancels the wait for its event (`nemesis.injector.triggers`)
     undo-all, status, capabilities
-    (each action documents its own requests; ping, hello, tail, drain, shutdown are the daemon's)
+    (each action documents its own requests; the daemon handles ping, hello, tail, drain and shutdown)
 
 The rules:
 
-1.  An action that fails halfway is undone before it is refused.
-2.  To undo what is not in force is no error: healing, or an earlier undo, was first.
-3.  One operation at a time works on a fault.  An undo that overtook the fault's start, or an earlier undo, would find
-    nothing to do, and report success too early.
+1.  An action that fails halfway is rolled back before the request is refused.
+2.  Undoing a fault that is not active is not an error: a heal or an earlier undo may have ended it.
+3.  Only one operation at a time works on a fault. An undo that overtook the fault's start, or an earlier undo, would
+    find nothing to do, and report success too early.
 4.  A fault is reported as undone only when no action lists it any more.
 """
 
@@ -46,7 +47,7 @@ POLL_S = 0.005
 """Seconds between two checks of whether an earlier operation on a fault has finished."""
 
 
-class Operations:
+class HostOperations:
     """Turns each request to this host into an operation."""
 
     def __init__(self, host: Host) -> None:
@@ -59,7 +60,7 @@ class Operations:
         """Faults on which an operation is working."""
 
     def operation(self, request: dict[str, Any]) -> Operation:
-        """Raises Refused for a request that is not understood."""
+        """Returns the operation that handles a request. Raises Refused for an unknown `do` or a bad fault id."""
         handlers: dict[str, Handler] = {
             "start": self._start, "define": self._define, "attach": self._attach, "stop": self._stop,
             **dict.fromkeys(self._actions, self._apply),
@@ -79,6 +80,7 @@ class Operations:
     # ---- servers -----------------------------------------------------------------------------------------------------
 
     def _start(self, request: dict[str, Any]) -> Operation:
+        """Handles `start`: starts a server from the request's definition, or else from its previous one."""
         servers = self.host.servers
         if "server" in request:
             definition = check_definition(request["server"])
@@ -96,6 +98,7 @@ class Operations:
         return (yield from self.host.bring_up(server))
 
     def _define(self, request: dict[str, Any]) -> Operation:
+        """Handles `define`: sets a stopped server's definition, and deletes its data if `empty` is set."""
         definition, host = check_definition(request.get("server")), self.host
         if definition["name"] not in host.servers:
             host.servers[definition["name"]] = ServerProcess(host.folder, definition, host.notify)
@@ -110,6 +113,7 @@ class Operations:
         return (yield from data.erase()) if request.get("empty") else {}
 
     def _attach(self, request: dict[str, Any]) -> Operation:
+        """Handles `attach`: finds a server that somebody else runs, monitors it, and returns its pid."""
         definition = check_attached(request.get("server"))
         server = AttachedServer(
             self.host.folder, definition, self.host.notify, self.host.later, self.host.update_watchdog
@@ -120,15 +124,17 @@ class Operations:
         return verified
 
     def _stop(self, request: dict[str, Any]) -> Operation:
+        """Handles `stop`: stops the server permanently, gracefully unless `how` is "kill"."""
         try:
             server = self.host.server(request)
             if "stop_s" in request:
                 server.definition["stop_s"] = request["stop_s"]
             return (yield from server.end("kill" if request.get("how") == "kill" else "stop"))
         finally:
-            self.host.update_watchdog()  # of a server that did not start again, too
+            self.host.update_watchdog()  # also if stopping the server failed
 
     def _retry(self, request: dict[str, Any]) -> Operation:
+        """Handles `retry`: schedules a restart of our server if it is down and no restart is scheduled."""
         yield from ()
         server = self.host.server(request)
         if server.proc is None and server.restart_at is None and not server.attached:
@@ -136,7 +142,7 @@ class Operations:
         return {}
 
     def restart(self, server: ServerProcess) -> Operation:
-        """Start a server again that exited by itself.  If that fails, it is tried again later."""
+        """Restarts a server that exited by itself. On failure, schedules another attempt and raises."""
         try:
             return (yield from self.host.bring_up(server))
         except (Refused, OSError):
@@ -145,7 +151,10 @@ class Operations:
             raise
 
     def end_servers(self) -> Operation:
-        """Stop every server permanently."""
+        """Stops every server permanently, and returns the evidence by server name.
+
+        An attached server is left running instead.
+        """
         results: dict[str, Any] = {}
         try:
             for server in self.host.servers.values():
@@ -157,7 +166,10 @@ class Operations:
     # ---- faults ------------------------------------------------------------------------------------------------------
 
     def _exclusively(self, fault_ids: Collection[str], operation: Operation) -> Operation:
-        """Run the operation once no other one works on these faults.  The wait is bounded by that one's deadlines."""
+        """Runs the operation once no other operation works on these faults, and returns its result.
+
+        The wait needs no timeout, because the other operation has its own.
+        """
         while not self._busy.isdisjoint(fault_ids):
             yield POLL_S
         self._busy.update(fault_ids)
@@ -167,9 +179,11 @@ class Operations:
             self._busy.difference_update(fault_ids)
 
     def _apply(self, request: dict[str, Any]) -> Operation:
+        """Handles a request that starts a fault, once no other operation works on that fault."""
         return self._exclusively([request["fault"]], self._apply_or_roll_back(request))
 
     def _apply_or_roll_back(self, request: dict[str, Any]) -> Operation:
+        """Applies a fault with its action. On failure, undoes any partial effect and raises."""
         fault_id, action = request["fault"], self._actions[request["do"]]
         try:
             return (yield from action.apply(request))
@@ -179,9 +193,9 @@ class Operations:
             raise
 
     def _roll_back(self, fault_id: str, refusal: Exception) -> Generator[float, None, None]:
-        """Undo a fault that did not come into effect.
+        """Undoes a fault whose start failed with `refusal`. Raises Indeterminate if the undo fails too.
 
-        The watchdog is not updated.  It may be gone, which may be why the fault was refused, and undoing too much is
+        The watchdog is not updated. It may be gone, which may be why the fault was refused, and undoing too much is
         harmless.
         """
         try:
@@ -190,23 +204,30 @@ class Operations:
             raise Indeterminate("%s; undoing the fault also failed: %s" % (refusal, error)) from None
 
     def _disarm(self, request: dict[str, Any]) -> Operation:
-        """A fault that has already started stays in force."""
+        """Handles `disarm`: cancels a fault's wait for its event. A fault that has started stays active."""
         yield from ()
         return {"disarmed": self.host.triggers.disarm(request["fault"], "the wait for the event was canceled")}
 
     def _undo(self, request: dict[str, Any]) -> Operation:
+        """Handles `undo`: cancels the fault's trigger, undoes the fault, and returns the evidence."""
         self.host.triggers.disarm(request["fault"], "the fault ended before its event occurred")
         verified = yield from self._exclusively([request["fault"]], self._undo_fault(request["fault"]))
         self._update_watchdog_after_undo()
         return verified or {"not_in_force": True}
 
     def _update_watchdog_after_undo(self) -> None:
-        """Failure is harmless: a dead watchdog undoes nothing, and an outdated one undoes too much."""
+        """Updates the watchdog, and ignores a failure.
+
+        After an undo that is harmless: a dead watchdog undoes nothing, and an outdated one only undoes too much.
+        """
         with contextlib.suppress(Refused):
             self.host.update_watchdog()
 
     def _undo_fault(self, fault_id: str) -> Operation:
-        """Undo all that the fault holds.  If that cannot be verified, the next undo checks everything again."""
+        """Calls every action's `undo` for the fault, and returns their combined evidence.
+
+        Raises Refused if the undo cannot be verified. The next undo then checks everything again.
+        """
         retry = fault_id in self._unverified
         self._unverified.add(fault_id)
         verified: dict[str, Any] = {}
@@ -219,18 +240,26 @@ class Operations:
         return verified
 
     def _in_force(self) -> list[str]:
+        """Returns the sorted ids of the faults that any action lists as active."""
         return sorted({fault for action in self._actions.values() for fault in action.faults()})
 
     def possibly_in_force(self) -> list[str]:
-        """The faults that may be in force."""
+        """Returns the sorted ids of the faults that are active or whose undo is unverified."""
         return sorted(self._unverified.union(self._in_force()))
 
     def undo_all(self) -> Operation:
-        """Undo every fault, and return the ids of those that are gone.  A server of ours that was killed stays down."""
+        """Cancels all triggers, undoes every fault, and returns the ids of the undone `faults`.
+
+        A killed server stays down, unless it is an attached server.
+        """
         self.host.triggers.disarm_all("every fault was undone")
         return self._exclusively(self._busy.union(self.possibly_in_force()), self._heal_actions())
 
     def _heal_actions(self) -> Operation:
+        """Calls every action's `heal`, and returns the ids of the undone `faults`.
+
+        If some actions fail, the others still run, and Refused is raised at the end.
+        """
         faults, problems = self.possibly_in_force(), []
         for action in self._actions.values():
             try:
@@ -249,9 +278,11 @@ class Operations:
     # ---- status ----------------------------------------------------------------------------------------------------
 
     def status(self) -> dict[str, Any]:
+        """Returns the active faults, the faults that wait for an event, and the status of each server."""
         servers = {name: server.status() for name, server in self.host.servers.items()}
         return {"faults": self._in_force(), "armed": self.host.triggers.faults, "servers": servers}
 
     def _status(self, request: dict[str, Any]) -> Operation:
+        """Handles `status`: returns the status, plus the firewall's packet counters for each fault."""
         yield from ()
         return {**self.status(), "packets": self.host.rules.packets()}

@@ -1,4 +1,4 @@
-"""The relay: joins its standard input and output, an SSH channel, to the daemon's socket, until either ends."""
+"""The relay, which connects its stdin and stdout (an SSH channel) to the daemon's Unix socket."""
 
 from __future__ import annotations
 
@@ -8,11 +8,14 @@ import select
 import socket
 
 NO_INJECTOR = 254
-"""The exit code of a relay whose folder has no injector: to try again is of no use."""
+"""The relay's exit code when no injector listens in its folder, so retrying is pointless."""
 
 
-def relay(path: str) -> str:
-    """Returns why it ended.  Raises OSError if no injector listens at `path`."""
+def relay(path: str) -> str | None:
+    """Copies data between stdin/stdout and the daemon's socket at `path`, until either side closes.
+
+    Returns None if stdin was closed, and otherwise an error message. Raises OSError if no injector listens at `path`.
+    """
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     sock.connect(path)
     try:
@@ -27,12 +30,13 @@ def relay(path: str) -> str:
             if 0 in ready:
                 data = os.read(0, 1 << 16)
                 if not data:
-                    return ""
+                    return None
                 sock.sendall(data)
     except OSError as error:
         return "the connection broke: %s" % error
 
 
 def _write(descriptor: int, data: bytes) -> None:
+    """Writes all of `data` to the descriptor, continuing after partial writes."""
     while data:
         data = data[os.write(descriptor, data) :]

@@ -1,28 +1,29 @@
-"""Whether this host gets the processor: the injector measures how late it wakes.
+"""Detects that this host is short of CPU time (CPU-starved), by measuring how late a sleeping thread wakes up.
 
-The model.  A thread sleeps for `PERIOD_S`, again and again, and each time sees by CLOCK_MONOTONIC how late it woke.
-Where a thread that has nothing to do is late, so is every other process of this host, the server among them.  A
-thread, and not the daemon's loop: that waits for `nft` and for files now and then, and is late without any need.
+A thread sleeps for `PERIOD_S` in a loop, and checks CLOCK_MONOTONIC after each sleep. If an idle thread wakes up late,
+so does every other process on this host, including the server. The daemon's own loop cannot measure this, because it
+sometimes blocks on `nft` or on files.
 
-    wakes       |   |   |   |            |     |   |   |   |   |   |   |
+    wakeups     |   |   |   |            |     |   |   |   |   |   |   |
     late                         ^^^^^^^    ^
-    starved                 |<-------------------------------->|
-                     the last that was in time    RECOVERED_S later without a late one
+    CPU-starved             |<-------------------------------->|
+                     the last one on time         RECOVERED_S without a late one
 
 The rules:
 
-1.  A host is starved from the last wake in time before one that is more than `LATE_S` late.  What happened between the
-    two, nobody knows.
-2.  It has recovered when it was in time for `RECOVERED_S`.  So a host that is late again and again is starved all the
-    time, and there are at most two events in each `RECOVERED_S`.
-3.  A wake that is due by now counts as one that is late: a stall is reported while it lasts.
+1.  When a wakeup is more than `LATE_S` late, the host counts as CPU-starved from the previous wakeup on, because nobody
+    knows what happened in between.
+2.  The host has recovered once its wakeups have been on time for `RECOVERED_S`. So repeated late wakeups make one long
+    period, and there are at most two events in each `RECOVERED_S`.
+3.  An overdue wakeup counts as late even before it happens, so a stall is reported while it lasts.
 
-Example: it wakes at 1.00 s and then at 1.45 s.  Event `starved` at 1.00 s, late by 0.40 s; event `recovered` at 2.45 s.
+Example: the thread wakes up at 1.00 s and then at 1.45 s. The events are `starved` at 1.00 s (late by 0.40 s) and
+`recovered` at 2.45 s.
 
-Limits.  The scheduler prefers a thread that sleeps most of the time, so one that computes for long gets less than this
-shows.  At a load of 40 on two cores this thread was late by 0.13 s at most, and a JVM took up to 4 s to boot instead of
-one.  `nemesis.injector.cpu_wait` measures that.  This thread notices what the scheduler's counters miss, such as a
-hypervisor that runs another machine, and it shows how long a single delay was.
+Limitations: the scheduler favors a thread that mostly sleeps, so a busy thread is delayed more than this shows. At a
+load of 40 on two cores, this thread was at most 0.13 s late, while a JVM took up to 4 s to boot instead of one.
+`nemesis.injector.cpu_wait` measures that. This thread notices what the scheduler's counters miss, such as a hypervisor
+that runs another machine, and it shows how long a single delay was.
 """
 
 from __future__ import annotations
@@ -32,39 +33,43 @@ import time
 from typing import Any
 
 PERIOD_S = 0.05
-"""Seconds between two wakes: twenty a second take less than a thousandth of a core."""
+"""Seconds between two wakeups. Twenty per second use less than a thousandth of a core."""
 LATE_S = 0.1
-"""A wake that is later than this, in seconds, is late.
+"""Seconds by which a wakeup must be overdue to count as late.
 
-The bounds of promises have a second for busy hosts.  An election takes some eight steps of one server after another
-(vote, count, connect, propose an epoch, acknowledge it, synchronize, acknowledge that, begin), and eight times this is
-within that second.
+The deadlines of guarantees allow one second for busy hosts. An election takes about eight sequential steps (vote,
+count, connect, propose an epoch, acknowledge it, synchronize, acknowledge that, begin), and eight such delays fit into
+that second.
 """
 RECOVERED_S = 1.0
-"""Seconds in time after which a host has recovered: what had to wait is done by then, within that same second."""
+"""Seconds without a late wakeup after which the host has recovered. Delayed work is done by then."""
 
 Event = tuple[str, dict[str, Any]]
-"""Its name, and its fields."""
+"""An event's name and its fields."""
 
 
 class WakeupTracker:
-    """The wakes of one thread, each given by its time in nanoseconds; a wake makes at most one event."""
+    """Turns a thread's wakeup times, in monotonic nanoseconds, into `starved` and `recovered` events."""
 
     def __init__(self, now: int) -> None:
         self.woke = now
-        """The last wake."""
+        """The time of the last wakeup."""
         self._starved_since: int | None = None
         self._late_at = now
-        """The last moment at which it was late."""
+        """The last time at which a wakeup was late or overdue."""
         self._longest = 0
 
     def wake(self, now: int) -> Event | None:
+        """Records a wakeup at `now`. Returns a `starved` or `recovered` event if the state changed."""
         event = self.check(now)
         self.woke = now
         return event
 
     def check(self, now: int) -> Event | None:
-        """As if it woke now, while it still sleeps."""
+        """Updates the state as if the thread woke up at `now`, without recording a wakeup.
+
+        Returns a `starved` or `recovered` event if the state changed.
+        """
         late = now - self.woke - round(PERIOD_S * 1e9)
         if late > LATE_S * 1e9:
             self._late_at = now
@@ -81,7 +86,7 @@ class WakeupTracker:
 
 
 class StarvationMonitor:
-    """Measures from its beginning to the end of the process."""
+    """Detects CPU starvation in a background thread, from its creation until the process exits."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -90,17 +95,19 @@ class StarvationMonitor:
         threading.Thread(target=self._measure, name="starvation", daemon=True).start()
 
     def _measure(self) -> None:
+        """Sleeps in an endless loop, and records each wakeup. Runs in the background thread."""
         while True:
             time.sleep(PERIOD_S)
             with self._lock:
                 self._record(self._wakes.wake(time.monotonic_ns()))
 
     def _record(self, event: Event | None) -> None:
+        """Queues the event for `pop_events`, unless it is None."""
         if event is not None:
             self._events.append(event)
 
     def pop_events(self) -> list[Event]:
-        """The events since the last call."""
+        """Returns the events since the last call, including one for a stall in progress."""
         with self._lock:
             self._record(self._wakes.check(time.monotonic_ns()))
             events, self._events = self._events, []

@@ -1,20 +1,20 @@
-"""Requests that wait for an event: a line in a file, which the server under test writes when something happens to it.
+r"""Triggers: requests that wait until the server under test writes certain lines to its log.
 
-The model.  `at` of a request postpones it to an instant, and `when` to an event.  The injector follows the file, and
-begins as soon as the event is in it.  It knows no system, only what to look for:
+A request's `at` postpones it to an instant, and its `when` postpones it until an event. The injector follows the file,
+and starts the request as soon as the event appears. It knows nothing about the system, only what to look for:
 
     {"id": 17, "do": "kill", "fault": "f3", "how": "kill", "when": {"path": "/run/.../events.jsonl",
      "lines": [["\\"role\\":\\"LOOKING\\""]], "nth": 1, "after_ms": 0, "within_s": 10}}
 
-An event is some lines that come one after the other, with any others between them.  Each is known by the texts that it
-holds.  There are no patterns, so matching a line takes no longer than reading it.  The rules:
+An event is a sequence of lines, with any other lines between them. Each line is recognized by the substrings that it
+contains. There are no regular expressions, so matching a line takes no longer than reading it. The rules:
 
-1.  Only lines count that are written after the request came.
-2.  The kernel wakes us when a file changes (inotify).  Where it cannot, the files are polled every 20 ms.
-3.  An event that does not come within `within_s` is missed: the request is refused, and nothing was done.
-4.  A request waits until it begins, is missed, or is `disarmed`; healing ends it, too.  So nothing waits for ever.
-5.  Its answer says how late the fault was in effect (`late_ms`): after the event was written, and `after_ms` were over.
-    The file's own time says when that was, which the kernel takes from its last tick: this is up to 4 ms too long.
+1.  Only lines that are written after the request arrived count.
+2.  The kernel wakes us when a file changes (inotify). Without inotify, the files are polled every 20 ms.
+3.  If the event does not occur within `within_s`, the request is refused, and has no effect.
+4.  A request waits until it starts, times out, is disarmed, or all faults are undone. So nothing waits forever.
+5.  The response's `late_ms` is the time from the event plus `after_ms` until the fault was in effect. The event's time
+    is the file's modification time, which the kernel takes from its last tick, so `late_ms` is up to 4 ms too high.
 """
 
 from __future__ import annotations
@@ -29,14 +29,15 @@ from onethrone.nemesis.injector.inotify import MODIFIED, Inotify
 
 LINES_MAX, TEXTS_MAX, TEXT_MAX_CHARS = 8, 8, 500
 """Maximum number of lines of an event, of texts in a line, and of characters in a text."""
-BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10000), "within_s": (0, 60)}
+RANGES = {"nth": (1, 1000), "after_ms": (0, 10000), "within_s": (0, 60)}
+"""The allowed range of each number in `when`. The minimum is also the default."""
 
 Later = Callable[[float, Callable[[], None]], None]
 """Takes a delay in seconds and a function, and calls the function after the delay."""
 
 
 class EventMatcher:
-    """Finds one event in the lines of a log.  An event without lines never happens."""
+    """Finds one event in the lines of a log. An event without lines never happens."""
 
     def __init__(self, lines: Sequence[Sequence[str]]) -> None:
         self._lines = lines
@@ -51,7 +52,11 @@ class EventMatcher:
 
 
 class Trigger:
-    """One request that waits.  `on_fire` is given the time at which it was due, in ns of CLOCK_MONOTONIC."""
+    """One request that waits for an event.
+
+    `on_fire` receives the time at which the request was due, in monotonic nanoseconds. `on_miss` receives the reason
+    why the request will never start.
+    """
 
     def __init__(self, when: dict[str, Any], on_fire: Callable[[int], None], on_miss: Callable[[str], None]) -> None:
         self.event = EventMatcher(when["lines"])
@@ -62,7 +67,10 @@ class Trigger:
         self.tail = FileStream("", when["path"], _end_offset(when["path"]))
 
     def fired_at(self) -> int | None:
-        """When the event was written (CLOCK_MONOTONIC, ns), if it is in the file now.  Raises OSError."""
+        """Reads the file's new lines. Returns when the event's `nth` occurrence was written, or None if not yet.
+
+        The time is in monotonic nanoseconds. Raises OSError.
+        """
         while True:
             push = self.tail.read()
             if push is None:
@@ -75,13 +83,13 @@ class Trigger:
 
 
 class Triggers:
-    """All requests that wait, by their faults."""
+    """All requests that wait for an event, by fault id."""
 
     def __init__(self, later: Later) -> None:
         self._later = later
         self._armed: dict[str, Trigger] = {}
         self._due: dict[str, Trigger] = {}
-        """Those whose event came, for as long as `after_ms`."""
+        """The triggers whose event has occurred, and which now wait for their `after_ms`."""
         self._inotify = Inotify()
         self.fd = self._inotify.fd
         """Readable when a file has changed; -1 without inotify."""
@@ -89,10 +97,14 @@ class Triggers:
 
     @property
     def faults(self) -> list[str]:
+        """The sorted ids of the faults that wait for their event, or for the delay after it."""
         return sorted([*self._armed, *self._due])
 
     def arm(self, fault_id: str, when: object, on_fire: Callable[[int], None], on_miss: Callable[[str], None]) -> None:
-        """Wait for the event, and call either `on_fire` or `on_miss`, once.  Raises Refused."""
+        """Starts to watch for the event in `when`. Later, either `on_fire` or `on_miss` is called, once.
+
+        Raises Refused if `when` is invalid, or the fault already has a trigger.
+        """
         checked = _validate(when)
         if fault_id in self._armed or fault_id in self._due:
             raise Refused("%s is already waiting for an event" % fault_id)
@@ -102,13 +114,13 @@ class Triggers:
         self._later(checked["within_s"], lambda: self._expire(fault_id, trigger, checked["within_s"]))
 
     def changed(self) -> None:
-        """`fd` is readable."""
+        """Consumes the pending inotify events, and polls the triggers. Call this when `fd` is readable."""
         for _ in self._inotify.changed():
             pass
         self.poll()
 
     def poll(self) -> None:
-        """Read the files, and fire the triggers whose events have occurred."""
+        """Reads the watched files, and fires or schedules the triggers whose events have occurred."""
         for fault_id, trigger in list(self._armed.items()):
             try:
                 written = trigger.fired_at()
@@ -128,30 +140,36 @@ class Triggers:
                 self._inotify.forget(self._watches.pop())
 
     def _begin(self, fault_id: str, trigger: Trigger, due: int) -> None:
+        """Fires a trigger whose event and delay are over, unless it was disarmed meanwhile."""
         if self._due.get(fault_id) is trigger:
             del self._due[fault_id]
             trigger.on_fire(due)
 
     def _expire(self, fault_id: str, trigger: Trigger, within_s: float) -> None:
+        """Handles a trigger's timeout: reads its file one last time, and disarms it if the event is missing."""
         if self._armed.get(fault_id) is trigger:
             self.poll()
         if self._armed.get(fault_id) is trigger:
             self.disarm(fault_id, "the event did not occur within %g s" % within_s)
 
     def disarm(self, fault_id: str, reason: str) -> bool:
-        """Cancel the fault's trigger.  Returns whether there was one."""
+        """Cancels the fault's trigger, and calls its `on_miss` with `reason`. Returns False if there is none."""
         trigger = self._armed.pop(fault_id, None) or self._due.pop(fault_id, None)
         if trigger is not None:
             trigger.on_miss(reason)
         return trigger is not None
 
     def disarm_all(self, reason: str) -> None:
+        """Cancels every trigger, and calls each `on_miss` with `reason`."""
         for fault_id in self.faults:
             self.disarm(fault_id, reason)
 
 
 def _end_offset(path: str) -> int:
-    """The end of the file's last whole line; a server that starts again may remove a line that is cut."""
+    """Returns the offset after the file's last complete line, or 0 if the file does not exist.
+
+    The file's size would not do, because a restarting server may remove an incomplete last line.
+    """
     try:
         with open(path, "rb") as file:
             size = file.seek(0, os.SEEK_END)
@@ -162,7 +180,7 @@ def _end_offset(path: str) -> int:
 
 
 def _validate(when: object) -> dict[str, Any]:
-    """The request's `when`.  Raises Refused, naming the field."""
+    """Returns a request's `when` with its defaults filled in. Raises Refused, naming the invalid field."""
     if not isinstance(when, dict):
         raise Refused("when: must be an object")
     if not isinstance(when.get("path"), str):
@@ -171,7 +189,7 @@ def _validate(when: object) -> dict[str, Any]:
     if not isinstance(lines, list) or not 0 < len(lines) <= LINES_MAX or not all(map(_is_line, lines)):
         raise Refused("when: lines: must be 1 to %d lists of 1 to %d strings" % (LINES_MAX, TEXTS_MAX))
     checked = {"path": when["path"], "lines": lines}
-    for name, (low, high) in BOUNDS.items():
+    for name, (low, high) in RANGES.items():
         checked[name] = value = when.get(name, low)
         if isinstance(value, bool) or not isinstance(value, (int, float)) or not low <= value <= high:
             raise Refused("when: %s: %r is not between %d and %d" % (name, value, low, high))
@@ -179,6 +197,7 @@ def _validate(when: object) -> dict[str, Any]:
 
 
 def _is_line(texts: object) -> bool:
+    """Returns True if `texts` validly describes one line of an event: a short list of non-empty strings."""
     return (
         isinstance(texts, list)
         and 0 < len(texts) <= TEXTS_MAX

@@ -1,23 +1,22 @@
-"""The watchdog: heals the host when the daemon is killed.
+"""The watchdog: a process that undoes all faults if the daemon is killed.
 
-The model.  A fork of the daemon, made before the daemon opens anything, with the reading end of a pipe.  The
-daemon sends what will have to be undone *before* it does it.  When the pipe ends without a `dismissed` line, the
-daemon is dead: the watchdog undoes the last thing written, and `heal_after_s` later kills the servers, which nobody
-supervises now.
+The watchdog is forked before the daemon opens anything, and reads from a pipe. The daemon sends what will have to be
+undone *before* it makes a change. If the pipe closes without a `dismissed` line, the daemon has died. The watchdog then
+undoes the last state that it received, and `heal_after_s` later kills the servers, which nobody supervises any more.
 
-One line is one whole state:
+Each line is a complete state:
 
     {"table": true, "queues": ["eth0"], "servers": [[pid, started]], "guardians": [[pid, started]],
      "attached": [{"who", "start", "find", ...}],
      "clocks": [...], "host_clock": {"boot", "lead"}, "mounts": [...],
      "commands": [["ip", "route", "flush", ...]], "files": [...]}
 
-The last state is in the folder, too, with the processes of the injector itself: when both were killed, the controller
-has `heal_folder` undo it by a command of its own.  A process is known by its number and the time of its start, so
-nobody else's is ever touched.
+The last state is also saved in the injector's folder, along with the pids of the daemon and the watchdog. If both are
+killed, the controller runs `heal_folder` through a separate command. Processes are identified by pid and start time, so
+an unrelated process is never touched.
 
-What cannot be undone stays in that file, under "stuck".  `heal_folder` tries it again, and until it succeeds no other
-injector starts on this host (`nemesis.injector.leftovers.still_broken`).
+Whatever cannot be undone stays in that file, under "stuck". `heal_folder` retries it, and no other injector starts on
+this host until that succeeds (`nemesis.injector.leftovers.still_broken`).
 """
 
 from __future__ import annotations
@@ -34,20 +33,20 @@ from typing import Any
 
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.clock import vdso, wall_clock
-from onethrone.nemesis.injector.disk.volume import Volume, unmount
+from onethrone.nemesis.injector.disk.volume import DataVolume, unmount
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.network import addresses, net, packet_queues
 from onethrone.nemesis.injector.server import attached
 from onethrone.nemesis.injector.server.process_tree import ProcessTree
 
 DELETE_RULES_S = 20.0
-"""Maximum seconds to try again to remove the rules of the network."""
+"""Maximum seconds to retry removing the firewall rules."""
 STATE = "state.json"
-"""The last state, in the injector's folder."""
+"""The file in the injector's folder that holds the last state."""
 
 
 class Watchdog:
-    """The daemon's end of the pipe."""
+    """The daemon's handle on the watchdog. Creating it forks the watchdog process."""
 
     def __init__(self, folder: str, heal_after_s: float) -> None:
         self._path = os.path.join(folder, STATE)
@@ -70,8 +69,9 @@ class Watchdog:
         self._save({})
 
     def _save(self, state: dict[str, Any]) -> None:
+        """Writes the state to the state file if it has changed. A failure is only logged."""
         if state == self._saved:
-            return  # it takes half a millisecond, too long for a triggered fault
+            return  # writing takes half a millisecond, which is too long for a triggered fault
         self._saved = None
         try:
             _write(self._path, {"injector": self._injector, **state})
@@ -80,12 +80,12 @@ class Watchdog:
             _log("cannot save the state file: %s" % error)
 
     def update(self, state: dict[str, Any]) -> None:
-        """Set what would have to be undone from now on.  Raises OSError if the watchdog is gone."""
+        """Saves the state to undo, and sends it to the watchdog. Raises OSError if the watchdog is gone."""
         self._save(state)
         os.write(self._write_fd, json.dumps(state).encode() + b"\n")
 
     def dismiss(self) -> None:
-        """Let the watchdog exit: everything is undone."""
+        """Deletes the state file, and tells the watchdog to exit because nothing is left to undo."""
         _delete(self._path)
         try:
             os.write(self._write_fd, b'{"dismissed": true}\n')
@@ -94,6 +94,10 @@ class Watchdog:
 
 
 def _watch(read_fd: int, path: str, heal_after_s: float) -> None:
+    """Runs the watchdog: reads states from the pipe until it closes, then undoes the last one unless dismissed.
+
+    `path` is the state file.
+    """
     os.setsid()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
         signal.signal(number, signal.SIG_IGN)
@@ -103,16 +107,16 @@ def _watch(read_fd: int, path: str, heal_after_s: float) -> None:
             try:
                 last = json.loads(line)
             except ValueError:
-                continue  # cut short by the daemon's death: the state before it holds
+                continue  # the daemon died while writing this line, so the previous state applies
     if not last.get("dismissed"):
         _save_stuck(path, last, heal(last, heal_after_s))
 
 
 def heal_folder(folder: str) -> dict[str, list[Any]] | None:
-    """Undo what an injector of this folder left, whose processes were killed or do not answer; they are ended first.
+    """Kills the daemon and watchdog of this folder if they still run, and undoes what their state file lists.
 
-    Returns the process numbers of the servers that were `ended`, and in sentences what is still broken (`stuck`).
-    None: nothing was left.
+    Returns the pids of the servers that were `ended`, and messages about what is still broken (`stuck`). Returns None
+    if there is no readable state file.
     """
     path = os.path.join(folder, STATE)
     try:
@@ -131,29 +135,31 @@ def heal_folder(folder: str) -> dict[str, list[Any]] | None:
 
 
 def _tree(state: dict[str, Any]) -> ProcessTree:
-    """The processes of all our servers."""
+    """Returns one process tree with all the servers and guardians in a state."""
     servers, guardians = ([linux.Identity(*proc) for proc in state.get(key, [])] for key in ("servers", "guardians"))
     return ProcessTree(None, servers, guardians)
 
 
 def _save_stuck(path: str, state: dict[str, Any], stuck: list[str]) -> None:
-    """After a healing: keep the state for the next try if something is still broken."""
+    """Saves the state with its `stuck` messages for the next attempt, or deletes the file if there are none."""
     if not stuck:
         _delete(path)
         return
     try:
         _write(path, {**state, "injector": [], "stuck": stuck})
-    except OSError as error:  # the state that was there before serves `heal` as well
+    except OSError as error:  # the next attempt can use the previous state file
         _log("cannot save the list of remaining faults: %s" % error)
 
 
 def _write(path: str, state: dict[str, Any]) -> None:
+    """Atomically replaces the file at `path` with the state as JSON."""
     with open(path + ".new", "w", encoding="ascii") as file:
         json.dump(state, file)
     os.replace(path + ".new", path)
 
 
 def _delete(path: str) -> None:
+    """Deletes a file, and ignores errors."""
     try:
         os.unlink(path)
     except OSError:
@@ -161,7 +167,10 @@ def _delete(path: str) -> None:
 
 
 def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
-    """Undo what the state says; `heal_after_s` later, end the servers.  Returns what is still broken, in sentences."""
+    """Undoes every fault in the state, waits up to `heal_after_s` for the servers to exit, kills them and cleans up.
+
+    Returns a message for each thing that is still broken.
+    """
     _log("the injector is gone: healing %s" % json.dumps(state))
     rules_removed = not state.get("table") or _remove_rules(0.0)
     stuck = [
@@ -172,7 +181,7 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     stuck.extend(filter(None, map(_undo_by_command, state.get("commands", []))))
     for path in filter(os.path.ismount, state.get("mounts", [])):
         with contextlib.suppress(Refused, OSError):  # the volume is unmounted below, and that is verified
-            Volume(path).empty()
+            DataVolume(path).empty()
     tree = _tree(state)
     _heal_clocks(state.get("clocks", []), tree)
     clock_error = wall_clock.heal(state.get("host_clock"))
@@ -180,13 +189,13 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
         stuck.append("the host's clock is still wrong (%s)" % clock_error)
     stuck.extend(filter(None, map(attached.restore, state.get("attached", []))))
     tree.signal(signal.SIGCONT, helpers=True)
-    if not (rules_removed or _remove_rules(DELETE_RULES_S)):  # nothing else had to wait for that
+    if not (rules_removed or _remove_rules(DELETE_RULES_S)):  # retried only now, so that it delays no other undo
         stuck.append("cannot remove Onethrone's firewall rules (see `nft list ruleset`)")
     until = time.monotonic() + heal_after_s
     while time.monotonic() < until and tree.members(helpers=True):
         time.sleep(0.05)
     stuck.extend("cannot kill the server under test (process %d)" % pid for pid in tree.destroy())
-    stuck.extend(filter(None, [addresses.why_not_restored()]))
+    stuck.extend(filter(None, [addresses.try_restore()]))
     still_mounted = [path for path in state.get("mounts", []) if not unmount(path)]
     stuck.extend("Onethrone's file system is still mounted (`umount %s` removes it)" % path for path in still_mounted)
     _delete_files(state)
@@ -194,16 +203,17 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     return stuck
 
 
-def _undo_by_command(command: list[str]) -> str:
-    """Why the command failed; empty if it succeeded."""
+def _undo_by_command(command: list[str]) -> str | None:
+    """Runs a command that undoes a fault. Returns an error message if it fails, and None otherwise."""
     try:
         linux.run(*command)
     except Refused as error:
         return "a fault is still active (`%s`: %s)" % (" ".join(command), error)
-    return ""
+    return None
 
 
 def _delete_files(state: dict[str, Any]) -> None:
+    """Deletes the folders and files that the state lists, and ignores errors."""
     for path in state.get("folders", []):
         shutil.rmtree(path, ignore_errors=True)
     for path in state.get("files", []):
@@ -211,11 +221,13 @@ def _delete_files(state: dict[str, Any]) -> None:
 
 
 def _heal_clocks(clocks: list[str], tree: ProcessTree) -> None:
+    """Removes the clock skew from all processes in the tree, if `clocks` names any server that may have one."""
     if clocks:
         vdso.heal(process.identity for process in tree.members(helpers=True))
 
 
 def _remove_rules(within_s: float) -> bool:
+    """Deletes our nftables tables, retrying for up to `within_s`. Returns True if they are gone."""
     try:
         remaining = net.delete_tables(within_s)
     except Refused as error:
@@ -226,6 +238,7 @@ def _remove_rules(within_s: float) -> bool:
 
 
 def _log(text: str) -> None:
+    """Writes a line to the injector's log, and ignores errors."""
     try:
         print("watchdog: " + text, file=sys.stderr, flush=True)
     except OSError:

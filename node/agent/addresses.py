@@ -1,20 +1,19 @@
-"""Names with several addresses: which of them to dial, and which of them to listen on.
+"""Resolves host names, and connects to or listens on names that have several addresses.
 
 Rules:
 
-1.  All addresses of a name are tried within one attempt to dial.  The first is dialed at once, and each further one
-    `STAGGER_S` after the one before (or as soon as that is refused), but all of them within the first half of the
-    attempt.  The first that connects is used.  So a name whose IPv6 packets are dropped costs a quarter of a second.
-2.  A lookup goes on when a dial gives up, and serves the next dial of that name: a slow resolver delays a connection,
-    and does not prevent it.  No name is looked up twice at once.
-    Each lookup has a thread of its own, which nobody waits for, not even at the end of the process.  The names of the
-    configuration always get theirs.  Peers may name others in their initial messages: at most
-    `MAX_UNKNOWN_LOOKUPS` of those are looked up at once, so names that never resolve delay only each other.  A literal
-    address needs no lookup.
-3.  A server listens on every address of its name that the host has, and logs the others.  An address that is in
-    use, or may not be used, fails the listener.
+1.  One connection attempt tries all addresses of a name. The first is dialed at once. Each further address is dialed
+    `STAGGER_S` later, or as soon as the previous one refuses, and all within the first half of the attempt. The first
+    to connect is used. So a name whose IPv6 packets are dropped costs a quarter of a second.
+2.  A DNS lookup continues when a dial gives up, and the next dial of that name uses its result. A slow resolver thus
+    delays a connection but does not prevent it. No name is looked up twice at once.
+    Each lookup runs in its own daemon thread. Names in the configuration are always looked up. Peers may send other
+    names in their initial messages. At most `MAX_UNKNOWN_LOOKUPS` of those are looked up at once, so names that never
+    resolve only delay each other. A numeric address needs no lookup.
+3.  A server listens on every address of its name that the host has, and logs the others. Listening fails if an
+    address is in use or not permitted.
 
-Example: zk2 has fd00::2, whose packets are dropped, and 10.42.0.2.  `connect` begins with fd00::2, dials 10.42.0.2
+Example: zk2 has fd00::2, whose packets are dropped, and 10.42.0.2. `connect` begins with fd00::2, dials 10.42.0.2
 after 250 ms, returns that connection, and closes the other socket.
 """
 
@@ -53,11 +52,12 @@ class ResolvedAddress(NamedTuple):
 
     @property
     def host(self) -> str:
+        """The IP address as text, without the port."""
         return str(self.address[0])
 
 
 class Resolver:
-    """Looks names up (rule 2); `configured` are those that the configuration names."""
+    """Resolves names in the background, sharing each lookup among dials. Only `configured` names have no limit."""
 
     def __init__(self, configured: Iterable[Address] = ()) -> None:
         self._configured = frozenset(configured)
@@ -67,7 +67,10 @@ class Resolver:
         return len(self._lookups)
 
     async def resolve(self, address: Address) -> List[ResolvedAddress]:
-        """The addresses of a name, best first.  Raises OSError or UnicodeError; may be cancelled, and asked again."""
+        """Returns the addresses of a name, best first. Raises OSError or UnicodeError.
+
+        If the call is canceled, the lookup continues, and the next call uses its result.
+        """
         literal = _literal(address)
         if literal is not None:
             return literal
@@ -86,21 +89,24 @@ class Resolver:
                 self._forget(address, lookup)
 
     def _on_lookup_done(self, address: Address, lookup: asyncio.Future[List[ResolvedAddress]]) -> None:
+        """Schedules a finished lookup to be forgotten after `LOOKUP_TTL_S`."""
         if not lookup.cancelled():
-            lookup.exception()  # it may have no other reader
+            lookup.exception()  # retrieve it, or asyncio logs it if no dial is waiting
             asyncio.get_running_loop().call_later(LOOKUP_TTL_S, self._forget, address, lookup)
 
     def _forget(self, address: Address, lookup: asyncio.Future[List[ResolvedAddress]]) -> None:
+        """Removes a lookup from the cache, unless a newer lookup has replaced it."""
         if self._lookups.get(address) is lookup:
             del self._lookups[address]
 
     def close(self) -> None:
+        """Cancels all pending lookups."""
         for lookup in self._lookups.values():
             lookup.cancel()
 
 
 def _literal(address: Address) -> Optional[List[ResolvedAddress]]:
-    """Resolve a numeric address without blocking; None for a name."""
+    """Resolves a numeric IP address without blocking. Returns None if the host is a name."""
     try:
         return _addresses(address, socket.AI_NUMERICHOST)
     except (OSError, UnicodeError):
@@ -108,15 +114,15 @@ def _literal(address: Address) -> Optional[List[ResolvedAddress]]:
 
 
 def _addresses(address: Address, flags: int = 0) -> List[ResolvedAddress]:
+    """Returns up to `MAX_ADDRESSES` distinct addresses of a host, from a blocking call to getaddrinfo."""
     host, port = address
     results = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
-    return list(dict.fromkeys(ResolvedAddress(family, sockaddr) for family, _, _, _, sockaddr in results))[
-        :MAX_ADDRESSES
-    ]
+    distinct = dict.fromkeys(ResolvedAddress(family, sockaddr) for family, _, _, _, sockaddr in results)
+    return list(distinct)[:MAX_ADDRESSES]
 
 
 def look_up(address: Address) -> asyncio.Future[List[ResolvedAddress]]:
-    """Asks the system's resolver, in a thread that does not outlive the process."""
+    """Starts a DNS lookup in a daemon thread, and returns a future for the addresses."""
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[List[ResolvedAddress]] = loop.create_future()
 
@@ -146,7 +152,10 @@ def look_up(address: Address) -> asyncio.Future[List[ResolvedAddress]]:
 
 
 async def connect(addresses: List[ResolvedAddress], within_s: float) -> socket.socket:
-    """A socket that is connected to one of the addresses (rule 1).  Raises the OSError of the first one if all fail."""
+    """Returns a socket connected to whichever address answers first. If all fail, raises the first address's OSError.
+
+    The attempts are staggered, and all start within half of `within_s`. The caller must enforce the timeout.
+    """
     stagger_s = min(STAGGER_S, within_s / 2 / max(len(addresses), 1))
     waiting: Set[asyncio.Task[socket.socket]] = set()
     attempts: List[asyncio.Task[socket.socket]] = []
@@ -173,6 +182,7 @@ async def connect(addresses: List[ResolvedAddress], within_s: float) -> socket.s
 
 
 async def _connect(target: ResolvedAddress) -> socket.socket:
+    """Returns a non-blocking socket that is connected to one address. Closes it on failure or cancellation."""
     sock = socket.socket(target.family, socket.SOCK_STREAM)
     try:
         sock.setblocking(False)
@@ -186,9 +196,9 @@ async def _connect(target: ResolvedAddress) -> socket.socket:
 async def listeners(
     factory: Callable[[], asyncio.BaseProtocol], address: Address, backlog: int, warn: Callable[[str], None]
 ) -> List[asyncio.AbstractServer]:
-    """Listeners on every address of the name that this host has (rule 3); an empty name is the wildcard.
+    """Returns a listener for each address of the name that this host has. An empty name means all interfaces.
 
-    Raises OSError or UnicodeError, and then listens on none.
+    Raises OSError or UnicodeError, and then listens on no address.
     """
     host, port = address
     loop = asyncio.get_running_loop()
@@ -215,7 +225,7 @@ async def listeners(
 
 
 class BindError(Exception):
-    """A port of ours cannot be listened on."""
+    """The server cannot listen on one of its ports."""
 
 
 async def listen(
@@ -225,7 +235,7 @@ async def listen(
     log: Callable[[str, str], None],
     attempts: int = BIND_ATTEMPTS,
 ) -> List[asyncio.AbstractServer]:
-    """Listeners on the addresses of a name; 0 attempts: tries until it is cancelled.  Raises `BindError`."""
+    """Returns listeners on a name's addresses, trying once a second. Raises BindError after `attempts` (0: never)."""
     host, port = address
     for attempt in itertools.count(1):
         try:
@@ -234,14 +244,14 @@ async def listen(
             problem = "%s: cannot listen on %s port %d: %s" % (label, host or "any address,", port, reason(error))
             if attempt == attempts:
                 raise BindError(problem) from None
-        if attempt & (attempt - 1) == 0:  # the first, the second, the fourth ...: it may go on forever
+        if attempt & (attempt - 1) == 0:  # log only attempts 1, 2, 4, ...: the retries may never end
             log("WARN", "%s; trying again every %g s (attempt %d)" % (problem, BIND_PAUSE_S, attempt))
         await asyncio.sleep(BIND_PAUSE_S)
     raise AssertionError("not reached")
 
 
 def reason(error: Exception) -> str:
-    """The operating system's message for the error."""
+    """Returns the operating system's message for an error, or else the error's own text."""
     number = getattr(error, "errno", None)
     if isinstance(number, int) and number > 0:
         return os.strerror(number)

@@ -1,6 +1,6 @@
 """The TCP agent: one server of the ensemble as a process, around the protocol core.
 
-The model.  Everything runs in one thread.  `Agent.deliver(event)` steps the core with the event, writes the input to
+Everything runs in one thread.  `Agent.deliver(event)` steps the core with the event, writes the input to
 the journal, and performs the effects.
 
 1.  Effects are performed one at a time, in order.  A storage effect is durable before the next effect starts
@@ -42,12 +42,12 @@ from onethrone import node
 from onethrone.node.agent.addresses import BindError
 from onethrone.node.agent.client_port import ClientPort
 from onethrone.node.agent.clock import host_monotonic_ns
-from onethrone.node.agent.journal import Journal
+from onethrone.node.agent.journal import ServerJournalWriter
 from onethrone.node.agent.links import Links
 from onethrone.node.agent.rate_limited_log import RateLimitedLog
 from onethrone.node.agent.round_robin import RoundRobin
 from onethrone.node.agent.storage import Storage
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.events import (
     AppendTxns,
     Dial,
@@ -72,7 +72,7 @@ MAX_BATCH, MAX_BATCH_BYTES = 64, 4 * 1024 * 1024
 
 
 def log(level: str, text: str) -> None:
-    """One line on standard error; `OSError` if it cannot be written.
+    """Writes a timestamped line to standard error. Raises OSError if it cannot be written.
 
     It bypasses Python's buffer, which would retry a failed write at exit and change the exit code to 120.
     """
@@ -86,7 +86,7 @@ def log(level: str, text: str) -> None:
 
 
 class EventsFile:
-    """Appends whole lines; a last line that a crash has cut is removed first."""
+    """The file to which a server appends its events. Opening it removes a last line that a crash left incomplete."""
 
     def __init__(self, path: Optional[str]) -> None:
         self._fd = -1
@@ -97,6 +97,7 @@ class EventsFile:
             os.ftruncate(self._fd, size - len(tail) + tail.rfind(b"\n") + 1)
 
     def write(self, f: str, value: Dict[str, Any]) -> None:
+        """Appends an event of type `f` as a JSON line with the host's time. Does nothing if there is no file."""
         if self._fd >= 0:
             line = json.dumps({"host_time": host_monotonic_ns(), "f": f, "value": value}, separators=(",", ":")) + "\n"
             if os.write(self._fd, line.encode()) != len(line):  # the line is ASCII
@@ -104,8 +105,16 @@ class EventsFile:
 
 
 class Agent:
+    """Runs the protocol core in a real process: feeds it network and timer events, and performs its effects."""
+
     def __init__(
-        self, config: Config, server_class: Type[Server], *, bug: str, events: EventsFile, journal: Optional[Journal]
+        self,
+        config: ServerConfig,
+        server_class: Type[Server],
+        *,
+        bug: str,
+        events: EventsFile,
+        journal: Optional[ServerJournalWriter],
     ) -> None:
         self.config = config
         self.bug = bug
@@ -142,7 +151,7 @@ class Agent:
         self._now = 0
 
     async def run(self) -> int:
-        """Serve until stopped.  Returns the process's exit code."""
+        """Serves until the agent is stopped, then closes its ports and files. Returns the process's exit code."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_loop_exception)
         self._stopped = loop.create_future()
@@ -162,7 +171,7 @@ class Agent:
         return self.exit_code
 
     async def listen(self) -> None:
-        """Listen on the ports, and start the core."""
+        """Opens all ports and then starts the core. Stops the agent if a port cannot be bound."""
         try:
             await self.links.start()
             await self.client_port.start()
@@ -172,6 +181,7 @@ class Agent:
             self.start_core()
 
     def start_core(self) -> None:
+        """Starts the protocol core, records that in the events file and journal, and performs the first effects."""
         value = {"pid": os.getpid(), "sid": self.config.sid, "bug": self.bug}
         now = self.now()
         try:
@@ -217,6 +227,7 @@ class Agent:
                 log("ERROR", "the events file cannot be written: %s" % error)
 
     def fail(self, error: Exception) -> None:
+        """Stops the agent because of an exception: with `EXIT_DISK` for an OSError, and `EXIT_FAILED` otherwise."""
         if isinstance(error, OSError):
             self.stop(EXIT_DISK, "a write failed: %s" % error)
         else:
@@ -224,14 +235,17 @@ class Agent:
             self.stop(EXIT_FAILED, "the core failed: %s" % text)
 
     def log(self, level: str, text: str) -> None:
-        """For connections, whose callbacks asyncio runs: an `OSError` in there would cost no more than a connection."""
+        """Logs a rate-limited line, and stops the agent if the log cannot be written.
+
+        Connections use this because an OSError in one of their asyncio callbacks would only close that connection.
+        """
         try:
             self.limited_log.log(level, text)
         except OSError as error:
             self.fail(error)
 
     def _on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: Dict[str, Any]) -> None:
-        """What a callback raised, or asyncio itself ran into."""
+        """Handles an error from the event loop: logs a listener's socket error, and stops on any other exception."""
         error = context.get("exception")
         if isinstance(error, OSError) and "socket" in context:
             # A listener out of file descriptors, which tries again a second later: any client can cause that.
@@ -244,15 +258,17 @@ class Agent:
     # ---- events and effects --------------------------------------------------------------------------------------
 
     def now(self) -> int:
+        """Returns the process's monotonic time in ns, and never less than it returned before."""
         self._now = max(self._now, time.monotonic_ns())
         return self._now
 
     def deliver(self, event: Event) -> None:
-        """Step the core with `event`, after the events that are already queued."""
+        """Queues an event for the core, and processes the queue unless that is already in progress."""
         self._inbox.append(event)
         self._process_events()
 
     def _process_events(self) -> None:
+        """Processes the queued events, unless that is already in progress. Stops the agent on any exception."""
         if self._stepping or self.exit_code is not None:
             return
         self._stepping = True
@@ -263,6 +279,10 @@ class Agent:
         self._stepping = False
 
     def _drain_inbox(self) -> None:
+        """Steps the core with each queued event, journals it, and performs its effects.
+
+        Outside a time slice, also syncs the batched transactions.
+        """
         self.limited_log.flush()
         while self.exit_code is None and (self._inbox or (self._batch and not self._in_slice)):
             if not self._inbox:
@@ -276,30 +296,34 @@ class Agent:
             self.perform(effects)
         self.client_port.after_step()
 
-    # ---- group commit (rule 1) -------------------------------------------------------------------------------------
+    # ---- group commit ----------------------------------------------------------------------------------------------
 
     def _new_scheduler(self) -> RoundRobin:
+        """Returns a round-robin scheduler whose time slices each share one disk sync."""
         return RoundRobin(self._start_slice, self._end_slice)
 
     def _wake_clients(self) -> None:
+        """Lets the client writes that waited for a slow peer start."""
         self.client_port.wake()
 
     def _start_slice(self) -> None:
+        """Marks the start of a time slice, during which log appends are batched."""
         self._in_slice = True
 
     def _end_slice(self) -> None:
+        """Marks the end of a time slice, and syncs the log appends that were batched during it."""
         self._in_slice = False
         self._process_events()
 
     def flush_for_reads(self) -> bool:
-        """Within a slice, sync what clients could read in the tree.  Returns False if that failed."""
+        """Syncs the batched transactions, so that a read sees only durable data. Returns False if the agent stopped."""
         if self._batch:
             self._end_slice()
             self._start_slice()
         return self.exit_code is None
 
     def flush_batch(self) -> None:
-        """Sync the batch, then send what was deferred."""
+        """Writes and syncs the batched transactions as one record, then sends the messages that waited for them."""
         batch, deferred = self._batch, self._deferred
         self._batch, self._deferred, self._batch_bytes = [], [], 0
         if batch:
@@ -308,6 +332,7 @@ class Agent:
         self.perform(deferred)
 
     def perform(self, effects: List[Effect]) -> None:
+        """Performs effects in order, but batches log appends and defers later messages until the batch is synced."""
         for effect in effects:
             if self.exit_code is not None:
                 return
@@ -325,6 +350,7 @@ class Agent:
                 self._perform(effect)
 
     def _perform(self, effect: Effect) -> None:
+        """Performs one effect immediately, without batching."""
         if isinstance(effect, Send):
             self.links.send(effect)
         elif isinstance(effect, SetTimer):
@@ -343,11 +369,13 @@ class Agent:
             self.storage.perform(effect)
 
     def report(self, value: Dict[str, Any]) -> None:
+        """Writes a state transition to the events file and to the log."""
         self.events.write("state", value)
         state = {key: value[key] for key in value if key not in ("evidence", "reason")}
         log("INFO", "%s: %s evidence %s" % (value.get("reason"), state, value.get("evidence")))
 
     def set_timer(self, effect: SetTimer) -> None:
+        """Sets, moves or cancels one of the core's timers on the event loop."""
         old = self._timers.pop(effect.name, None)
         if old is not None:
             old.cancel()
@@ -356,6 +384,7 @@ class Agent:
             self._timers[effect.name] = loop.call_at(effect.due / 1e9, self._timer_due, effect)
 
     def _timer_due(self, effect: SetTimer) -> None:
+        """Delivers `TimerDue` to the core, or sets the timer again if it fired early."""
         assert effect.due is not None
         if self.now() < effect.due:  # the loop's clock is a float, and may be early by its resolution
             self.set_timer(effect)
@@ -365,7 +394,7 @@ class Agent:
 
 
 def code_version() -> str:
-    """A digest of this program's source files.  An archive brings it along."""
+    """Returns a digest of the server's source files. In a zip archive, returns the digest stored there."""
     loader = vars(node)["__loader__"]
     if hasattr(loader, "archive"):
         return str(loader.get_data("digest").decode())
@@ -378,10 +407,12 @@ def code_version() -> str:
     return digest.hexdigest()
 
 
-def serve(config: Config, server_class: Type[Server], bug: str, paths: Tuple[Optional[str], Optional[str]]) -> int:
-    """Run a server until it stops; `paths` are those of the events file and of the journal."""
+def serve(
+    config: ServerConfig, server_class: Type[Server], bug: str, paths: Tuple[Optional[str], Optional[str]]
+) -> int:
+    """Runs a server until it stops, and returns its exit code. `paths` are the events file and the journal, or None."""
     events_path, journal_path = paths
-    journal = Journal(journal_path) if journal_path is not None else None
+    journal = ServerJournalWriter(journal_path) if journal_path is not None else None
     for note in config.other.values():
         log("WARN", note)
 

@@ -1,6 +1,6 @@
 """The client port: four-letter words, and the part of ZooKeeper's client protocol that writes and reads.
 
-The model.  A connection's first four bytes decide.  A four-letter word is answered as text (`four_letter_words.py`),
+A connection's first four bytes decide its type.  A four-letter word is answered as text (`four_letter_words.py`),
 and the connection is closed.  Otherwise they are the length of a frame, and the connection is a session: ConnectRequest
 and its response, then requests, answered in their order: create (persistent nodes), exists, getData, getChildren,
 getChildren2, sync, ping, closeSession.  Credentials (auth) are accepted and ignored, since no ACL is enforced.
@@ -12,7 +12,7 @@ Everything else is answered with the error "unimplemented".
     nodes and no watches, so nothing is lost with it.  A client that asks for an old session learns that it has
     expired, and starts a new one.
 3.  Requests of one session are done one after another: a read that follows a write sees it.
-4.  Bounds: `MAX_CLIENTS` connections, of which maxClientCnxns from one address, a frame of jute.maxbuffer, `MAX_QUEUED`
+4.  Limits: `MAX_CLIENTS` connections, of which maxClientCnxns from one address, a frame of jute.maxbuffer, `MAX_QUEUED`
     requests read ahead (then the socket is not read), `MAX_UNSENT` bytes of answers (then no request starts), and the
     session timeout, within which a client must send something.
 5.  Requests start in rotation, one of each client (`round_robin.py`).  No write starts while a peer is slow to read
@@ -34,7 +34,7 @@ from onethrone.node.agent import four_letter_words
 from onethrone.node.agent.addresses import listen
 from onethrone.node.agent.four_letter_words import Traffic
 from onethrone.node.agent.round_robin import RoundRobin
-from onethrone.node.config import MAX_CLIENTS, Config
+from onethrone.node.config import MAX_CLIENTS, ServerConfig
 from onethrone.node.protocol.events import ClientRequest, Event, Reply, StepDown
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import jute, packets
@@ -49,6 +49,8 @@ _WRITES = (packets.CREATE_SESSION, packets.CLOSE_SESSION, packets.CREATE, packet
 
 
 class _Request(NamedTuple):
+    """A client's request as it was read from the socket. `received_at` is in seconds of the event loop's clock."""
+
     xid: int
     type: int
     record: bytes
@@ -56,7 +58,7 @@ class _Request(NamedTuple):
 
 
 class ClientPort:
-    """The listener, its connections, and the counts that the words print."""
+    """The listener for clients, with its connections, sessions and traffic statistics."""
 
     def __init__(
         self,
@@ -67,9 +69,12 @@ class ClientPort:
         may_write: Callable[[], bool],
         flush_batch: Callable[[], bool],
     ) -> None:
-        """`flush_batch` syncs what is in the tree, and returns whether that succeeded (rule 5)."""
+        """Creates the client port. `may_write` returns False while writes must wait for a slow peer.
+
+        `flush_batch` syncs pending transactions to disk before a read is answered, and returns whether that succeeded.
+        """
         self.server = server
-        self.config: Config = server.config
+        self.config: ServerConfig = server.config
         self.deliver = deliver
         self.log = log
         self.scheduler = scheduler
@@ -85,12 +90,14 @@ class ClientPort:
         self._sweeper: Optional[asyncio.TimerHandle] = None
 
     async def start(self) -> None:
+        """Starts to listen for clients, if a client address is configured. Raises BindError."""
         if self.config.client_address is not None:
             address = self.config.client_address
             self._listeners = await listen(lambda: ClientConnection(self), address, "client port", self.log)
             self.sweep()
 
     def close(self) -> None:
+        """Stops listening, and closes all client sessions."""
         for listener in self._listeners:
             listener.close()
         if self._sweeper is not None:
@@ -98,6 +105,7 @@ class ClientPort:
         self.drop_sessions()
 
     def sweep(self) -> None:
+        """Closes the connections that have been silent past their timeout, and schedules the next check."""
         loop = asyncio.get_running_loop()
         now = loop.time()
         for client in [client for client in self.clients if client.deadline <= now]:
@@ -105,12 +113,12 @@ class ClientPort:
         self._sweeper = loop.call_later(0.25, self.sweep)
 
     def wake(self) -> None:
-        """Writes may start again."""
+        """Reschedules all clients, so that writes that waited for a slow peer can start."""
         for client in self.clients:
             self.scheduler.ready(client)
 
     def after_step(self) -> None:
-        """To be called after every step of the core: sessions end when it stops serving (rule 1)."""
+        """Closes all sessions if the server stopped serving, and notes when it began to lead. Call after each step."""
         serving = self.server.serving
         if serving != self._was_serving:
             self._was_serving = serving
@@ -120,15 +128,18 @@ class ClientPort:
                 self.drop_sessions()
 
     def drop_sessions(self) -> None:
+        """Closes every client connection that has a session, without logging."""
         for client in list(self.sessions.values()):
             client.close("")
 
     def reply(self, reply: Reply) -> None:
+        """Passes a reply from the core to the connection of its session, if that is still open."""
         client = self.sessions.get(reply.session)
         if client is not None:
             client.on_reply(reply)
 
     def new_session(self) -> int:
+        """Returns a new, unique session id."""
         self._next_session += 1
         return self._next_session
 
@@ -140,6 +151,7 @@ class _CloseSession:
         self.client = client
 
     def work(self) -> bool:
+        """Submits the request to close the session. Returns False, because no work remains."""
         self.client.submit(0, packets.CLOSE_SESSION, b"")
         return False
 
@@ -159,12 +171,13 @@ class ClientConnection(asyncio.Protocol):
         self._in_flight: Optional[_Request] = None
         self._requests = 0
         self._connecting = False
-        """Its first frame has come."""
+        """Whether the client's first frame, its ConnectRequest, has arrived."""
         self._writing_paused = False
-        """It has not read its answers."""
+        """Whether too many responses are waiting for the client to read them."""
         self._closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Registers a new client, or disconnects it if a connection limit is exceeded."""
         self.transport = cast(asyncio.Transport, transport)
         self.transport.set_write_buffer_limits(high=MAX_UNSENT)
         name = self.transport.get_extra_info("peername")
@@ -179,25 +192,32 @@ class ClientConnection(asyncio.Protocol):
             self.close("the server has reached the limit of %d clients" % MAX_CLIENTS)
 
     def _extend_deadline(self) -> None:
+        """Restarts the timeout within which the client must send something."""
         self.deadline = asyncio.get_running_loop().time() + self.timeout_s
 
     def pause_writing(self) -> None:
+        """Stops starting this client's requests, because it is not reading its responses."""
         self._writing_paused = True
 
     def resume_writing(self) -> None:
+        """Resumes this client's requests, now that it has read its responses."""
         self._writing_paused = False
         self.port.scheduler.ready(self)
 
     def statistics(self) -> str:
-        queued = len(self._queue) + (self._in_flight is not None)
+        """Returns this client's line for the `stat` command: its address and request counts."""
+        queued = len(self._queue)
+        if self._in_flight is not None:
+            queued += 1
         interest, sent = (1 if self.session else 0), self._requests - queued
         return "/%s[%d](queued=%d,recved=%d,sent=%d)" % (self.peer, interest, queued, self._requests, sent)
 
     def connection_lost(self, exc: Optional[Exception]) -> None:
+        """Cleans up after the client disconnects, and logs a warning if a message was incomplete."""
         self.close("it was closed in the middle of a message" if self._buffer else "")
 
     def close(self, reason: str) -> None:
-        """Closes at once; with a log line unless `reason` is empty."""
+        """Aborts the connection and ends its session. Logs `reason` unless it is empty."""
         if self._closed:
             return
         self._closed = True
@@ -210,7 +230,7 @@ class ClientConnection(asyncio.Protocol):
         self.transport.abort()
 
     def _finish(self) -> None:
-        """Closes after what was written is flushed, or after `timeout_s` whatever was not."""
+        """Ends the session and closes the connection once its output is flushed, or after `timeout_s` at most."""
         self._closed = True
         self._end_session()
         self.port.clients.pop(self, None)
@@ -219,6 +239,7 @@ class ClientConnection(asyncio.Protocol):
         asyncio.get_running_loop().call_later(self.timeout_s, self.transport.abort)
 
     def data_received(self, data: bytes) -> None:
+        """Answers a four-letter word, or queues the requests in `data`. Disconnects on malformed bytes."""
         if self._closed:
             return
         self._buffer += data
@@ -237,6 +258,7 @@ class ClientConnection(asyncio.Protocol):
             self.close(str(error))
 
     def _answer_word(self, word: str) -> Optional[str]:
+        """Returns the response to a four-letter word, or None if it is not one. `cede` makes a leader step down."""
         clients = [client.statistics() for client in self.port.clients]
         text = four_letter_words.answer(word, self.port.server, self.port.traffic, clients)
         if word == "cede" and text == four_letter_words.CEDED:
@@ -244,7 +266,7 @@ class ClientConnection(asyncio.Protocol):
         return text
 
     def _parse_frames(self) -> None:
-        """Takes whole frames out of the buffer, as far as there is room for requests."""
+        """Moves complete frames from the buffer to the request queue, and pauses reading while the queue is full."""
         assert self.transport is not None
         while not self._closed and len(self._buffer) >= 4 and len(self._queue) < MAX_QUEUED:
             size = int.from_bytes(self._buffer[:4], "big", signed=True)
@@ -274,12 +296,16 @@ class ClientConnection(asyncio.Protocol):
             self.transport.pause_reading()
 
     def _connect(self, first: _Request) -> None:
+        """Handles the client's ConnectRequest by submitting a transaction that creates a session.
+
+        Closes the connection instead if the server is not serving, or if the client asks to resume an old session.
+        """
         request = packets.decode_connect_request(first.record)
         if not self.port.server.serving:
             self.close("session refused: this server is not serving")
             return
         read_only = None if request.read_only is None else False
-        if request.session:
+        if request.session:  # sessions cannot be resumed, and a timeout of 0 tells the client that it has expired
             self._send(packets.encode_connect_response(0, 0, bytes(16), read_only))
             self._finish()
             return
@@ -289,19 +315,20 @@ class ClientConnection(asyncio.Protocol):
         self.session = self.port.new_session()
         self.port.sessions[self.session] = self
         self._extend_deadline()
-        # A real leader takes no write of a session that it did not make: a session is a transaction (rule 2).
+        # A ZooKeeper leader rejects writes from sessions that it does not know, so the session must be a transaction.
         self._in_flight = first
         self.submit(0, packets.CREATE_SESSION, packets.encode_int32(timeout_ms))
 
     # ---- requests ------------------------------------------------------------------------------------------------
 
     def _can_start(self) -> bool:
+        """Returns True if a request is queued and nothing blocks it, such as a request in flight or backpressure."""
         if self._closed or self._in_flight is not None or self._writing_paused or not self._queue:
             return False
         return self._queue[0].type not in _WRITES or self.port.may_write()
 
     def work(self) -> bool:
-        """Start the oldest request.  Returns whether the next one can start now."""
+        """Starts the oldest queued request. Returns True if the next request can start right away."""
         if not self._can_start():
             return False
         try:
@@ -312,6 +339,7 @@ class ClientConnection(asyncio.Protocol):
         return self._can_start()
 
     def _start(self, request: _Request) -> None:
+        """Starts one request: passes a connect, write, sync or close to the core, and answers a read locally."""
         if not self.session:
             self._connect(request)
         elif request.type in (packets.CREATE, packets.CREATE2, packets.SYNC_OP):
@@ -324,7 +352,7 @@ class ClientConnection(asyncio.Protocol):
             self._answer(request, *self._read(request))
 
     def _submit_write(self, request: _Request) -> None:
-        """Hands a write, or a sync, to the core."""
+        """Passes a create or sync request to the core, or replies with an error if it is malformed or unsupported."""
         try:
             if request.type == packets.SYNC_OP:
                 packets.decode_path(request.record)
@@ -337,22 +365,24 @@ class ClientConnection(asyncio.Protocol):
         self.submit(request.xid, request.type, request.record)
 
     def submit(self, xid: int, kind: int, record: bytes) -> None:
+        """Delivers a request of this session to the protocol core. `kind` is a ZooKeeper opcode."""
         self.port.deliver(ClientRequest(self.session, xid, kind, record, time.time_ns() // 1_000_000))
 
     def _end_session(self) -> None:
-        """The connection is over, and so is its session."""
+        """Unregisters the session, and schedules the transaction that closes it if the server is serving."""
         self.port.scheduler.forget(self)
         if self.port.sessions.pop(self.session, None) is not None and self.port.server.serving:
             self.port.scheduler.ready(_CloseSession(self))
 
     def _on_session_created(self, request: _Request) -> None:
-        """The session exists now: answer the client's ConnectRequest."""
+        """Answers the client's ConnectRequest, now that its session is committed."""
         connect = packets.decode_connect_request(request.record)
         read_only = None if connect.read_only is None else False
         timeout_ms = round(self.timeout_s * 1000)
         self._send(packets.encode_connect_response(timeout_ms, self.session, bytes(16), read_only))
 
     def on_reply(self, reply: Reply) -> None:
+        """Sends the core's reply for the request in flight to the client, and lets the next request start."""
         request = self._in_flight
         if self._closed or request is None or (request.xid, request.type) != (reply.cxid, reply.type):
             return
@@ -372,6 +402,7 @@ class ClientConnection(asyncio.Protocol):
         self.port.scheduler.ready(self)
 
     def _answer_write(self, request: _Request, reply: Reply) -> None:
+        """Sends the response to a write or sync, adding the path or stat that its type requires."""
         payload = reply.payload if reply.error == packets.OK else b""
         if reply.error == packets.OK and request.type == packets.SYNC_OP:
             payload = packets.encode_path(packets.decode_path(request.record))
@@ -380,7 +411,7 @@ class ClientConnection(asyncio.Protocol):
         self._answer(request, reply.error, payload, reply.zxid)
 
     def _read(self, request: _Request) -> Tuple[int, bytes]:
-        """Error code and response record of a request that needs nobody else."""
+        """Executes a request that needs only local data. Returns the error code and the response record."""
         if request.type in (packets.PING_OP, packets.AUTH):
             return packets.OK, b""
         if request.type not in (packets.EXISTS, packets.GET_DATA, packets.GET_CHILDREN, packets.GET_CHILDREN2):
@@ -400,19 +431,22 @@ class ClientConnection(asyncio.Protocol):
         return packets.OK, record + (b"" if request.type == packets.GET_CHILDREN else self._stat(path))
 
     def _children(self, path: str) -> Dict[str, None]:
+        """Returns the names of a node's children, as the keys of a dict."""
         return self.port.server.database.children(path)
 
     def _stat(self, path: str) -> bytes:
-        """Only the lengths are known: the tree keeps no zxids, times or versions of its nodes."""
+        """Returns a node's encoded Stat. Only the data length and child count are set, since we track nothing else."""
         data = self.port.server.database.nodes.get(path, b"")
         return packets.encode_stat(packets.Stat(0, 0, 0, 0, 0, 0, 0, 0, len(data), len(self._children(path)), 0))
 
     def _answer(self, request: _Request, error: int, payload: bytes, zxid: Optional[int] = None) -> None:
+        """Sends the response to a request, and records its latency. `zxid` defaults to the last processed zxid."""
         self.port.traffic.latencies.add((asyncio.get_running_loop().time() - request.received_at) * 1000)
         zxid = self.port.server.processed_zxid if zxid is None else zxid
         self._send(packets.encode_reply_header(request.xid, zxid, error) + payload)
 
     def _send(self, record: bytes) -> None:
+        """Sends a record to the client as a length-prefixed frame, unless the connection is closed."""
         assert self.transport is not None
         if self._closed:
             return

@@ -16,10 +16,13 @@ _SYS_CLOCK_GETTIME = {"x86_64": 228, "aarch64": 113, "riscv64": 113, "ppc64le": 
 
 
 class _Timespec(ctypes.Structure):
+    """The C `struct timespec` that clock_gettime fills in."""
+
     _fields_ = [("seconds", ctypes.c_int64), ("nanoseconds", ctypes.c_int64)]
 
 
 def _kernel_clock() -> Callable[[], int]:
+    """Returns a function that reads CLOCK_MONOTONIC in ns by system call, or `time.monotonic_ns` as a fallback."""
     number = _SYS_CLOCK_GETTIME.get(platform.machine())
     if number is None:
         return time.monotonic_ns

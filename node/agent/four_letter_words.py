@@ -22,18 +22,19 @@ from onethrone.node.wire.frames import format_address
 from onethrone.node.wire.messages import FOLLOWING, LEADING, STATE_NAMES
 
 VERSION = "3.8.0-onethrone, built on 2022-02-25 08:49 UTC"
-"""The ZooKeeper release whose behaviour this is, with its date, in the form that parsers of these words expect."""
+"""The ZooKeeper release whose behavior we imitate, with its date, in the form that parsers of these words expect."""
 CEDED = "stepping down\n"
 NOT_SERVING = "This ZooKeeper instance is not currently serving requests\n"
 
 
 class Latencies:
-    """Latencies of requests, in milliseconds."""
+    """The count, sum, minimum and maximum of request latencies, in milliseconds."""
 
     def __init__(self) -> None:
         self.count, self.sum_ms, self.min_ms, self.max_ms = 0, 0.0, 0.0, 0.0
 
     def add(self, latency_ms: float) -> None:
+        """Records the latency of one request."""
         self.min_ms = latency_ms if self.count == 0 else min(self.min_ms, latency_ms)
         self.max_ms = max(self.max_ms, latency_ms)
         self.sum_ms += latency_ms
@@ -41,6 +42,7 @@ class Latencies:
 
     @property
     def average_ms(self) -> float:
+        """The mean latency, or 0 if no request was recorded."""
         return self.sum_ms / self.count if self.count else 0.0
 
 
@@ -54,8 +56,8 @@ class Traffic:
         self.latencies = Latencies()
 
 
-class Status(NamedTuple):
-    """What the words print: the server, the counts of its client port, and a line for each client."""
+class StatusInputs(NamedTuple):
+    """The data that four-letter words print: the server, its client traffic, and a line for each client."""
 
     server: Server
     traffic: Traffic
@@ -63,8 +65,8 @@ class Status(NamedTuple):
 
 
 def answer(word: str, server: Server, traffic: Traffic, clients: List[str]) -> Optional[str]:
-    """The text that answers `word`; None if it is no four-letter word."""
-    words: Dict[str, Callable[[Status], str]] = {
+    """Returns the response to a four-letter word, or None if `word` is not one."""
+    words: Dict[str, Callable[[StatusInputs], str]] = {
         "ruok": lambda status: "imok",
         "isro": lambda status: "rw" if status.server.serving else "null",
         "conf": conf,
@@ -81,23 +83,27 @@ def answer(word: str, server: Server, traffic: Traffic, clients: List[str]) -> O
         return "%s is not executed because it is not in the whitelist.\n" % word
     if not server.serving and word in ("srvr", "stat", "mntr"):
         return NOT_SERVING
-    return words[word](Status(server, traffic, clients))
+    return words[word](StatusInputs(server, traffic, clients))
 
 
 def mode(server: Server) -> str:
+    """Returns the server's role as ZooKeeper prints it: "leader", "follower" or "observer"."""
     return {LEADING: "leader", FOLLOWING: "follower"}.get(server.role, "observer")
 
 
-def srvr(status: Status) -> str:
+def srvr(status: StatusInputs) -> str:
+    """Returns the response to `srvr`: the version and the server's statistics."""
     return "Zookeeper version: %s\n%s" % (VERSION, _statistics(status))
 
 
-def stat(status: Status) -> str:
+def stat(status: StatusInputs) -> str:
+    """Returns the response to `stat`: the version, the connected clients and the server's statistics."""
     lines = [" %s" % client for client in status.clients]
     return "Zookeeper version: %s\nClients:\n%s\n\n%s" % (VERSION, "\n".join(lines), _statistics(status))
 
 
-def _statistics(status: Status) -> str:
+def _statistics(status: StatusInputs) -> str:
+    """Returns the lines that `srvr` and `stat` share: latencies, traffic, zxid, mode and node count."""
     latencies = status.traffic.latencies
     lines = [
         "Latency min/avg/max: %d/%.1f/%d" % (latencies.min_ms, latencies.average_ms, latencies.max_ms),
@@ -114,7 +120,8 @@ def _statistics(status: Status) -> str:
     return "\n".join(lines) + "\n"
 
 
-def mntr(status: Status) -> str:
+def mntr(status: StatusInputs) -> str:
+    """Returns the response to `mntr`: one tab-separated metric per line."""
     server, nodes, latencies = status.server, status.server.database.nodes, status.traffic.latencies
     values: List[Tuple[str, object]] = [
         ("version", VERSION),
@@ -145,7 +152,8 @@ def mntr(status: Status) -> str:
     return "".join("zk_%s\t%s\n" % pair for pair in values)
 
 
-def conf(status: Status) -> str:
+def conf(status: StatusInputs) -> str:
+    """Returns the response to `conf`: the server's settings and the cluster's members."""
     config = status.server.config
     me = config.member(config.sid)
     assert me is not None
@@ -177,5 +185,6 @@ def conf(status: Status) -> str:
     return "\n".join(lines)
 
 
-def clck(status: Status) -> str:
+def clck(status: StatusInputs) -> str:
+    """Returns the response to `clck`: the process's monotonic and wall clocks in ns, as JSON."""
     return json.dumps({"monotonic_ns": time.monotonic_ns(), "wall_ns": time.time_ns()}) + "\n"

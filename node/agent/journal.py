@@ -12,14 +12,14 @@ Two kinds of bodies:
 
 A NamedTuple is an object with its name and its fields in order, bytes are {"hex": "..."}, a tuple is a list.  `effects`
 is a digest of what the core answered, so that a replay is compared step by step.  `bug` names the core ("" is the true
-one), `code` is a digest of the program.  `disk` is a digest of what the server found on its disk; `durable`, the thing
-itself, stands in a journal's first line only: what a later start found follows from the storage effects before it, of
+one), `code` is a digest of the program.  `disk` is a digest of what the server found on its disk; `durable`, the data
+itself, is in a journal's first line only: what a later start found follows from the storage effects before it, of
 which those of the last line may have been performed in part.  A line that is `behind` was written while the appends of
 transactions in the lines before it still waited for the sync that they share (group commit, `agent.py`).
 
 Crash rules.  A line is written, with its newline, before any of its effects is performed; it is handed to the operating
-system, not synced, so it outlives the process (kill -9) but perhaps not its host.  A last line without newline is cut
-off: none of its effects was performed.  A server that starts again appends to the same file, and the chain goes on.
+system, not synced, so it outlives the process (kill -9) but perhaps not its host.  A last line without newline is
+removed: none of its effects was performed.  A server that starts again appends to the same file, and the chain goes on.
 
     for entry, effects in replay(read("journal")): ...
 """
@@ -37,7 +37,7 @@ from typing import Any, Callable, Dict, Iterable, Iterator, List, NamedTuple, Op
 from onethrone.node import bugs
 from onethrone.node.agent.clock import host_monotonic_ns
 from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
-from onethrone.node.config import Config, Member
+from onethrone.node.config import EnsembleMember, ServerConfig
 from onethrone.node.protocol import events
 from onethrone.node.protocol.events import Durable, Effect, Event, Send, StoreSnapshot
 from onethrone.node.protocol.server import Server
@@ -49,7 +49,7 @@ _CRC_END = len('{"crc":"01234567",')
 
 
 class JournalError(Exception):
-    """The journal is not what was written, or does not replay: what is wrong, and `where` (file and line) if known."""
+    """The journal is corrupt or cannot be replayed. `where` is the file and line, if known."""
 
     def __init__(self, problem: str, where: str = "") -> None:
         super().__init__("%s: %s" % (where, problem) if where else problem)
@@ -57,10 +57,10 @@ class JournalError(Exception):
 
 
 class Start(NamedTuple):
-    """The server process started.  `durable` is None where it follows from the entries before."""
+    """A journal entry for a process start. `durable` is None if the disk's contents follow from earlier entries."""
 
     now: int
-    config: Config
+    config: ServerConfig
     durable: Optional[Durable]
     disk: str
     bug: str
@@ -69,7 +69,7 @@ class Start(NamedTuple):
 
 
 class JournalStep(NamedTuple):
-    """The core received `event`.  `behind`: appends before it were not performed yet."""
+    """A journal entry for one event of the core. `behind` is True if earlier log appends were not yet on disk."""
 
     now: int
     event: Event
@@ -81,7 +81,7 @@ Entry = Union[Start, JournalStep]
 
 
 def digest(value: object) -> str:
-    """Of effects, or of a `Durable`: plain values whose repr is the same on every Python and every machine."""
+    """Returns a hash of the repr of a list of effects or a `Durable`. It is the same on every Python and machine."""
     hashed = hashlib.blake2b(digest_size=8)
     for piece in _representation(value):
         hashed.update(piece)
@@ -89,9 +89,10 @@ def digest(value: object) -> str:
 
 
 def _representation(value: object) -> Iterator[bytes]:
-    """repr(value), in pieces where it holds a whole database: that of 64 MB would be 256 MB long, and copied six times.
+    """Yields `repr(value)` as bytes, in pieces if the value contains a snapshot.
 
-    A server makes one while its peers wait for its thread.
+    The repr of a 64 MB snapshot would be 256 MB long and be copied six times, while the server's peers wait for its
+    thread.
     """
     if isinstance(value, list) and any(isinstance(effect, (Send, StoreSnapshot)) for effect in value):
         yield b"["
@@ -114,9 +115,18 @@ def _representation(value: object) -> Iterator[bytes]:
 
 
 def _representation_of_bytes(value: bytes) -> Iterator[bytes]:
-    """Each piece is represented with as many quotation marks behind it as make Python quote it as it does the whole."""
+    """Yields `repr(value)` in pieces, without building the whole string.
+
+    Python picks the quotes by the content. So quotation marks are appended to each piece to make Python quote it like
+    the whole value, and are then removed again.
+    """
     single, double = b"'" in value, b'"' in value
-    quotes = b"'\"" if single and double else b"'" if single else b""
+    if single and double:
+        quotes = b"'\""
+    elif single:
+        quotes = b"'"
+    else:
+        quotes = b""
     quote = b'"' if single and not double else b"'"
     yield b"b" + quote
     for at in range(0, len(value), _PIECE):
@@ -128,8 +138,8 @@ def _representation_of_bytes(value: bytes) -> Iterator[bytes]:
 # ---- writing -----------------------------------------------------------------------------------------------------
 
 
-class Journal:
-    """Appends to the journal at `path`; repairs a cut last line first."""
+class ServerJournalWriter:
+    """Appends entries to the journal at `path`. Opening it removes a last line that a crash left incomplete."""
 
     def __init__(self, path: str) -> None:
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o644)
@@ -144,13 +154,17 @@ class Journal:
         now: int,
         effects: List[Effect],
         *,
-        config: Config,
+        config: ServerConfig,
         durable: Durable,
         bug: str,
         code: str,
         follows: bool = True,
     ) -> None:
-        """A server starts.  `follows`: what is on its disk follows from the journal; after a power cut it may not."""
+        """Records a server start, with its configuration and a digest of its first effects.
+
+        The disk's contents are included if the journal is empty, if the host has rebooted, or if `follows` is False,
+        which means that they cannot be derived from earlier entries.
+        """
         body = {
             "config": _encode_config(config),
             "durable": _encode(durable) if self._empty or not follows else None,
@@ -162,6 +176,7 @@ class Journal:
         self._empty = False
 
     def step(self, now: int, event: Event, effects: List[Effect], behind: bool = False) -> None:
+        """Records an event and a digest of its effects. `behind` means that earlier appends are not on disk yet."""
         extra = {"behind": True} if behind else {}
         self._write({"event": _encode(event), "now": now, "effects": digest(effects), **extra})
 
@@ -169,6 +184,7 @@ class Journal:
         os.close(self._fd)
 
     def _write(self, body: Dict[str, Any]) -> None:
+        """Appends `body` as a JSON line with a chained CRC, without syncing. Raises OSError on a short write."""
         text = json.dumps(body, separators=(",", ":"))[1:]
         self._crc = _chain(self._crc, text)
         line = ('{"crc":"%s",%s\n' % (self._crc, text)).encode("ascii")
@@ -177,11 +193,12 @@ class Journal:
 
 
 def _chain(crc: str, body: str) -> str:
+    """Returns the CRC of a journal line as hex, computed from the previous line's `crc` and this line's `body`."""
     return "%08x" % zlib.crc32((crc + body).encode("ascii", "replace"))  # a damaged file gives any `crc`
 
 
 def _last_line(fd: int) -> Tuple[int, str]:
-    """Where the last whole line ends, and its CRC."""
+    """Returns the offset at which the journal's last complete line ends, and that line's CRC."""
     size = os.fstat(fd).st_size
     tail, at = b"", size
     while at > 0 and tail.count(b"\n") < 2:
@@ -199,7 +216,9 @@ def _last_line(fd: int) -> Tuple[int, str]:
 
 
 def read(path: str, note: Callable[[str], None] = lambda text: None) -> Iterator[Entry]:
-    """The entries.  Raises `JournalError` at the first changed byte, and calls `note` if the last line is cut."""
+    """Yields the entries of a journal. Raises JournalError at a corrupt line, and calls `note` if the last is
+    truncated.
+    """
     crc = "00000000"
     with open(path, "rb") as file:
         for number, line in enumerate(file, 1):
@@ -220,6 +239,7 @@ def read(path: str, note: Callable[[str], None] = lambda text: None) -> Iterator
 
 
 def _entry(body: Dict[str, Any]) -> Entry:
+    """Converts the JSON of a journal line to an entry. Raises ValueError, KeyError or TypeError if it is malformed."""
     if not isinstance(body["now"], int) or not isinstance(body["effects"], str):
         raise ValueError("now is not a number, or effects is not a digest")
     if "event" in body:
@@ -238,14 +258,14 @@ def _entry(body: Dict[str, Any]) -> Entry:
 def replay(
     entries: Iterable[Entry], on_start: Callable[[Any], None] = lambda server: None
 ) -> Iterator[Tuple[Entry, List[Effect]]]:
-    """Feeds the entries to a fresh core, and gives each with what the core answers now.
+    """Feeds the entries to a fresh protocol core, and yields each entry with the effects that the core produces now.
 
     `on_start` receives each `Server` that a start creates, for inspection.  The caller compares `digest(effects)` with
     `entry.effects`.  `JournalError` where a start found on its disk what does not follow from the entries before it:
     the journal was lost with its host, or something else changed the disk.
     """
     disk: Optional[Disk] = None
-    pending: List[Effect] = []  # storage effects, in order, of which a crash may have cut off the last
+    pending: List[Effect] = []  # storage effects, in order, the last of which a crash may have prevented
     server: Any = None
     for entry in entries:
         if isinstance(entry, Start):
@@ -265,7 +285,10 @@ def replay(
 
 
 def _performed(pending: List[Effect], behind: bool) -> List[Effect]:
-    """Takes out of `pending` what was performed before the next event: all, or all but the appends at its end."""
+    """Removes from `pending` and returns the effects that were on disk before the next event.
+
+    These are all effects, except for the trailing log appends if that event was journaled as `behind`.
+    """
     count = len(pending)
     while behind and count > 0 and isinstance(pending[count - 1], events.AppendTxns):
         count -= 1
@@ -275,7 +298,11 @@ def _performed(pending: List[Effect], behind: bool) -> List[Effect]:
 
 
 def _disk_at_start(start: Start, disk: Optional[Disk], pending: List[Effect]) -> Tuple[Disk, Durable]:
-    """The disk that the start found, with as many of the `pending` effects performed as explains its digest."""
+    """Reconstructs the disk that a starting server found. Returns it and its contents, and clears `pending`.
+
+    A crash may have prevented some `pending` effects, so this finds the prefix of them that matches the recorded
+    digest. Raises JournalError if none does.
+    """
     if start.durable is not None:
         pending.clear()
         return Disk(start.durable), start.durable
@@ -307,6 +334,7 @@ _TYPES: Dict[str, Any] = {
 
 
 def _encode(value: Any) -> Any:
+    """Converts an event, a message or a `Durable` to JSON-compatible data, tagged with its class name."""
     if isinstance(value, bytes):
         return {"hex": value.hex()}
     if hasattr(value, "_fields"):
@@ -315,28 +343,32 @@ def _encode(value: Any) -> Any:
 
 
 def _decode(value: Any) -> Any:
+    """Rebuilds a value from the JSON data that `_encode` produced."""
     if isinstance(value, dict):
         ((name, content),) = value.items()
         return bytes.fromhex(content) if name == "hex" else _TYPES[name](*map(_decode, content))
     return tuple(map(_decode, value)) if isinstance(value, list) else value
 
 
-def _encode_config(config: Config) -> Dict[str, Any]:
+def _encode_config(config: ServerConfig) -> Dict[str, Any]:
+    """Converts a server's configuration to JSON-compatible data."""
     return {
         key: sorted(value) if isinstance(value, frozenset) else value
         for key, value in {**asdict(config), "groups": [(g, sorted(sids)) for g, sids in config.groups]}.items()
     }
 
 
-def _decode_config(fields: Dict[str, Any]) -> Config:
+def _decode_config(fields: Dict[str, Any]) -> ServerConfig:
+    """Rebuilds a server's configuration from the JSON data that `_encode_config` produced."""
+
     def address(value: Optional[List[Any]]) -> Any:
         return None if value is None else tuple(value)
 
     words = fields["four_letter_words"]
-    return Config(
+    return ServerConfig(
         **{
             **fields,
-            "members": tuple(Member(**{**m, "client": address(m["client"])}) for m in fields["members"]),
+            "members": tuple(EnsembleMember(**{**m, "client": address(m["client"])}) for m in fields["members"]),
             "groups": tuple((group, frozenset(sids)) for group, sids in fields["groups"]),
             "weights": tuple((sid, weight) for sid, weight in fields["weights"]),
             "client_address": address(fields["client_address"]),

@@ -6,7 +6,7 @@ Rules:
     within tickTime x syncLimit is closed, and the core never sees it.
 2.  Malformed bytes (`WireError`), or a message that is still incomplete tickTime x syncLimit after its first byte,
     close that connection with one log line, and disturb nothing else.  A snapshot may take longer while it progresses.
-3.  Everything has a bound: `MAX_ACCEPTED` connections per port (a new one displaces the oldest that has sent nothing,
+3.  Everything has a limit: `MAX_ACCEPTED` connections per port (a new one displaces the oldest that has sent nothing,
     or is closed if there is none), the unsent bytes of a connection (`MAX_UNSENT`, plus a snapshot's length), and the
     time to flush a connection after a hang-up.  Messages are delivered to the core in rotation (`round_robin.py`), and
     a connection is not read while one of its messages awaits delivery.
@@ -16,7 +16,8 @@ Rules:
     ensemble: requests wait at most half of tickTime x syncLimit, so that what follows them, such as an acknowledgement,
     still arrives in time.  They wait for that peer again only after it has caught up.  A peer that reads nothing at
     all for that long is disconnected.
-6.  A notification's configuration is unused here, and is cut to `MAX_CONFIG` characters before delivery: the journal
+6.  A notification's configuration is unused here, and is shortened to `MAX_CONFIG` characters before delivery: the
+   journal
     stores what is delivered, and a frame may hold 500 kB.  It is not refused, since ZooKeeper accepts frames of up to
     512 kB, and an ensemble may have a configuration of any length.
 7.  After a partition the kernel's own retries come ever later (a SYN after 1, 3, 7 s; data after up to two minutes).
@@ -39,7 +40,7 @@ from typing import Callable, Deque, Dict, List, Optional, Tuple, Union, cast
 
 from onethrone.node.agent import addresses
 from onethrone.node.agent.round_robin import RoundRobin
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.events import Accepted, Connected, Dial, Event, HangUp, Lost, Received, Send
 from onethrone.node.wire import packets
 from onethrone.node.wire.frames import ElectionDecoder, QuorumDecoder, WireError, encode
@@ -67,29 +68,32 @@ DIAL_WARNING_INTERVAL_S = 30.0
 
 
 class Links:
-    """All connections of the election port and the quorum port, for the core behind `deliver`."""
+    """Manages all peer connections on the election and quorum ports, and passes their events to `deliver`."""
 
     def __init__(
         self,
-        config: Config,
+        config: ServerConfig,
         deliver: Callable[[Event], None],
         log: Callable[[str, str], None],
         scheduler: Optional[RoundRobin] = None,
         on_relief: Callable[[], None] = lambda: None,
         serving: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`on_relief` is called when requests may start again (rule 5); `serving` is asked for rule 8."""
+        """Creates the connection manager. `on_relief` is called when client requests no longer wait for slow peers.
+
+        `serving` returns whether the server is serving. Learners that are not in the configuration wait until it is.
+        """
         self.deliver = deliver
         self.log = log
         self.scheduler = scheduler or RoundRobin()
         self.slow: Dict[Link, None] = {}
-        """Peers that requests wait for (rule 5)."""
+        """The peers with so much unsent data that client requests must wait for them."""
         self.watched: Dict[Link, float] = {}
-        """Those and other peers with a backlog, and when to check them, in seconds of the event loop's clock."""
+        """All peers with a backlog, and when to check them, in seconds of the event loop's clock."""
         self._on_relief = on_relief
         self.serving = serving
         self.next_unknown_sync_at = 0.0
-        """When the next unknown peer may be synchronized, in seconds of the event loop's clock (rule 8)."""
+        """When the next unknown peer may be synchronized, in seconds of the event loop's clock."""
         self.timeout_s = config.tick_ms * config.sync_limit / 1000
         self.attempt_s = max(1.0, config.tick_ms / 1000)
         self.conns: Dict[int, Link] = {}
@@ -109,6 +113,7 @@ class Links:
         self._sweeper: Optional[asyncio.TimerHandle] = None
 
     async def start(self) -> None:
+        """Starts to listen on the election and quorum ports, and to check timeouts. Raises BindError."""
         me = self._config.member(self._config.sid)
         assert me is not None
         for port, (host, number) in ((ELECTION, me.election_address), (QUORUM, me.quorum_address)):
@@ -121,6 +126,7 @@ class Links:
         self.sweep()
 
     def close(self) -> None:
+        """Stops listening, cancels all dials, and closes all connections."""
         for listener in self._listeners:
             listener.close()
         if self._sweeper is not None:
@@ -132,7 +138,9 @@ class Links:
             link.hang_up()
 
     def sweep(self) -> None:
-        """Close what is overdue (rules 1 to 3)."""
+        """Closes the connections that missed a deadline, checks the progress of slow peers, and schedules the next
+        sweep.
+        """
         loop = asyncio.get_running_loop()
         now = loop.time()
         for link in [link for link in self.all if link.deadline is not None and link.deadline <= now]:
@@ -142,19 +150,21 @@ class Links:
         self._sweeper = loop.call_later(min(self.timeout_s / 8, 1.0), self.sweep)
 
     def wait_for(self, link: Link) -> None:
+        """Marks a peer as slow, so that client requests wait until it has caught up."""
         self.slow[link] = None
         self.check_later(link)
 
     def check_later(self, link: Link) -> None:
+        """Schedules a check of whether a peer with a backlog is reading, after half of the timeout."""
         self.watched[link] = asyncio.get_running_loop().time() + self.timeout_s / 2
 
     def forget(self, link: Link) -> None:
-        """The peer has caught up, or is gone."""
+        """Stops watching and waiting for a peer that has caught up or disconnected."""
         self.watched.pop(link, None)
         self.relieve(link)
 
     def relieve(self, link: Link) -> None:
-        """Stop waiting for `link`."""
+        """Stops making client requests wait for `link`, and resumes them if no other peer is slow."""
         if link in self.slow:
             del self.slow[link]
             if self.slow:
@@ -166,11 +176,13 @@ class Links:
     # ---- effects -------------------------------------------------------------------------------------------------
 
     def send(self, effect: Send) -> None:
+        """Sends a message on its connection, or drops it if the connection is gone."""
         link = self.conns.get(effect.conn)
         if link is not None:
             link.send(effect)
 
     def hang_up(self, effect: HangUp) -> None:
+        """Closes a connection, or cancels its dial if it is still connecting."""
         task = self.dials.pop(effect.conn, None)
         if task is not None:
             task.cancel()
@@ -179,9 +191,11 @@ class Links:
             link.hang_up()
 
     def dial(self, effect: Dial) -> None:
+        """Starts to connect in the background. The core later gets `Connected` or `Lost`."""
         self.dials[effect.conn] = asyncio.get_running_loop().create_task(self._dial(effect))
 
     async def _dial(self, dial: Dial) -> None:
+        """Tries to connect until the dial times out or fails with an error. On failure, delivers `Lost` to the core."""
         loop = asyncio.get_running_loop()
         host, port = dial.address
         link = Link(self, dial.port, dial.conn)
@@ -202,6 +216,7 @@ class Links:
             self.deliver(Lost(dial.conn, problem))
 
     async def _connect(self, link: Link, dial: Dial, attempt_s: float) -> None:
+        """Makes one connection attempt: resolves the peer's name, connects, and attaches the socket to `link`."""
         resolved = await self._resolver.resolve(dial.address)
         sock = await addresses.connect(resolved, attempt_s)
         peer = sock.getpeername()[0]
@@ -212,7 +227,7 @@ class Links:
         await asyncio.get_running_loop().create_connection(lambda: link, sock=sock)
 
     def _warn_about_dial(self, dial: Dial, text: str) -> None:
-        """Logs a line about dials of a server, unless the last one was just now."""
+        """Logs a warning about a dial, at most once per `DIAL_WARNING_INTERVAL_S` for each server and port."""
         now, key = asyncio.get_running_loop().time(), (dial.sid, dial.port)
         if now - self._dial_warned_at.get(key, -DIAL_WARNING_INTERVAL_S) < DIAL_WARNING_INTERVAL_S:
             return
@@ -224,7 +239,7 @@ class Links:
     # ---- called by links -----------------------------------------------------------------------------------------
 
     def admit(self, newcomer: Link) -> bool:
-        """Rule 3: is there room on its port, or a silent connection to displace?"""
+        """Returns True if the port has room for a new inbound connection, closing a silent connection if needed."""
         accepted = [link for link in self.all if link.port == newcomer.port and not link.dialed]
         if len(accepted) < MAX_ACCEPTED:
             return True
@@ -234,11 +249,11 @@ class Links:
         return silent is not None
 
     def throttle_unknown_peers(self, elapsed_s: float) -> None:
-        """Synchronizing an unknown peer took `elapsed_s`: delay the next one (rule 8)."""
+        """Delays the next sync of an unconfigured learner, in proportion to the `elapsed_s` that the last took."""
         self.next_unknown_sync_at = asyncio.get_running_loop().time() + UNKNOWN_PEER_BACKOFF * elapsed_s
 
     def is_unknown_peer(self, first: Message) -> bool:
-        """Is this the first packet of a learner outside the configuration?  The core refuses what is neither."""
+        """Returns True if `first` is the opening packet of a learner that is not in the configuration."""
         if not isinstance(first, QuorumPacket) or first.type not in (FOLLOWERINFO, OBSERVERINFO):
             return False
         try:
@@ -247,12 +262,14 @@ class Links:
             return False
 
     def new_conn(self) -> int:
+        """Returns a new id, always even, for an accepted connection."""
         conn = self._next_conn
         self._next_conn += 2
         return conn
 
 
 def _shortened(n: Notification) -> Notification:
+    """Returns a copy of a notification with its configuration text truncated to `MAX_CONFIG` characters."""
     config = None if n.config is None else n.config[:MAX_CONFIG]
     return Notification(n.state, n.leader, n.zxid, n.round, n.peer_epoch, n.version, config)
 
@@ -276,13 +293,13 @@ class Link(asyncio.Protocol):
         self.closed = False
         """The core gets no more events for it."""
         self._snapshots = 0
-        """Bytes of snapshots that may wait to be sent on top of the bounds."""
+        """Bytes of snapshots that may wait to be sent on top of the usual limits."""
         self._written = 0
         """Total bytes written to the transport."""
         self._sent_at_last_check: Optional[int] = None
         """Total bytes sent when this slow peer was last checked; None once it has caught up."""
         self._is_unknown_peer = False
-        """A learner outside the configuration (rule 8)."""
+        """Whether the peer is a learner that is not in the configuration, and is therefore throttled."""
         self._wake_timer: Optional[asyncio.TimerHandle] = None
         """Wakes a throttled unknown peer."""
         self._inbox: Deque[Message] = deque()
@@ -290,6 +307,10 @@ class Link(asyncio.Protocol):
         """Why it closed, while earlier messages still await delivery."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Configures the socket and registers the connection, or aborts it if it is not wanted.
+
+        The core is told about a dialed connection at once, but about an accepted one only with its first message.
+        """
         self.transport = cast(asyncio.Transport, transport)
         self.transport.set_write_buffer_limits(high=SLOW_FROM, low=SLOW_FROM // 2)
         name = self.transport.get_extra_info("peername")
@@ -319,6 +340,7 @@ class Link(asyncio.Protocol):
             self.fail("too many connections on the %s port" % self.port)
 
     def data_received(self, data: bytes) -> None:
+        """Decodes bytes into messages, and pauses reading until they are delivered. Disconnects on malformed bytes."""
         if self.closed:
             return
         try:
@@ -337,14 +359,14 @@ class Link(asyncio.Protocol):
 
     @property
     def is_blocked(self) -> bool:
-        """Whether its next message has to wait (rules 5 and 8)."""
+        """Whether the next message must wait, because of a slow peer or a throttled, unconfigured sender."""
         head = self._inbox[0] if self._inbox else None
         if isinstance(head, QuorumPacket) and head.type == REQUEST and self.links.slow:
             return True
         return self._throttle_s() > 0
 
     def _throttle_s(self) -> float:
-        """How long an unknown peer has to wait at least (rule 8), in seconds."""
+        """Returns the seconds that the next message from an unconfigured learner must wait; 0 or less for no wait."""
         head = self._inbox[0] if self._inbox and self._is_unknown_peer else None
         if head is None:
             return 0.0
@@ -354,7 +376,7 @@ class Link(asyncio.Protocol):
         return self.links.next_unknown_sync_at - asyncio.get_running_loop().time() if is_ack else 0.0
 
     def work(self) -> bool:
-        """Deliver one message.  Returns whether another can be delivered now."""
+        """Delivers one received message to the core, unless it is blocked. Returns True if more are waiting."""
         if self.closed or not self._inbox:
             return False
         if self.is_blocked:
@@ -374,6 +396,7 @@ class Link(asyncio.Protocol):
         return False
 
     def _wake_later(self) -> None:
+        """Schedules this connection to run again when its throttling ends."""
         wait_s = self._throttle_s()
         if self._wake_timer is not None:
             self._wake_timer.cancel()
@@ -381,6 +404,7 @@ class Link(asyncio.Protocol):
             self._wake_timer = asyncio.get_running_loop().call_later(wait_s, self.links.scheduler.ready, self)
 
     def _deliver(self, message: Message) -> None:
+        """Delivers a message to the core, preceded by `Accepted` if it is the first on an inbound connection."""
         if isinstance(message, Notification):
             message = _shortened(message)
         if self.conn is None:
@@ -394,15 +418,19 @@ class Link(asyncio.Protocol):
             self.links.throttle_unknown_peers(time.monotonic() - started_at)
 
     def _update_deadline(self, progress: bool) -> None:
-        """Set the deadline for the rest of a message (rule 2)."""
+        """Sets the deadline for the rest of a partial message, or clears it if there is none.
+
+        `progress` is True if a message was just completed, or if the delay was our own. The deadline then restarts.
+        """
         if self.conn is None and not progress:
-            return  # its first message is due since it connected
+            return  # the deadline for the first message counts from the connect
         if not self.decoder.partial:
             self.deadline = None
         elif progress or self.deadline is None or (self.dialed and self.port == QUORUM):
             self.deadline = asyncio.get_running_loop().time() + self.links.timeout_s
 
     def on_deadline(self) -> None:
+        """Closes a connection that took too long to send a message or to flush, unless the delay was our own."""
         if self.closed:
             assert self.transport is not None
             self.transport.abort()
@@ -415,6 +443,7 @@ class Link(asyncio.Protocol):
             self.fail("a partial message was not completed within %g s" % self.links.timeout_s)
 
     def connection_lost(self, exc: Optional[Exception]) -> None:
+        """Reports the closed connection to the core, after the messages that still await delivery."""
         self.links.all.pop(self, None)
         self.links.forget(self)
         if self.closed:
@@ -427,6 +456,9 @@ class Link(asyncio.Protocol):
             self._report_lost("closed by the peer" if exc is None else str(exc))
 
     def send(self, effect: Send) -> None:
+        """Encodes and sends a message. Marks the peer as slow if its backlog is large, and disconnects it above the
+        limit.
+        """
         assert self.transport is not None
         if self.closed:
             return
@@ -447,7 +479,7 @@ class Link(asyncio.Protocol):
             self.links.wait_for(self)
 
     def check_progress(self) -> None:
-        """Requests have waited long enough for this peer (rule 5)."""
+        """Disconnects a slow peer that has read nothing since the last check. Otherwise, stops waiting for it."""
         assert self.transport is not None
         unsent = self.transport.get_write_buffer_size()
         if self._written - unsent == self._sent_at_last_check:
@@ -458,11 +490,12 @@ class Link(asyncio.Protocol):
         self.links.relieve(self)
 
     def resume_writing(self) -> None:
+        """Stops treating the peer as slow. asyncio calls this when the send buffer has drained."""
         self._snapshots, self._sent_at_last_check = 0, None
         self.links.forget(self)
 
     def fail(self, reason: str) -> None:
-        """Closes at once, with the one log line."""
+        """Aborts the connection, logs `reason`, and reports the loss to the core."""
         assert self.transport is not None
         self.links.log("WARN", "closing %s connection of %s: %s" % (self.port, self.peer, reason))
         self.links.all.pop(self, None)
@@ -471,7 +504,7 @@ class Link(asyncio.Protocol):
         self._report_lost(reason)
 
     def hang_up(self) -> None:
-        """Closes once what was sent is flushed, or when that takes too long."""
+        """Closes the connection once its output is flushed or the timeout expires. The core gets no further event."""
         assert self.transport is not None
         self.closed = True
         self._inbox.clear()
@@ -482,6 +515,7 @@ class Link(asyncio.Protocol):
         self.transport.close()
 
     def _report_lost(self, reason: str) -> None:
+        """Marks the connection as closed, and delivers `Lost` to the core if the core knows the connection."""
         self.closed = True
         self.links.forget(self)
         if self.conn is not None and self.links.conns.pop(self.conn, None) is not None:

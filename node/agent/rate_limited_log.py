@@ -22,7 +22,7 @@ _NAMES = {"WARN": "warnings", "ERROR": "errors"}
 
 
 class RateLimitedLog:
-    """`log(level, text)` with the budget above; `clock` gives seconds."""
+    """Wraps a `log(level, text)` function, and limits its lines per level and time window. `clock` returns seconds."""
 
     def __init__(self, log: Callable[[str, str], None], clock: Callable[[], float] = time.monotonic) -> None:
         self._log = log
@@ -32,6 +32,7 @@ class RateLimitedLog:
         """Lines of each level in this window."""
 
     def log(self, level: str, text: str) -> None:
+        """Logs a line, escaped and shortened, or only counts it if its level has reached the limit for this window."""
         self.flush()
         count = self._counts[level] = self._counts.get(level, 0) + 1
         if count <= BURST:
@@ -39,7 +40,7 @@ class RateLimitedLog:
             self._log(level, line if len(line) <= MAX_LENGTH else line[: MAX_LENGTH - 3] + "...")
 
     def flush(self) -> None:
-        """If the window is over, log how many lines it dropped.  Call this regularly."""
+        """Logs how many lines were dropped and starts a new window, if the current one is over. Call this regularly."""
         now = self._clock()
         if now >= self._ends_at:
             counts, self._counts, self._ends_at = self._counts, {}, now + WINDOW_S

@@ -1,6 +1,6 @@
 """Shares the one thread fairly among connections, in bounded time slices.
 
-The model.  Each source of work (a connection) has its own queue, and is *ready* while the queue is not empty.  A time
+Each source of work (a connection) has its own queue, and is *ready* while the queue is not empty.  A time
 slice lets the ready sources do one piece of work each, in rotation, until `SLICE_S` is over.  Then the event loop runs
 its timers and other sockets, and after that the next slice.
 
@@ -23,34 +23,39 @@ SLICE_S = 0.005
 """Far below the shortest tick, and long enough for a hundred small requests."""
 
 
-class Source(Protocol):
+class WorkSource(Protocol):
+    """Something with queued work for the scheduler, usually a connection."""
+
     def work(self) -> bool:
-        """Do one piece of work.  Returns whether more can be done now."""
+        """Does one piece of work. Returns True if more can be done right away."""
 
 
 class RoundRobin:
-    """A rotation of sources.  `on_start` and `on_end` are called around each time slice."""
+    """A scheduler that lets sources of work take turns. It calls `on_start` and `on_end` around each time slice."""
 
     def __init__(self, on_start: Callable[[], None] = lambda: None, on_end: Callable[[], None] = lambda: None) -> None:
         self._on_start = on_start
         self._on_end = on_end
-        self._ready: Dict[Source, None] = {}
+        self._ready: Dict[WorkSource, None] = {}
         self._is_scheduled = False
 
-    def ready(self, source: Source) -> None:
-        """`source` has work to do."""
+    def ready(self, source: WorkSource) -> None:
+        """Adds a source that has work to the rotation, and schedules a time slice."""
         self._ready.setdefault(source)
         self._schedule()
 
-    def forget(self, source: Source) -> None:
+    def forget(self, source: WorkSource) -> None:
+        """Removes a source from the rotation, if it is in it."""
         self._ready.pop(source, None)
 
     def _schedule(self) -> None:
+        """Schedules a time slice on the event loop, if there is work and none is scheduled yet."""
         if self._ready and not self._is_scheduled:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._run_slice)
 
     def _run_slice(self) -> None:
+        """Lets the ready sources work in turn for up to `SLICE_S`, and schedules another slice if work remains."""
         self._is_scheduled = False
         deadline = time.monotonic() + SLICE_S
         self._on_start()

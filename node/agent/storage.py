@@ -22,7 +22,7 @@ Crash rules.
     folder itself is made and the folder above it synced before anything is written.
 2.  A record is appended in one write and one fsync.  Its marker follows, without an fsync.  Only then is the record
     reported as done.  So a bad last record with neither a marker nor a record after it was never acknowledged: a crash
-    tore its write, and it is cut off, with a log line.  After the crash of a process nothing else is possible.  After
+    tore its write, and it is removed, with a log line.  After the crash of a process nothing else is possible.  After
     the crash of a host the last marker may be missing too, and a damaged last record then looks like a torn one.
 3.  A bad record with its marker or another record after it was synced, and is damaged: the server refuses to start, and
     names the file and the offset.  A marker holds its own offset, so that no value of a client looks like one.  A last
@@ -31,13 +31,13 @@ Crash rules.
     the last zxid.  A missing epoch file is written with e.  currentEpoch < e happens when a crash falls between the
     transactions that a new leader sent and the epoch that is stored after them.  ZooKeeper then trusts currentEpoch.tmp
     where it exists, and else refuses to start (ZOOKEEPER-4269).  Here e is taken wherever acceptedEpoch >= e: a server
-    that logged a transaction of e, logged all that the leader of e had synchronised before it, so its history is that
-    of e.  Whatever else does not fit is refused.
+    that logged a transaction of e also logged everything that the leader of e sent before it, so it has the history of
+    e. With any other inconsistency, the server refuses to start.
 
 A log that begins with "onethrone txnlog 1\\n" has no markers.  It is read, and replaced by one that has them.
 
 Example: a crash in `AppendTxns` after `StoreEpoch("acceptedEpoch", 5)` leaves acceptedEpoch "5" and a txnlog with half
-a record; the next start cuts that half off and votes with the zxid before it.  Had a bit of the last whole record been
+a record; the next start removes that half and votes with the zxid before it.  Had a bit of the last whole record been
 changed meanwhile, its marker would show that the record was acknowledged, and the start would be refused.
 """
 
@@ -69,7 +69,7 @@ _REMEDY = "restore the directory from a backup, or empty it so that this server 
 
 
 class StorageError(Exception):
-    """A file of this server is wrong or cannot be written: which one (`file`), why (`problem`), what to do."""
+    """A data file is corrupt or unusable. Has the path (`file`), the cause (`problem`) and advice (`remedy`)."""
 
     def __init__(self, file: str, problem: str, remedy: str) -> None:
         super().__init__("%s: %s; %s" % (file, problem, remedy))
@@ -77,13 +77,19 @@ class StorageError(Exception):
 
 
 class Repaired(NamedTuple):
+    """The epochs that a server starts with, and a log message for each repair that was made."""
+
     accepted_epoch: int
     current_epoch: int
     notes: Tuple[str, ...]
 
 
 def repair_epochs(folder: str, accepted: Optional[int], current: Optional[int], last_zxid: int) -> Repaired:
-    """The epochs that a server starts with (crash rule 4), from what its files hold (None: missing)."""
+    """Returns the epochs to start with, given the values in the epoch files (None if a file is missing).
+
+    A missing epoch, or a current epoch that is behind the log, is set to the epoch of `last_zxid`. Raises StorageError
+    if the epochs are inconsistent in a way that a crash cannot explain.
+    """
     epoch = last_zxid >> 32
     notes: List[str] = []
     for name, value in ((CURRENT, current), (ACCEPTED, accepted)):
@@ -110,12 +116,12 @@ def repair_epochs(folder: str, accepted: Optional[int], current: Optional[int], 
 
 
 def _make_folders(path: str) -> None:
-    """Make the folder and those above it that are missing.  Each is in the one above, durably, on return."""
+    """Creates a folder and its missing parents, and syncs each parent so that they survive a power cut."""
     parent = os.path.dirname(path)
     if parent and not os.path.exists(parent):
         _make_folders(parent)
     os.makedirs(path, exist_ok=True)
-    # Also where it was there already: the start that made it may have died before this.
+    # Sync even if the folder existed: the process that created it may have crashed before syncing.
     parent_fd = os.open(parent or ".", os.O_RDONLY)
     try:
         os.fsync(parent_fd)
@@ -124,7 +130,7 @@ def _make_folders(path: str) -> None:
 
 
 class Storage:
-    """The folder of one server, which it holds locked.  `log(level, text)` receives every repair.
+    """A server's data folder, locked against other servers. Each repair is reported through `log(level, text)`.
 
     `unsynced` is what a planted bug does not sync (`Core.unsynced`).
     """
@@ -146,13 +152,14 @@ class Storage:
         self._lock()
 
     def close(self) -> None:
+        """Closes the log and the folder, which releases the lock."""
         for fd in (self._fd, self._folder_fd):
             if fd >= 0:
                 os.close(fd)
         self._fd = self._folder_fd = -1
 
     def load(self) -> Durable:
-        """Repairs what a crash left and returns what there is; `StorageError` where that would be a guess."""
+        """Repairs what a crash left behind, and returns the stored data. Raises StorageError if it is beyond repair."""
         for name in sorted(os.listdir(self.folder)):
             if name.startswith(("log.", "snapshot.")):
                 problem, remedy = (
@@ -165,7 +172,7 @@ class Storage:
                 os.unlink(self._path(name))
         epochs = {name: self._read_epoch(name) for name in (ACCEPTED, CURRENT)}
         if not os.path.exists(self._path(LOG)):
-            if set(epochs.values()) != {None}:  # they are written after it
+            if set(epochs.values()) != {None}:  # the epoch files are created after the log
                 raise StorageError(self._path(LOG), "the log is missing, although the epoch files exist", _REMEDY)
             self._replace(LOG, _MAGIC)
         snapshot_zxid, snapshot, txns = self._load_log()
@@ -179,7 +186,9 @@ class Storage:
         return Durable(repaired.accepted_epoch, repaired.current_epoch, snapshot_zxid, snapshot, tuple(txns))
 
     def perform(self, effect: StorageEffect) -> None:
-        """Perform the effect durably.  After an `OSError` its outcome is unknown, and the server has to stop."""
+        """Writes a storage effect to disk and syncs it. After an OSError, the outcome is unknown and the server must
+        stop.
+        """
         if isinstance(effect, StoreEpoch):
             self._replace(effect.name, b"%d" % effect.epoch)
         elif isinstance(effect, AppendTxns):
@@ -192,16 +201,17 @@ class Storage:
             self._replace_log(effect.zxid, effect.stream, list(effect.txns))
 
     def damaged(self, error: WireError) -> StorageError:
-        """The error for a log that is whole, and whose snapshot cannot be decoded."""
+        """Returns the error to raise when the log's checksums are valid but its snapshot cannot be decoded."""
         return StorageError(self._path(LOG), "corrupt at offset %d: %s" % (len(_MAGIC), error), _REMEDY)
 
     # ---- files ---------------------------------------------------------------------------------------------------
 
     def _path(self, name: str) -> str:
+        """Returns the path of a file in the data folder."""
         return os.path.join(self.folder, name)
 
     def _lock(self) -> None:
-        """One server for each folder.  A server that was just killed may take a moment to release it."""
+        """Locks the data folder, waiting up to 5 s for a killed server to release it. Raises StorageError."""
         deadline = time.monotonic() + _LOCK_WAIT_S
         while True:
             try:
@@ -215,6 +225,7 @@ class Storage:
                 time.sleep(0.02)
 
     def _replace(self, name: str, content: bytes) -> None:
+        """Replaces a file atomically and durably, by renaming a synced temporary file and syncing the folder."""
         is_synced = name == LOG or UNSYNCED_EPOCHS not in self._unsynced
         temporary = self._path(name + ".tmp")
         fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o644)
@@ -229,6 +240,7 @@ class Storage:
             os.fsync(self._folder_fd)
 
     def _replace_log(self, zxid: int, snapshot: bytes, txns: List[Txn]) -> None:
+        """Atomically replaces the log file with a snapshot at `zxid`, if any, and the transactions after it."""
         content = _MAGIC
         if snapshot or zxid:
             content += _record(b"S" + struct.pack(">q", zxid) + snapshot)
@@ -242,6 +254,7 @@ class Storage:
             self._fd = -1
 
     def _append(self, data: bytes) -> None:
+        """Appends an encoded record to the log, syncs it, and then writes the marker that shows it was synced."""
         if self._fd < 0:
             self._fd = os.open(self._path(LOG), os.O_WRONLY | os.O_APPEND)
             self._log_size = os.fstat(self._fd).st_size
@@ -253,6 +266,7 @@ class Storage:
         self._log_size += _MARKER.size
 
     def _read_epoch(self, name: str) -> Optional[int]:
+        """Returns the number in an epoch file, or None if the file is missing. Raises StorageError if it is invalid."""
         try:
             with open(self._path(name), "rb") as file:
                 text = file.readline(64).decode("latin-1").rstrip("\r\n")
@@ -267,6 +281,11 @@ class Storage:
         return epoch
 
     def _load_log(self) -> Tuple[int, bytes, List[Txn]]:
+        """Returns the snapshot's zxid, the snapshot and the transactions from the log file.
+
+        Removes a torn last record, and upgrades a log in the old format. Raises StorageError if a synced record is
+        corrupt.
+        """
         path = self._path(LOG)
         try:
             with open(path, "rb") as file:
@@ -305,7 +324,7 @@ class Storage:
         return zxid, snapshot, txns
 
     def _repair_tail(self, path: str, data: bytes, end: int) -> None:
-        """Leaves the log synced, with the record that ends at `end`, and its marker, as the last."""
+        """Truncates the log after the last good record, which ends at `end`, and adds its marker if missing."""
         has_marker = end == len(_MAGIC) or _is_marker(data, end)
         length = end + _MARKER.size if has_marker and end > len(_MAGIC) else end
         if has_marker and length == len(data):
@@ -321,19 +340,20 @@ class Storage:
 
 
 def _write(fd: int, data: bytes) -> None:
-    """All of it, or OSError: a full disk shows as a short write first."""
+    """Writes all of `data` to a file descriptor, continuing after short writes so that a full disk raises OSError."""
     view = memoryview(data)
     while view:
         view = view[os.write(fd, view) :]
 
 
 def _record(payload: bytes) -> bytes:
+    """Returns a log record: the payload with a header of its length and checksums."""
     head = struct.pack(">II", len(payload), zlib.crc32(payload))
     return head + struct.pack(">I", zlib.crc32(head)) + payload
 
 
 def _payload(data: bytes, offset: int) -> Optional[bytes]:
-    """The payload of the record at `offset`; None where there is no whole and undamaged one."""
+    """Returns the payload of the log record at `offset`, or None if the record is incomplete or fails its checksum."""
     if len(data) - offset < _HEADER.size:
         return None
     length, crc, head_crc = _HEADER.unpack_from(data, offset)
@@ -344,17 +364,18 @@ def _payload(data: bytes, offset: int) -> Optional[bytes]:
 
 
 def _marker(offset: int) -> bytes:
-    """The marker of a record that ends at `offset` in the file."""
+    """Returns the marker to write after a synced record that ends at `offset` in the file."""
     head = struct.pack(">Q", offset)
     return head + struct.pack(">I", zlib.crc32(head))
 
 
 def _is_marker(data: bytes, offset: int) -> bool:
+    """Returns True if the log has a valid sync marker at `offset`."""
     return data[offset : offset + _MARKER.size] == _marker(offset)
 
 
 def _was_synced(data: bytes, offset: int) -> bool:
-    """Whether something after the bad record at `offset` shows that its write was done: a marker, or a record."""
+    """Returns True if a marker or a valid record follows the bad record at `offset`, which proves it was synced."""
     head = data[offset : offset + _HEADER.size]
     start = offset + 1
     if len(head) == _HEADER.size and zlib.crc32(head[:8]) == int.from_bytes(head[8:], "big"):
@@ -365,11 +386,13 @@ def _was_synced(data: bytes, offset: int) -> bool:
 
 
 def _pack_txns(txns: Tuple[Txn, ...]) -> bytes:
+    """Encodes transactions as the payload of one log record."""
     encoded = [encode_txn(txn) for txn in txns]
     return b"T" + b"".join(struct.pack(">I", len(data)) + data for data in encoded)
 
 
 def _unpack_txns(payload: bytes) -> List[Txn]:
+    """Decodes the transactions in the payload of a log record. Raises WireError if it is malformed."""
     txns, at = [], 1
     while at < len(payload):
         if at + 4 > len(payload):
@@ -383,7 +406,7 @@ def _unpack_txns(payload: bytes) -> List[Txn]:
 
 
 class Disk:
-    """What the files hold, without files: the same effects, the same repairs.  For simulator and replayer."""
+    """An in-memory stand-in for `Storage`, with the same effects and repairs. Used for simulation and replay."""
 
     def __init__(self, durable: Durable) -> None:
         self.epochs: Dict[str, int] = {ACCEPTED: durable.accepted_epoch, CURRENT: durable.current_epoch}
@@ -392,6 +415,7 @@ class Disk:
         self.log: List[Txn] = list(durable.log)
 
     def perform(self, effect: StorageEffect) -> None:
+        """Applies a storage effect to the in-memory disk."""
         if isinstance(effect, StoreEpoch):
             self.epochs[effect.name] = effect.epoch
         elif isinstance(effect, AppendTxns):
@@ -402,12 +426,13 @@ class Disk:
             self.snapshot_zxid, self.snapshot, self.log = effect.zxid, effect.stream, list(effect.txns)
 
     def copy(self) -> Disk:
+        """Returns an independent copy of this disk."""
         copy = Disk(Durable(0, 0, self.snapshot_zxid, self.snapshot, tuple(self.log)))
         copy.epochs = dict(self.epochs)
         return copy
 
     def load(self) -> Durable:
-        """What a server would find if it started now; `StorageError` as `Storage.load`.  Changes nothing."""
+        """Returns what a server would find if it started now, without changing the disk. May raise StorageError."""
         last_zxid = self.log[-1].zxid if self.log else self.snapshot_zxid
         repaired = repair_epochs("", self.epochs[ACCEPTED], self.epochs[CURRENT], last_zxid)
         return Durable(

@@ -1,11 +1,14 @@
-"""The catalog of planted bugs: real ones of election protocols, one file each.
+"""The catalog of planted bugs: real bugs of election protocols, one per file.
 
-    load("half-quorum")  ->  the class, to be used in place of `Server`
+    load("half-quorum")  ->  the class `HalfQuorum`, to be used in place of `Server`
 
-A file's class `Bug` is a subclass of `Server` that overrides as little as possible.  Beside it stand `ORIGIN`, the
-issues or papers that the bug is known from, and `GUARANTEE`, the promise that it must break.  The docstring says in
-its first line what is wrong, and then what comes of it.  A bug may break other promises as well.  `RARE = True`
-flags a bug that takes many hundreds of seeds, or thousands.
+To add the bug `half-quorum`, create `half_quorum.py` with:
+
+*   a subclass of `Server` that is named after the file (`HalfQuorum`) and overrides as little as possible;
+*   a module docstring. Its first paragraph says what is wrong, and is shown to users. The rest describes the impact;
+*   `ORIGIN`, the issues or papers that the bug is known from;
+*   `GUARANTEE`, the guarantee that the bug must violate. It may violate others as well;
+*   `RARE = True`, if it takes hundreds or thousands of seeds to trigger the bug.
 """
 
 from __future__ import annotations
@@ -29,18 +32,20 @@ class PlantedBug(NamedTuple):
 
 
 def names() -> List[str]:
+    """Returns the names of all planted bugs, sorted."""
     return sorted(module.name.replace("_", "-") for module in pkgutil.iter_modules(__path__))
 
 
 def info(name: str) -> PlantedBug:
-    """The bug `name`.  Raises KeyError for a name that is not in the catalog."""
+    """Returns the catalog entry of the bug `name`. Raises KeyError if there is no such bug."""
     if name not in names():
         raise KeyError("unknown planted bug %r; valid names: %s" % (name, ", ".join(names())))
     module = importlib.import_module("onethrone.node.bugs." + name.replace("-", "_"))
     description = (module.__doc__ or "").strip().split("\n\n", 1)[0].replace("\n", " ")
-    return PlantedBug(name, module.Bug, description, module.ORIGIN, module.GUARANTEE, getattr(module, "RARE", False))
+    server_class = getattr(module, name.title().replace("-", ""))
+    return PlantedBug(name, server_class, description, module.ORIGIN, module.GUARANTEE, getattr(module, "RARE", False))
 
 
 def load(name: str) -> Type[Server]:
-    """The server with the bug `name`.  Raises KeyError for a name that is not in the catalog."""
+    """Returns the `Server` subclass that has the bug `name`. Raises KeyError if there is no such bug."""
     return info(name).server

@@ -11,6 +11,9 @@ ORIGIN = ("NodeDB-Lab/nodedb#161", "ktoso/akka-raft#62")
 GUARANTEE = "epochs"
 
 
-class Bug(Server):
+class AcceptedEpochInMemory(Server):
+    """A server with the planted bug `accepted-epoch-in-memory`."""
+
     def recovered_epochs(self, durable: Durable) -> Tuple[int, int]:
+        """Returns the stored current epoch as both epochs, ignoring the stored accepted epoch."""
         return durable.current_epoch, durable.current_epoch

@@ -9,6 +9,9 @@ ORIGIN = ("ZOOKEEPER-335", "Junqueira, Reed, Serafini: Zab (DSN 2011), section I
 GUARANTEE = "leader-history"
 
 
-class Bug(Server):
+class AheadFollowerAccepted(Server):
+    """A server with the planted bug `ahead-follower-accepted`."""
+
     def is_ahead(self, leading: LeaderState, epoch: int, zxid: int) -> bool:
+        """Returns False even if the learner's history is newer than the leader's."""
         return False

@@ -9,7 +9,10 @@ ORIGIN = ("ZOOKEEPER-3398",)
 GUARANTEE = "convergence"
 
 
-class Bug(Server):
+class ConnectsForEver(Server):
+    """A server with the planted bug `connects-for-ever`."""
+
     def dial_leader(self, learning: LearnerState) -> None:
+        """Dials the leader, and postpones the time to give up on every attempt."""
         learning.give_up_at = self.now + 100 * self.init_limit
         super().dial_leader(learning)

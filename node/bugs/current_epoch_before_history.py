@@ -1,7 +1,7 @@
 """A follower stores its new current epoch as soon as it promises the epoch, before it has the leader's history.
 
-If the leader is lost in between, an old history goes by the new epoch, wins the next election, and cuts off what was
-committed.
+If the leader fails in between, the follower's old history carries the new epoch. That follower wins the next election
+and truncates committed transactions.
 """
 
 from __future__ import annotations
@@ -13,8 +13,11 @@ GUARANTEE = "durability"
 RARE = True
 
 
-class Bug(Server):
+class CurrentEpochBeforeHistory(Server):
+    """A server with the planted bug `current-epoch-before-history`."""
+
     def promise_epoch(self, epoch: int) -> int:
+        """Promises the epoch, and prematurely stores it as the current epoch too."""
         answer = super().promise_epoch(epoch)
         self.store_current_epoch(epoch)
         return answer

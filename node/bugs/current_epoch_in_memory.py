@@ -15,6 +15,9 @@ ORIGIN = ("ZOOKEEPER-1653", "wenweihu86/raft-java#57")
 GUARANTEE = "epochs"
 
 
-class Bug(Server):
+class CurrentEpochInMemory(Server):
+    """A server with the planted bug `current-epoch-in-memory`."""
+
     def recovered_epochs(self, durable: Durable) -> Tuple[int, int]:
+        """Returns the stored accepted epoch, and the last zxid's epoch as the current epoch."""
         return durable.accepted_epoch, epoch_of(self.database.last_zxid)

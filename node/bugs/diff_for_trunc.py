@@ -12,7 +12,10 @@ ORIGIN = ("ZOOKEEPER-1154", "ZOOKEEPER-1156")
 GUARANTEE = "durability"
 
 
-class Bug(Server):
+class DiffForTrunc(Server):
+    """A server with the planted bug `diff-for-trunc`."""
+
     def choose_sync(self, leading: LeaderState, theirs: int) -> Tuple[int, int]:
+        """Returns DIFF wherever the correct synchronization method is TRUNC."""
         kind, zxid = super().choose_sync(leading, theirs)
         return (DIFF, theirs) if kind == TRUNC else (kind, zxid)

@@ -9,5 +9,7 @@ ORIGIN = ("etcd-io/etcd#6368", "ClickHouse/ClickHouse#111339")
 GUARANTEE = "stored"
 
 
-class Bug(Server):
+class DirectoryNotSynced(Server):
+    """A server with the planted bug `directory-not-synced`."""
+
     unsynced = (UNSYNCED_DIRECTORY,)

@@ -9,5 +9,7 @@ ORIGIN = ("deven96/ahnlich#387", "robustmq/robustmq#2039")
 GUARANTEE = "stored"
 
 
-class Bug(Server):
+class EpochNotSynced(Server):
+    """A server with the planted bug `epoch-not-synced`."""
+
     unsynced = (UNSYNCED_EPOCHS,)

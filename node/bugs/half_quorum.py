@@ -1,6 +1,6 @@
 """Half of the voters, rounded down, count as a quorum.
 
-Two of five servers elect a leader while the other three have one; one of three elects itself.
+Two of five servers can elect a leader while the other three have their own. One server of three can elect itself.
 """
 
 from __future__ import annotations
@@ -13,6 +13,9 @@ ORIGIN = ("the off-by-one of QuorumMaj.containsQuorum, written as >= with intege
 GUARANTEE = "evidence"
 
 
-class Bug(Server):
+class HalfQuorum(Server):
+    """A server with the planted bug `half-quorum`."""
+
     def is_quorum(self, sids: Collection[int]) -> bool:
+        """Returns True if `sids` contains at least half of the voters, rounded down."""
         return len(self.voters.intersection(sids)) >= max(1, len(self.voters) // 2)

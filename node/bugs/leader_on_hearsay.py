@@ -1,7 +1,7 @@
 """A server joins a leader because a quorum claims to follow it, without hearing from the leader itself.
 
-The leader's host is dead.  Followers notice at different times; each learns from the others that they follow it,
-and follows it again; by then the next one has noticed.  So they keep a dead leader in office.
+When the leader's host dies, its followers notice at different times. Each hears from the others that they still follow
+that leader, and joins it again just as the next follower notices. They never replace the dead leader.
 """
 
 from __future__ import annotations
@@ -15,6 +15,9 @@ ORIGIN = ("ZOOKEEPER-131",)
 GUARANTEE = "convergence"
 
 
-class Bug(Server):
+class LeaderOnHearsay(Server):
+    """A server with the planted bug `leader-on-hearsay`."""
+
     def leader_confirms(self, votes: Dict[int, Ballot], reference: Ballot) -> bool:
+        """Returns True without checking that the leader itself reports LEADING."""
         return True

@@ -1,6 +1,6 @@
 """A follower never times out on a silent leader as long as the connection stays open.
 
-The leader's host is gone, not its process: no reset comes, and nobody ever looks for another leader.
+If the leader's whole host disappears, no TCP reset arrives, and no follower ever starts an election.
 """
 
 from __future__ import annotations
@@ -11,6 +11,9 @@ ORIGIN = ("camunda/camunda#4656",)
 GUARANTEE = "convergence"
 
 
-class Bug(Server):
+class LeaderSilenceIgnored(Server):
+    """A server with the planted bug `leader-silence-ignored`."""
+
     def on_silence_timer(self) -> None:
+        """Does nothing, so a silent leader never times out."""
         return

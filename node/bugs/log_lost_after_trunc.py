@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import List
 
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.events import AppendTxns, Durable, Effect, TruncateLog
 from onethrone.node.protocol.server import Server
 
@@ -12,12 +12,15 @@ ORIGIN = ("ZOOKEEPER-1489",)
 GUARANTEE = "durability"
 
 
-class Bug(Server):
-    def __init__(self, config: Config, durable: Durable) -> None:
+class LogLostAfterTrunc(Server):
+    """A server with the planted bug `log-lost-after-trunc`."""
+
+    def __init__(self, config: ServerConfig, durable: Durable) -> None:
         super().__init__(config, durable)
         self.truncated = False
 
     def take_effects(self) -> List[Effect]:
+        """Returns the step's effects, without any log append that follows the first truncation."""
         effects = []
         for effect in super().take_effects():
             self.truncated = self.truncated or isinstance(effect, TruncateLog)

@@ -9,5 +9,7 @@ ORIGIN = ("nats-io/nats-server#7564", "nats-io/nats-server#7567")
 GUARANTEE = "durability"
 
 
-class Bug(Server):
+class LogNotSynced(Server):
+    """A server with the planted bug `log-not-synced`."""
+
     unsynced = (UNSYNCED_LOG,)

@@ -1,6 +1,6 @@
 """A follower accepts any epoch that its leader proposes, even if it has already promised a higher epoch.
 
-Our leader steps down for such a follower, and so would hide the bug.  Here it goes on, as ZooKeeper's does.
+The correct leader steps down for such a follower, which would hide the bug. This one keeps leading, as ZooKeeper does.
 """
 
 from __future__ import annotations
@@ -13,9 +13,13 @@ GUARANTEE = "epochs"
 RARE = True
 
 
-class Bug(Server):
+class LowerEpochAccepted(Server):
+    """A server with the planted bug `lower-epoch-accepted`."""
+
     def may_promise(self, epoch: int) -> bool:
+        """Returns True even for an epoch below the accepted epoch."""
         return True
 
     def is_shut_out(self, leading: LeaderState, sid: int, accepted: int) -> bool:
+        """Returns False, so the leader does not step down for a learner with a higher epoch."""
         return False

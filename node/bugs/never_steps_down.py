@@ -10,6 +10,9 @@ ORIGIN = ("ZOOKEEPER-1294", "ZOOKEEPER-1450", "ZOOKEEPER-2247")
 GUARANTEE = "stepping-down"
 
 
-class Bug(Server):
+class NeverStepsDown(Server):
+    """A server with the planted bug `never-steps-down`."""
+
     def still_leads(self, synced: Set[int]) -> bool:
+        """Returns True even if the `synced` servers are not a quorum."""
         return True

@@ -1,8 +1,8 @@
 """Votes are compared by server id even when their epochs differ, so each of two votes can beat the other.
 
-A misplaced parenthesis.  It shows when two servers have the same last transaction, and the one with the higher id
-missed an epoch in which nothing was written.  That one is elected again and again, and the other is ahead of it and
-cannot follow.  Or they swap their votes faster and faster, until the simulator ends the run as unknown.
+The cause was a misplaced parenthesis. It matters when two servers have the same last transaction, and the server with
+the higher id missed an epoch without writes. That server is elected again and again, but the other is ahead of it and
+cannot follow. Or they swap their votes faster and faster, until the simulator ends the run as inconclusive.
 """
 
 from __future__ import annotations
@@ -15,8 +15,11 @@ GUARANTEE = "convergence"
 RARE = True
 
 
-class Bug(Server):
-    def better(self, a: Vote, b: Vote) -> bool:
+class OrderNotTotal(Server):
+    """A server with the planted bug `order-not-total`."""
+
+    def is_better_vote(self, a: Vote, b: Vote) -> bool:
+        """Returns True if vote `a` beats `b`, breaking zxid ties by id even if `a` has the older epoch."""
         if a.epoch > b.epoch or (a.epoch == b.epoch and a.zxid > b.zxid):
             return True
         return a.zxid == b.zxid and a.leader > b.leader

@@ -10,7 +10,10 @@ ORIGIN = ("ZOOKEEPER-1319", "ZOOKEEPER-962")
 GUARANTEE = "durability"
 
 
-class Bug(Server):
+class OutstandingNotForwarded(Server):
+    """A server with the planted bug `outstanding-not-forwarded`."""
+
     def send_proposal(self, conn: int, handler: LearnerHandler, txn: Txn, data: bytes) -> None:
+        """Sends a proposal, except during the follower's initial synchronization."""
         if handler.forwarding:
             super().send_proposal(conn, handler, txn, data)

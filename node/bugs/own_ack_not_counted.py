@@ -1,6 +1,6 @@
 """A leader does not count its own acknowledgment of a proposal.
 
-While everybody is there, the followers are a quorum.  With a bare majority it still leads, and commits nothing.
+While all servers are up, the followers alone are a quorum. With a bare majority, it keeps leading but commits nothing.
 """
 
 from __future__ import annotations
@@ -12,7 +12,10 @@ ORIGIN = ("Ongaro: Consensus: Bridging Theory and Practice (2014), chapter 10",)
 GUARANTEE = "availability"
 
 
-class Bug(Server):
+class OwnAckNotCounted(Server):
+    """A server with the planted bug `own-ack-not-counted`."""
+
     def on_ack(self, leading: LeaderState, sid: int, zxid: int) -> None:
+        """Counts an acknowledgment, unless it is the leader's own."""
         if sid != self.sid:
             super().on_ack(leading, sid, zxid)

@@ -1,6 +1,6 @@
 """A server does not count its own vote.
 
-While everybody is there, the others' votes are enough.  When a bare majority is left, nobody ever counts a quorum.
+While all servers are up, the others' votes are enough. With a bare majority, no server ever counts a quorum.
 """
 
 from __future__ import annotations
@@ -11,6 +11,9 @@ ORIGIN = ("vesoft-inc/nebula#3415",)
 GUARANTEE = "convergence"
 
 
-class Bug(Server):
+class OwnVoteNotCounted(Server):
+    """A server with the planted bug `own-vote-not-counted`."""
+
     def count_own_vote(self) -> None:
+        """Does nothing, so the server's own vote is missing from its count."""
         return

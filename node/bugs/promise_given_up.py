@@ -1,6 +1,6 @@
 """A server revokes its promise when it stops following or trying to lead, although the epoch has not changed.
 
-Raft's votedFor, cleared by a step-down within the term: the same mistake in five code bases over eleven years.
+The equivalent in Raft is clearing votedFor on a step-down within the term. Five code bases did that in eleven years.
 """
 
 from __future__ import annotations
@@ -13,7 +13,10 @@ ORIGIN = ("etcd-io/etcd#2461", "ktoso/akka-raft#56", "camunda/camunda#5368", "mi
 GUARANTEE = "epochs"
 
 
-class Bug(Server):
+class PromiseGivenUp(Server):
+    """A server with the planted bug `promise-given-up`."""
+
     def look_for_leader(self, reason: str, evidence: Optional[Dict[str, Any]] = None) -> None:
+        """Resets the accepted epoch to the current epoch in memory, then starts an election."""
         self.accepted_epoch = self.current_epoch
         super().look_for_leader(reason, evidence)

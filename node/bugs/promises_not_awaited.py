@@ -10,8 +10,11 @@ ORIGIN = ("ZOOKEEPER-1192",)
 GUARANTEE = "evidence"
 
 
-class Bug(Server):
+class PromisesNotAwaited(Server):
+    """A server with the planted bug `promises-not-awaited`."""
+
     def on_epoch_ack(self, leading: LeaderState, sid: int, epoch: int, zxid: int) -> None:
+        """Counts a promise, then establishes the leadership even without a quorum."""
         super().on_epoch_ack(leading, sid, epoch, zxid)
         if self.phase == DISCOVERY:
             self.establish(leading)

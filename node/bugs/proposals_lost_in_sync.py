@@ -10,7 +10,10 @@ ORIGIN = ("ZOOKEEPER-962",)
 GUARANTEE = "durability"
 
 
-class Bug(Server):
+class ProposalsLostInSync(Server):
+    """A server with the planted bug `proposals-lost-in-sync`."""
+
     def on_sync_packet(self, learning: LearnerState, packet: QuorumPacket) -> None:
+        """Handles a packet during synchronization, but drops any PROPOSAL after NEWLEADER."""
         if packet.type != PROPOSAL or not learning.synced:
             super().on_sync_packet(learning, packet)

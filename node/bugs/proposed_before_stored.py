@@ -13,13 +13,17 @@ ORIGIN = ("ZOOKEEPER-1291",)
 GUARANTEE = "epochs"
 
 
-class Bug(Server):
+class ProposedBeforeStored(Server):
+    """A server with the planted bug `proposed-before-stored`."""
+
     def store_accepted_epoch(self, epoch: int) -> None:
+        """Stores the accepted epoch, but only in memory if this server is the leader."""
         if self.role == LEADING:
             self.accepted_epoch = epoch
         else:
             super().store_accepted_epoch(epoch)
 
     def establish(self, leading: LeaderState) -> None:
+        """Belatedly stores the accepted epoch, then becomes the established leader."""
         super().store_accepted_epoch(leading.epoch)
         super().establish(leading)

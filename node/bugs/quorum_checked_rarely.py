@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.events import Durable
 from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
@@ -11,12 +11,15 @@ ORIGIN = ("sofastack/sofa-jraft#34", "hashicorp/raft#108", "tikv/tikv#964")
 GUARANTEE = "stepping-down"
 
 
-class Bug(Server):
-    def __init__(self, config: Config, durable: Durable) -> None:
+class QuorumCheckedRarely(Server):
+    """A server with the planted bug `quorum-checked-rarely`."""
+
+    def __init__(self, config: ServerConfig, durable: Durable) -> None:
         super().__init__(config, durable)
         self.ticks = 0
 
     def check_quorum(self, leading: LeaderState) -> None:
+        """Checks the quorum on every twentieth call only."""
         self.ticks += 1
         if self.ticks % 20 == 0:
             super().check_quorum(leading)

@@ -12,7 +12,10 @@ ORIGIN = ("ZOOKEEPER-275",)
 GUARANTEE = "convergence"
 
 
-class Bug(Server):
+class RoundNotJoined(Server):
+    """A server with the planted bug `round-not-joined`."""
+
     def on_looking_vote(self, sid: int, n: Notification) -> None:
+        """Handles a LOOKING server's vote, but ignores it if it is from a later round."""
         if n.round <= self.round:
             super().on_looking_vote(sid, n)

@@ -9,7 +9,10 @@ ORIGIN = ("ZOOKEEPER-1264", "ZOOKEEPER-1551")
 GUARANTEE = "durability"
 
 
-class Bug(Server):
+class SyncCommitsLost(Server):
+    """A server with the planted bug `sync-commits-lost`."""
+
     def on_up_to_date(self, learning: LearnerState) -> None:
+        """Marks the whole log as applied without applying it, then starts to serve."""
         self.database.applied = len(self.database.log)
         super().on_up_to_date(learning)

@@ -9,6 +9,9 @@ ORIGIN = ("ZOOKEEPER-3701",)
 GUARANTEE = "durability"
 
 
-class Bug(Server):
+class TruncSkipped(Server):
+    """A server with the planted bug `trunc-skipped`."""
+
     def sync_point(self, kind: int, zxid: int) -> int:
+        """Returns the last zxid shared with the leader, treating TRUNC as DIFF so that nothing is removed."""
         return super().sync_point(DIFF if kind == TRUNC else kind, zxid)

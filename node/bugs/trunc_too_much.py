@@ -9,8 +9,11 @@ ORIGIN = ("ZOOKEEPER-1156",)
 GUARANTEE = "durability"
 
 
-class Bug(Server):
+class TruncTooMuch(Server):
+    """A server with the planted bug `trunc-too-much`."""
+
     def sync_point(self, kind: int, zxid: int) -> int:
+        """Returns the last zxid shared with the leader, but one transaction too early after TRUNC."""
         point = super().sync_point(kind, zxid)
         if kind == TRUNC and point < self.database.last_zxid:
             below = self.database.floor(point - 1)

@@ -14,9 +14,13 @@ ORIGIN = ("ZOOKEEPER-596", "Ongaro, Ousterhout: Raft (USENIX ATC 2014), section 
 GUARANTEE = "leader-history"
 
 
-class Bug(Server):
-    def better(self, a: Vote, b: Vote) -> bool:
+class VotesBySid(Server):
+    """A server with the planted bug `votes-by-sid`."""
+
+    def is_better_vote(self, a: Vote, b: Vote) -> bool:
+        """Returns True if vote `a` beats `b` by epoch and server id, ignoring the zxid."""
         return (a.epoch, a.leader) > (b.epoch, b.leader)
 
     def is_ahead(self, leading: LeaderState, epoch: int, zxid: int) -> bool:
+        """Returns True if the learner's epoch is newer than the leader's, ignoring the zxid."""
         return epoch > leading.own[0]

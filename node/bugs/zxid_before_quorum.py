@@ -13,8 +13,11 @@ GUARANTEE = "durability"
 RARE = True
 
 
-class Bug(Server):
+class ZxidBeforeQuorum(Server):
+    """A server with the planted bug `zxid-before-quorum`."""
+
     def propose_epoch(self, leading: LeaderState) -> None:
+        """Prematurely stores the new epoch as the current epoch, then proposes it."""
         self.store_accepted_epoch(leading.epoch)
         self.store_current_epoch(leading.epoch)
         super().propose_epoch(leading)

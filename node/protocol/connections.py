@@ -1,6 +1,6 @@
 """Who dials whom on the election port, and what a connection carries first (QuorumCnxManager; protocol section 1).
 
-The model.  Between two servers there is at most one connection, and the server with the larger sid dials it.
+Between two servers there is at most one connection, and the server with the larger sid dials it.
 
 1.  A server that has something to send to a peer, and no connection to it, dials it; never twice at a time.
 2.  The dialer introduces itself with an initial message.  If it has the larger sid it keeps the connection.  If it has
@@ -24,7 +24,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Dict, Optional
 
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.core import MS, Core
 from onethrone.node.protocol.events import Dial, Durable, HangUp, Send
 from onethrone.node.wire.messages import ELECTION, LOOKING, Address, InitialMessage, Notification, QuorumPacket
@@ -65,15 +65,18 @@ class Pending:
     port: str
     deadline: int
     held: Optional[QuorumPacket] = None
+    """The learner's first packet, if it arrived during an election and is held until the election ends."""
 
 
 def is_wildcard(address: Address) -> bool:
-    """Addresses that mean "any of mine" to their owner, and nothing to us (ZOOKEEPER-2164)."""
+    """Returns True for an address such as 0.0.0.0, which a peer may listen on but we cannot dial (ZOOKEEPER-2164)."""
     return address[0] in ("0.0.0.0", "::", "[::]", "0:0:0:0:0:0:0:0", "")
 
 
 class ConnectionLayer(Core):
-    def __init__(self, config: Config, durable: Durable) -> None:
+    """The layer of a server that maintains one election connection to each peer."""
+
+    def __init__(self, config: ServerConfig, durable: Durable) -> None:
         super().__init__(config, durable)
         self.peers: Dict[int, Peer] = {m.sid: Peer() for m in config.members if m.sid != self.sid}
         self.addresses = {m.sid: m.election_address for m in config.members}
@@ -91,13 +94,13 @@ class ConnectionLayer(Core):
     # ---- provided by the layer above--------------------------------------------------------------------------------
 
     def current_notification(self, sid: int) -> Notification:
-        """The notification of our current vote and state, for `sid`."""
+        """Returns the notification with our current vote and role, to be sent to `sid`."""
         raise NotImplementedError
 
     # ---- sending ---------------------------------------------------------------------------------------------------
 
     def send_to(self, sid: int, message: Notification) -> None:
-        """Send, or queue in place of what was queued, and dial."""
+        """Sends a notification to `sid`. Without a connection, dials it and queues only this newest notification."""
         peer = self.peers.get(sid)
         if peer is None:
             return
@@ -110,7 +113,7 @@ class ConnectionLayer(Core):
             self.dial(sid, peer)
 
     def first_message(self, sid: int, peer: Peer) -> Optional[Notification]:
-        """The first notification on a new connection.
+        """Returns the notification to send first on a new connection, or None if there is nothing to send.
 
         ZooKeeper sends the queued message, or else the last one sent, however old: a leader greets a returning server
         with a stale LOOKING vote (trap 5).  We send our current vote, if there is anything to send at all.
@@ -122,6 +125,7 @@ class ConnectionLayer(Core):
     # ---- dialing --------------------------------------------------------------------------------------------------
 
     def dial(self, sid: int, peer: Peer, address: Optional[Address] = None) -> None:
+        """Starts to connect to a peer's election port, unless a dial is in progress or we await its dial back."""
         if peer.dialing is not None or self.now < peer.not_before:
             return
         target = address or self.addresses.get(sid)
@@ -134,7 +138,9 @@ class ConnectionLayer(Core):
         self.out.append(Dial(conn, ELECTION, sid, target, self.dial_timeout_ms))
 
     def on_dialed(self, conn: int) -> None:
-        """Our dial of an election port succeeded."""
+        """Handles a successful dial: keeps the connection if our sid is larger, else hangs up for the peer to dial
+        back.
+        """
         sid = self.dials.pop(conn)
         peer = self.peers[sid]
         peer.dialing = None
@@ -152,11 +158,13 @@ class ConnectionLayer(Core):
         self.out.append(HangUp(conn))
 
     def keeps_dialed(self, sid: int) -> bool:
-        """The larger-sid rule, for the dialer (section 1.2)."""
+        """Returns True if we keep a connection that we dialed to `sid`, because our sid is larger (section 1.2)."""
         return sid < self.sid
 
     def keep(self, sid: int, conn: int) -> None:
-        """`conn` is now the connection of `sid`; an older one is closed (section 1.3)."""
+        """Makes `conn` the election connection of `sid`, closes any older one, and sends our vote if needed (section
+        1.3).
+        """
         peer = self.peers[sid]
         self.drop(peer)
         peer.conn = conn
@@ -168,6 +176,7 @@ class ConnectionLayer(Core):
             self.send_to(sid, message)
 
     def drop(self, peer: Peer) -> None:
+        """Closes the election connection to this peer, if there is one."""
         if peer.conn is not None:
             del self.sid_of[peer.conn]
             self.out.append(HangUp(peer.conn))
@@ -176,6 +185,7 @@ class ConnectionLayer(Core):
     # ---- being dialed ---------------------------------------------------------------------------------------------
 
     def on_accepted(self, conn: int, port: str) -> None:
+        """Gives a new inbound connection a deadline to identify itself. Closes the oldest if too many are waiting."""
         if len(self.pending) >= MAX_PENDING:
             oldest = next(iter(self.pending))
             del self.pending[oldest]
@@ -186,11 +196,11 @@ class ConnectionLayer(Core):
         self.check_pending_by(self.now + limit)
 
     def check_pending_by(self, deadline: int) -> None:
-        """Make sure that the timer fires by `deadline`.  An earlier time stays: an early check does no harm."""
+        """Makes sure that the timer for unidentified connections fires no later than `deadline` (ns)."""
         self.set_timer("pending", min(self.timers.get("pending", deadline), deadline))
 
     def on_pending_timer(self) -> None:
-        """Close what did not introduce itself in time (section 1.4), and learners that were held long enough."""
+        """Closes inbound connections that did not identify themselves in time (section 1.4), or were held too long."""
         for conn in [conn for conn, pending in self.pending.items() if pending.deadline <= self.now]:
             pending = self.pending.pop(conn)
             self.log(
@@ -202,13 +212,16 @@ class ConnectionLayer(Core):
             self.check_pending_by(min(pending.deadline for pending in self.pending.values()))
 
     def refuse(self, conn: int, reason: str) -> None:
-        """Close an accepted connection that is of no use."""
+        """Closes an inbound connection that we do not want, and logs the reason."""
         self.pending.pop(conn, None)
         self.log("WARN", "Closing connection %d: %s" % (conn, reason))
         self.out.append(HangUp(conn))
 
     def on_introduced(self, conn: int, message: InitialMessage) -> None:
-        """The initial message of a server that dialed us (section 1.2, the acceptor's column)."""
+        """Handles a dialer's initial message: keeps the connection if its sid is larger, else hangs up and dials back.
+
+        See section 1.2.
+        """
         if conn not in self.pending or self.pending[conn].port != ELECTION:
             return
         sid = message.sid
@@ -245,12 +258,13 @@ class ConnectionLayer(Core):
         self.dial(sid, peer, address)
 
     def keeps_accepted(self, sid: int) -> bool:
-        """The larger-sid rule, for the acceptor (section 1.2)."""
+        """Returns True if we keep a connection that `sid` dialed, because its sid is larger (section 1.2)."""
         return sid > self.sid
 
     # ---- losing connections ----------------------------------------------------------------------------------------
 
     def on_dial_failed(self, conn: int) -> None:
+        """Clears a failed dial of an election port, and starts the dial back that was waiting for it, if any."""
         sid = self.dials.pop(conn)
         peer = self.peers[sid]
         peer.dialing = None
@@ -261,19 +275,21 @@ class ConnectionLayer(Core):
             self.forget_unknown_peer(sid)
 
     def on_peer_lost(self, conn: int) -> None:
+        """Marks a peer as disconnected after its election connection has ended."""
         sid = self.sid_of.pop(conn)
         self.peers[sid].conn = None
         self.forget_unknown_peer(sid)
 
     def forget_unknown_peer(self, sid: int) -> None:
+        """Removes the state of a peer that is not in the configuration, unless it is connected or being dialed."""
         peer = self.peers[sid]
         if sid not in self.addresses and peer.conn is None and peer.dialing is None:
             del self.peers[sid]
 
-    # ---- checking connections while LOOKING ----- -------------------------------------------------------------------
+    # ---- checking connections while LOOKING ------------------------------------------------------------------------
 
     def check_connections(self) -> None:
-        """Dial the voters that are not connected, and those whose connection looks dead."""
+        """Dials the voters that are not connected or have gone silent, and schedules the next check."""
         self.set_timer("connections", self.now + min(CHECK_INTERVAL_MS * MS, CHECK_INTERVAL_TICKS * self.tick))
         for sid in sorted(self.voters):
             peer = self.peers.get(sid)
@@ -287,4 +303,5 @@ class ConnectionLayer(Core):
                 self.dial(sid, peer)
 
     def is_silent(self, peer: Peer) -> bool:
+        """Returns True if the peer has not answered us for 2 s or four ticks, whichever is shorter."""
         return 0 < peer.unanswered_since <= self.now - min(SILENCE_MS * MS, SILENCE_TICKS * self.tick)

@@ -4,8 +4,8 @@ A server is one object, built in layers.  Each layer is a class that adds its st
 
     Core <- ConnectionLayer <- ElectionLayer <- TransactionLayer <- LearnerLayer <- LeaderLayer <- Server
 
-A layer calls nothing of a higher one, except the few methods that it declares at its top.  A rule is a method, and a
-planted bug is a subclass of `Server` that overrides one.
+A layer never calls a higher layer, except for the few abstract methods that it declares. Each rule of the protocol is
+a method, and a planted bug is a subclass of `Server` that overrides such a method.
 
 The state of a server is `vars(server)`: plain data that can be copied, compared and printed.
 """
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Any, ClassVar, Collection, Dict, List, Optional, Tuple
 
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.database import Database
 from onethrone.node.protocol.events import Durable, Effect, Log, Reached, Report, SetTimer, StoreEpoch
 from onethrone.node.protocol.quorums import Verifier, verifier
@@ -41,25 +41,27 @@ UNSYNCED_DIRECTORY = "directory"  # the names of files that replace others
 
 
 def epoch_of(zxid: int) -> int:
+    """Returns the epoch of a zxid, which is its upper 32 bits."""
     return zxid >> 32
 
 
 def zxid_of(epoch: int, counter: int) -> int:
+    """Returns the zxid that consists of this epoch and this transaction counter."""
     return (epoch << 32) | counter
 
 
 def is_epoch_start(zxid: int) -> bool:
-    """Is `zxid` the point at which an epoch begins?  No transaction has it: their counters begin at 1."""
+    """Returns True if the zxid's counter is 0. That marks the start of an epoch, and is never a transaction."""
     return zxid == zxid_of(epoch_of(zxid), 0)
 
 
 class Core:
-    """State shared by all layers.  `role` is a server state as notifications carry it, `phase` a ZAB state."""
+    """The state that all layers of a server share. `role` is LOOKING, LEADING, etc., and `phase` is the ZAB phase."""
 
     unsynced: ClassVar[Tuple[str, ...]] = ()
     """Which writes are not synced for this server (UNSYNCED_*).  Only planted bugs have any."""
 
-    def __init__(self, config: Config, durable: Durable) -> None:
+    def __init__(self, config: ServerConfig, durable: Durable) -> None:
         self.config = config
         self.sid = config.sid
         self.verifier: Verifier = verifier(config)
@@ -82,23 +84,28 @@ class Core:
         self.reported: Dict[str, Any] = {}
 
     def recovered_epochs(self, durable: Durable) -> Tuple[int, int]:
-        """Accepted and current epoch of a server that starts, from its disk."""
+        """Returns the accepted epoch and the current epoch to start with, given the contents of the disk."""
         return durable.accepted_epoch, durable.current_epoch
 
     # ---- quorums ---------------------------------------------------------------------------------------------------
 
     def is_quorum(self, sids: Collection[int]) -> bool:
-        """Whether `sids` holds a quorum of voters; others in it do not count."""
+        """Returns True if `sids` contains a quorum of voters. Non-voters in it do not count."""
         return self.verifier.is_quorum(sids)
 
     # ---- effects ---------------------------------------------------------------------------------------------------
 
     def new_conn(self) -> int:
+        """Returns a new id, always odd, for an outgoing connection."""
+        # The driver gives even ids to accepted connections, so the two never collide.
         conn = self.next_conn
         self.next_conn += 2
         return conn
 
     def set_timer(self, name: str, due: Optional[int]) -> None:
+        """Sets the timer `name` to fire at `due` (ns), or cancels it if `due` is None. Emits an effect only on a
+        change.
+        """
         if due is None:
             if self.timers.pop(name, None) is None:
                 return
@@ -109,25 +116,29 @@ class Core:
         self.out.append(SetTimer(name, due))
 
     def reached(self, point: str) -> None:
+        """Emits an effect that marks a rare branch of the protocol as executed, for coverage tests."""
         self.out.append(Reached(point))
 
     def log(self, level: str, text: str) -> None:
+        """Emits an effect that writes a line to the server's log."""
         self.out.append(Log(level, text))
 
     # ---- epochs: on disk first, then in memory (protocol section 4.2) ----------------------------------------------
 
     def store_accepted_epoch(self, epoch: int) -> None:
+        """Sets the accepted epoch (the highest that we have promised), on disk and in memory."""
         self.out.append(StoreEpoch("acceptedEpoch", epoch))
         self.accepted_epoch = epoch
 
     def store_current_epoch(self, epoch: int) -> None:
+        """Sets the current epoch (that of the leader whose history we hold), on disk and in memory."""
         self.out.append(StoreEpoch("currentEpoch", epoch))
         self.current_epoch = epoch
 
     # ---- reports ---------------------------------------------------------------------------------------------------
 
     def state(self) -> Dict[str, Any]:
-        """The value of this server's `state` op in a history, without evidence and reason."""
+        """Returns this server's state as the value of a history's `state` op, without evidence and reason."""
         vote = self.reported_vote()
         epoch, established = self.reported_epoch()
         return {
@@ -145,7 +156,7 @@ class Core:
         }
 
     def report(self, reason: str, evidence: Optional[Dict[str, Any]] = None) -> None:
-        """Report a transition, if anything changed since the last report."""
+        """Emits a `Report` of the server's state with the reason for it, unless the state is unchanged."""
         state = self.state()
         if state == self.reported:
             return
@@ -155,8 +166,9 @@ class Core:
     # ---- provided by higher layers ---------------------------------------------------------------------------------
 
     def reported_vote(self) -> Vote:
+        """Returns the vote to include in state reports."""
         raise NotImplementedError
 
     def reported_epoch(self) -> Tuple[Optional[int], bool]:
-        """The epoch that this server leads or follows, once known; and whether it is its established leader."""
+        """Returns the epoch that we lead or follow (None until known), and whether we are its established leader."""
         raise NotImplementedError

@@ -5,8 +5,8 @@ Rules:
 1.  The log is in zxid order, and on disk: the core asks for the write in the same step that changes it here.
 2.  A transaction is applied to the tree when it is known to be committed, never before.  So a correct ensemble never
     rolls anything back.  If a leader with a planted bug demands it, the tree is rebuilt.
-3.  Once a client has asked for a node's children, all of them are kept beside the tree: no client can make us search
-    the tree again and again.
+3.  Once a client has asked for a node's children, an index of all children is maintained, so that clients cannot make
+    us scan the tree repeatedly.
 4.  `last_zxid` is the last *logged* zxid.  It is what the server votes with.
 
 ZooKeeper applies all of its log when it starts and rolls it back if a leader sends TRUNC (ZKDatabase.loadDataBase,
@@ -20,12 +20,15 @@ from typing import Dict, List, Optional, Tuple
 
 from onethrone.node.protocol.events import Durable
 from onethrone.node.wire import packets
-from onethrone.node.wire.jute import Reader, WireError
+from onethrone.node.wire.jute import JuteReader, WireError
 from onethrone.node.wire.messages import Txn
 
 
 class Database:
-    """`nodes` is the committed tree, path to data; `committed_zxid` is how far it goes."""
+    """A server's data in memory: the snapshot (`base`), the `log` after it, and the committed tree (`nodes`).
+
+    `nodes` maps each path to its data, as of `committed_zxid`. `applied` is the number of log entries applied to it.
+    """
 
     def __init__(self, durable: Durable) -> None:
         self.snapshot_zxid = durable.snapshot_zxid
@@ -38,17 +41,18 @@ class Database:
         self.committed_zxid = durable.snapshot_zxid
 
     def __eq__(self, other: object) -> bool:
-        """Whether a client has asked for children makes no difference."""
+        """Compares two databases, ignoring the cached index of children."""
         return isinstance(other, Database) and {**vars(self), "_children": None} == {**vars(other), "_children": None}
 
     __hash__ = None  # type: ignore[assignment]
 
     @property
     def last_zxid(self) -> int:
+        """The zxid of the last logged transaction, or of the snapshot if the log is empty."""
         return self.zxids[-1] if self.zxids else self.snapshot_zxid
 
     def children(self, path: str) -> Dict[str, None]:
-        """The names of a node's children."""
+        """Returns the names of a node's children, as the keys of a dict. The first call builds the index."""
         if self._children is None:
             self._children = {}
             for node in self.nodes:
@@ -56,30 +60,31 @@ class Database:
         return self._children.get(path, {})
 
     def append(self, txns: Tuple[Txn, ...]) -> None:
+        """Appends transactions to the log in memory, without applying them."""
         for txn in txns:
             self.log.append(txn)
             self.zxids.append(txn.zxid)
 
     def after(self, zxid: int) -> List[Txn]:
-        """The logged transactions above `zxid`."""
+        """Returns the logged transactions whose zxid is above `zxid`."""
         return self.log[bisect_right(self.zxids, zxid) :]
 
     def has(self, zxid: int) -> bool:
-        """Is `zxid` a point of this history: the snapshot's, or a logged transaction's?"""
+        """Returns True if `zxid` belongs to the snapshot or to a logged transaction."""
         if zxid == self.snapshot_zxid:
             return True
         at = bisect_left(self.zxids, zxid)
         return at < len(self.zxids) and self.zxids[at] == zxid
 
     def floor(self, zxid: int) -> Optional[int]:
-        """The last point of this history at or below `zxid`, or None if it lies before the snapshot."""
+        """Returns the highest logged or snapshot zxid up to `zxid`, or None if `zxid` precedes the snapshot."""
         at = bisect_right(self.zxids, zxid)
         if at:
             return self.zxids[at - 1]
         return self.snapshot_zxid if zxid >= self.snapshot_zxid else None
 
     def truncate(self, zxid: int) -> None:
-        """Drop what is logged above `zxid`."""
+        """Removes the transactions above `zxid` from the log, and rebuilds the tree if any was already applied."""
         count = bisect_right(self.zxids, zxid)
         del self.log[count:]
         del self.zxids[count:]
@@ -89,14 +94,14 @@ class Database:
             self.commit(zxid)
 
     def restore(self, zxid: int, nodes: Dict[str, bytes]) -> None:
-        """Replace everything by a snapshot, whose state is committed."""
+        """Replaces all data with a snapshot of the committed tree `nodes` at `zxid`, and empties the log."""
         self.snapshot_zxid = self.committed_zxid = zxid
         self.log, self.zxids, self.applied = [], [], 0
         self.base, self.nodes = nodes, dict(nodes)
         self._children = None
 
     def compact(self, count: int) -> None:
-        """Move the snapshot on over the first `count` transactions of the log, which must be committed."""
+        """Moves the first `count` transactions of the log into the snapshot. They must be committed."""
         for txn in self.log[:count]:
             apply(self.base, txn)
         self.snapshot_zxid = self.zxids[count - 1]
@@ -105,7 +110,7 @@ class Database:
         self.applied -= count
 
     def commit(self, zxid: int) -> List[Txn]:
-        """Apply what is logged up to `zxid`, in order; returns what was applied."""
+        """Applies the logged transactions up to `zxid` to the tree, in order. Returns the newly applied ones."""
         committed = []
         while self.applied < len(self.log) and self.zxids[self.applied] <= zxid:
             txn = self.log[self.applied]
@@ -122,21 +127,22 @@ class Database:
 
 
 def split(path: str) -> Tuple[str, str]:
-    """Parent and name: "/a/b" is "b" of "/a"."""
+    """Returns the parent path and the name of a node: "/a/b" gives ("/a", "b")."""
     parent, _, name = path.rpartition("/")
     return parent or "/", name
 
 
 def add_child(children: Dict[str, Dict[str, None]], path: str) -> None:
+    """Adds the node `path` to the index `children`, under its parent."""
     parent, name = split(path)
     if name:  # the root is nobody's child
         children.setdefault(parent, {})[name] = None
 
 
 def apply(nodes: Dict[str, bytes], txn: Txn) -> str:
-    """One committed transaction on the tree; the path that it concerns, or "".
+    """Applies a committed transaction to the tree `nodes`. Returns the changed path, or "" if there is none.
 
-    Types that we have no use for (sessions, ACLs, ...) change nothing.
+    Malformed records and unsupported transaction types (sessions, ACLs, ...) change nothing.
     """
     path = ""
     try:
@@ -149,7 +155,7 @@ def apply(nodes: Dict[str, bytes], txn: Txn) -> str:
             if nodes.pop(path, None) is None:
                 return ""
         elif txn.type == packets.SET_DATA:
-            reader = Reader(txn.record, "SetDataTxn")
+            reader = JuteReader(txn.record, "SetDataTxn")
             path = reader.string("path")
             nodes[path] = reader.buffer("data") or b""
     except WireError:

@@ -58,7 +58,7 @@ from onethrone.node.wire.messages import (
 )
 
 PeerNamer = Callable[[int], str]
-"""The name of the server at the other end of a connection, or the connection itself."""
+"""A function that returns a name for the peer of a connection id, such as "server 3" or "connection 7"."""
 
 _OPCODES = {1: "create", 2: "delete", 3: "exists", 4: "getData", 5: "setData", 9: "sync", 15: "create2"}
 _OPCODES |= {-10: "createSession", -11: "closeSession"}
@@ -72,7 +72,7 @@ class PeerNames:
         self._sids: dict[int, int] = {}
 
     def refresh(self) -> None:
-        """Call this after each step of the server."""
+        """Records the peers of the server's current connections. Call this after each step of the server."""
         server = self._server
         self._sids.update(server.dials)
         self._sids.update(server.sid_of)
@@ -82,17 +82,18 @@ class PeerNames:
             self._sids[server.learning.conn] = server.learning.leader
 
     def __call__(self, conn: int) -> str:
+        """Returns "server N" for the peer of a connection, or "connection N" if the peer is unknown."""
         sid = self._sids.get(conn)
         return f"connection {conn}" if sid is None else f"server {sid}"
 
 
 def zxid(number: int) -> str:
-    """As ZooKeeper's logs write it: 32 bits of epoch, 32 of counter, in hexadecimal."""
+    """Formats a zxid in hexadecimal, as ZooKeeper's logs do."""
     return f"0x{number & (1 << 64) - 1:x}"
 
 
 def message(message: Message) -> str:
-    """A message between two servers."""
+    """Returns a one-line description of a message between two servers."""
     if isinstance(message, Notification):
         epoch = "none" if message.peer_epoch == INT64_MIN else message.peer_epoch
         details = f"epoch {epoch}, zxid {zxid(message.zxid)}, round {message.round}"
@@ -111,11 +112,12 @@ def message(message: Message) -> str:
 
 
 def _candidate(sid: int) -> str:
-    """A server that may not vote for itself, such as an observer, votes for none."""
+    """Returns "server N" for the target of a vote, or "nobody" for the empty vote of a non-voter."""
     return "nobody" if sid == INT64_MIN else f"server {sid}"
 
 
 def _epoch_promised(data: Optional[bytes]) -> str:
+    """Returns the epoch in the data of an ACKEPOCH packet as text, or "unreadable"."""
     try:
         return str(packets.decode_int32(data))
     except WireError:
@@ -123,7 +125,7 @@ def _epoch_promised(data: Optional[bytes]) -> str:
 
 
 def label(message: Message) -> str:
-    """A message in two or three words, for a diagram."""
+    """Returns a label of two or three words for a message, for use in a diagram."""
     if isinstance(message, Notification):
         return f"vote {message.leader}, round {message.round}"
     if isinstance(message, QuorumPacket):
@@ -135,12 +137,13 @@ def label(message: Message) -> str:
 
 
 def _connection(conn: int, peer_name: PeerNamer) -> str:
+    """Returns "connection N", followed by the peer's name if it is known."""
     name = peer_name(conn)
     return f"connection {conn}" + ("" if name == f"connection {conn}" else f" to {name}")
 
 
 def event(event: Event, peer_name: PeerNamer) -> str:  # noqa: PLR0911 - a sentence for each kind
-    """An input of the core."""
+    """Returns a one-line description of an input event of the protocol core."""
     if isinstance(event, Received):
         return f"{message(event.message)}, from {peer_name(event.conn)}"
     if isinstance(event, TimerDue):
@@ -158,7 +161,7 @@ def event(event: Event, peer_name: PeerNamer) -> str:  # noqa: PLR0911 - a sente
 
 
 def effect(effect: Effect, peer_name: PeerNamer, now: int) -> str:  # noqa: PLR0911 - a sentence for each kind
-    """An output of the core at `now` (ns of its own clock)."""
+    """Returns a one-line description of an effect of the core. Timers are shown relative to `now` (ns)."""
     if isinstance(effect, Send):
         return f"send {message(effect.message)}, to {peer_name(effect.conn)}"
     if isinstance(effect, SetTimer):
@@ -181,6 +184,7 @@ def effect(effect: Effect, peer_name: PeerNamer, now: int) -> str:  # noqa: PLR0
 
 
 def _storage_effect(effect: Union[StoreEpoch, AppendTxns, TruncateLog, StoreSnapshot]) -> str:
+    """Returns a one-line description of an effect that writes to disk."""
     if isinstance(effect, StoreEpoch):
         return f"store {effect.name} {effect.epoch}"
     if isinstance(effect, AppendTxns):
@@ -191,7 +195,7 @@ def _storage_effect(effect: Union[StoreEpoch, AppendTxns, TruncateLog, StoreSnap
 
 
 def transition(value: Mapping[str, Any]) -> str:
-    """The value of a `state` op."""
+    """Returns a one-line description of a state transition, given the value of its `state` op."""
     role, phase = value.get("role"), value.get("phase")
     text = f"{role}" if phase == "election" else f"{role} in {phase}"
     if value.get("leader") is not None:
@@ -213,7 +217,7 @@ _MAX_ITEMS = 12
 
 
 def state(server: Server, origin_ns: int) -> dict[str, str]:
-    """All of the server that can change: a name for each part, such as `leading.handlers[4].waits_for`, and its value.
+    """Returns the server's mutable state as formatted values by path, such as `leading.handlers[4].waits_for`.
 
     Times are written in seconds of the server's own clock since `origin_ns`.
     """
@@ -225,6 +229,10 @@ def state(server: Server, origin_ns: int) -> dict[str, str]:
 
 
 def _flatten(fields: dict[str, str], path: str, leaf: str, value: Any, origin_ns: int) -> None:
+    """Adds `value` to `fields` as text under `path`, recursing into dicts and objects.
+
+    `leaf` is the name of the attribute that holds the value, which determines its format.
+    """
     if isinstance(value, (Notification, QuorumPacket, SnapshotStream, InitialMessage)):
         fields[path] = message(value)
     elif isinstance(value, dict):
@@ -235,7 +243,8 @@ def _flatten(fields: dict[str, str], path: str, leaf: str, value: Any, origin_ns
             f"server {value.leader} (epoch {value.epoch}, zxid {zxid(value.zxid)}, round {value.round}){state}"
         )
     elif hasattr(value, "_fields") or hasattr(value, "__dict__"):
-        for name in value._fields if hasattr(value, "_fields") else vars(value):
+        names = value._fields if hasattr(value, "_fields") else vars(value)
+        for name in names:
             if not name.startswith("_"):
                 _flatten(fields, f"{path}.{name}", name, getattr(value, name), origin_ns)
     elif isinstance(value, list):
@@ -247,6 +256,7 @@ def _flatten(fields: dict[str, str], path: str, leaf: str, value: Any, origin_ns
 
 
 def _format_scalar(path: str, leaf: str, value: Any, origin_ns: int) -> str:
+    """Formats a value by its attribute name `leaf`: as a role, as seconds since `origin_ns`, as a zxid, or by repr."""
     if isinstance(value, bool) or not isinstance(value, int):
         return repr(value)
     if leaf == "role":
@@ -257,16 +267,19 @@ def _format_scalar(path: str, leaf: str, value: Any, origin_ns: int) -> str:
 
 
 def _flatten_dict(fields: dict[str, str], path: str, leaf: str, value: Mapping[Any, Any], origin_ns: int) -> None:
+    """Adds each item of a dict to `fields` under `path[key]`. For a tree of nodes, adds only its size."""
     if leaf in ("nodes", "base"):
         fields[path] = f"{len(value)} nodes"
         return
     for key, part in value.items():
-        _flatten(fields, f"{path}[{zxid(key) if leaf in ('outstanding', 'unacked') else key}]", leaf, part, origin_ns)
+        shown_key = zxid(key) if leaf in ("outstanding", "unacked") else key
+        _flatten(fields, f"{path}[{shown_key}]", leaf, part, origin_ns)
     if not value:
         fields[path] = "{}"
 
 
 def _format_list(leaf: str, items: list[Any]) -> str:
+    """Formats a list by its last items, or the transaction log by its length and last zxid."""
     if leaf == "log":
         return f"{len(items)} transactions" + (f", the last {zxid(items[-1].zxid)}" if items else "")
     if leaf == "zxids":
@@ -276,7 +289,7 @@ def _format_list(leaf: str, items: list[Any]) -> str:
 
 
 def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[str]:
-    """What differs between two states, a line each."""
+    """Returns a line for each field that changed, appeared or disappeared between two results of `state`."""
     lines = [
         f"{name}: {before[name]} -> {value}" if name in before else f"{name}: {value} (new)"
         for name, value in after.items()

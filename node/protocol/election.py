@@ -1,6 +1,6 @@
 """Fast leader election (FastLeaderElection; protocol sections 2 and 3).
 
-The model.  A LOOKING server is in a numbered *round* and votes for one *proposal*: at first itself.  It sends the
+A LOOKING server is in a numbered *round* and votes for one *proposal*: at first itself.  It sends the
 proposal to all voters.  Votes are ordered (`votes.py`); a server that receives a better one adopts it and sends it to
 all voters.  When a quorum votes for the same proposal in the same round, and 200 ms pass without a better one, the
 server leaves the election: LEADING if the proposal is itself, else FOLLOWING (or OBSERVING).
@@ -24,7 +24,7 @@ from __future__ import annotations
 
 from typing import Any, Dict, List, Optional
 
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.connections import ConnectionLayer
 from onethrone.node.protocol.core import DISCOVERY, ELECTION_PHASE, INT64_MIN, MAX_EPOCH, MS, epoch_of
 from onethrone.node.protocol.events import Durable
@@ -39,20 +39,25 @@ MAX_ROUND = 1 << 62
 NOTIFICATION_VERSION = 2
 
 
-def config_text(config: Config) -> str:
-    """The configuration as notifications carry it (section 2.4).  Version 0: any other upsets 3.8 servers (trap 1)."""
+def config_text(config: ServerConfig) -> str:
+    """Returns the cluster configuration as the text that notifications carry (section 2.4).
+
+    The version is always 0, because any other version disrupts ZooKeeper 3.8 servers (trap 1).
+    """
     lines = []
-    for m in config.members:
-        client = "" if m.client is None else ";%s:%d" % m.client
-        address = "%s:%d:%d" % (m.host, m.quorum_port, m.election_port)
-        lines.append("server.%d=%s:%s%s" % (m.sid, address, m.role, client))
+    for member in config.members:
+        client = "" if member.client is None else ";%s:%d" % member.client
+        address = "%s:%d:%d" % (member.host, member.quorum_port, member.election_port)
+        lines.append("server.%d=%s:%s%s" % (member.sid, address, member.role, client))
     lines += ["group.%d=%s" % (group, ":".join(map(str, sorted(sids)))) for group, sids in config.groups]
     lines += ["weight.%d=%d" % weight for weight in config.weights]
     return "\n".join([*lines, "version=0"])
 
 
 class ElectionLayer(ConnectionLayer):
-    def __init__(self, config: Config, durable: Durable) -> None:
+    """The layer of a server that exchanges and counts votes to elect a leader."""
+
+    def __init__(self, config: ServerConfig, durable: Durable) -> None:
         super().__init__(config, durable)
         self.config_text = config_text(config)
         self.vote = Vote(self.sid, self.database.last_zxid, -1, self.current_epoch)
@@ -68,17 +73,17 @@ class ElectionLayer(ConnectionLayer):
     # ---- provided by the layers above ------------------------------------------------------------------------------
 
     def start_role(self) -> None:
-        """The election is over: lead, or follow `self.vote.leader`."""
+        """Starts to lead, or to follow `self.vote.leader`, once the election is over."""
         raise NotImplementedError
 
     def on_looking_while_leading(self, sid: int) -> None:
-        """A voter notified us, the leader, that it is LOOKING."""
+        """Handles a LOOKING notification from the voter `sid` while we are the leader."""
         raise NotImplementedError
 
     # ---- a round ---------------------------------------------------------------------------------------------------
 
     def look_for_leader(self, reason: str, evidence: Optional[Dict[str, Any]] = None) -> None:
-        """Start a new round, voting for ourselves (lookForLeader)."""
+        """Becomes LOOKING and starts a new election round, voting for ourselves (lookForLeader)."""
         self.role = LOOKING
         self.phase = ELECTION_PHASE
         self.round = min(self.round + 1, MAX_ROUND)
@@ -94,43 +99,47 @@ class ElectionLayer(ConnectionLayer):
         self.count_own_vote()
 
     def initial_proposal(self) -> Vote:
-        """A server's vote until it receives a better one (section 3.1)."""
+        """Returns our first vote of a round: for ourselves, or for nobody if we are not a voter (section 3.1)."""
         if self.config.is_observer:
             return Vote(INT64_MIN, INT64_MIN, self.round, INT64_MIN)
         leader = self.sid if self.is_voter else INT64_MIN
         return Vote(leader, self.database.last_zxid, self.round, self.current_epoch)
 
     def notification(self, vote: Vote, round_: int) -> Notification:
+        """Returns a notification message with this vote, this round and our current role."""
         return Notification(
             self.role, vote.leader, vote.zxid, round_, vote.epoch, NOTIFICATION_VERSION, self.config_text
         )
 
     def broadcast_proposal(self) -> None:
-        """Send our proposal to every voter, and again after the interval (section 3.2)."""
+        """Sends our proposed vote to every other voter, and sets the timer to resend it (section 3.2)."""
         message = self.notification(self.proposal, self.round)
         for sid in self.voting_peers():
             self.send_to(sid, message)
         self.set_timer("election", self.now + self.interval)
 
     def voting_peers(self) -> List[int]:
+        """Returns the sids of all voters except this server."""
         return [sid for sid in self.peers if sid in self.voters]
 
     def on_election_timer(self) -> None:
-        """The election has not ended: resend, and back off (section 3.4)."""
+        """Resends our vote and increases the resend interval, because the election has not ended (section 3.4)."""
         self.interval = self.next_interval(self.interval)
         self.broadcast_proposal()
 
     def first_interval(self) -> int:
+        """Returns the initial delay before our vote is resent, in ns."""
         return self.config.min_notification_interval_ms * MS
 
     def next_interval(self, interval: int) -> int:
+        """Returns the resend interval that follows `interval`, in ns: twice as long, up to a maximum."""
         longest = self.config.max_notification_interval_ms
         if not self.is_voter:
             longest = min(longest, NON_VOTER_INTERVAL_MS)
         return min(2 * interval, longest * MS)
 
     def reset_backoff(self) -> None:
-        """A new vote arrived: resend soon, however long the interval has grown."""
+        """Resets the resend interval to its minimum and advances the timer. Called when a new vote arrives."""
         shortest = self.first_interval()
         if self.interval > shortest:
             self.reached("back-off-reset")
@@ -139,8 +148,8 @@ class ElectionLayer(ConnectionLayer):
 
     # ---- order -----------------------------------------------------------------------------------------------------
 
-    def better(self, a: Vote, b: Vote) -> bool:
-        """Does a vote beat another?  A server of weight 0 never wins (ZOOKEEPER-491)."""
+    def is_better_vote(self, a: Vote, b: Vote) -> bool:
+        """Returns True if vote `a` beats `b`. A vote for a server of weight 0 never wins (ZOOKEEPER-491)."""
         if self.verifier.weight(a.leader) == 0:
             return False
         return beats(a, b)
@@ -148,12 +157,16 @@ class ElectionLayer(ConnectionLayer):
     # ---- notifications ---------------------------------------------------------------------------------------------
 
     def current_notification(self, sid: int) -> Notification:
+        """Returns the notification to send to `sid`: our proposal while LOOKING, else our final vote."""
         if self.role == LOOKING:
             return self.notification(self.proposal, self.round)
         return self.notification(self.vote, self.vote.round if sid in self.voters else self.round)
 
     def on_notification(self, sid: int, n: Notification) -> None:
-        """Dispatch (section 2.6): answer a server that must be answered, and vote if we are LOOKING."""
+        """Handles a notification from `sid`: replies if it needs our vote, and counts it if we are LOOKING.
+
+        This is the dispatch of section 2.6.
+        """
         self.peers[sid].unanswered_since = 0
         if not LOOKING <= n.state <= OBSERVING:
             return
@@ -172,16 +185,16 @@ class ElectionLayer(ConnectionLayer):
             self.send_vote(sid)
 
     def send_vote(self, sid: int) -> None:
-        """Send our vote to a server that is LOOKING, unless we are no voter.
+        """Sends our vote to the LOOKING server `sid`, unless we are not a voter.
 
-        In ZooKeeper's dispatch observers answer, too, and are answered whatever their state: an observer and a voter
-        that is LOOKING talk as fast as the network lets them, until there is a quorum that elects somebody.
+        In ZooKeeper, observers reply too, and always get a reply. An observer and a LOOKING voter then exchange
+        messages as fast as the network allows, until a quorum elects a leader.
         """
         if self.is_voter:
             self.send_to(sid, self.current_notification(sid))
 
     def on_vote(self, sid: int, n: Notification) -> None:
-        """A voter's notification, while we are LOOKING (section 3.5)."""
+        """Validates and handles a voter's notification while we are LOOKING (section 3.5)."""
         if n.leader not in self.voters:
             self.log("WARN", "Ignoring notification for non-cluster member sid %d from sid %d" % (n.leader, sid))
             return
@@ -194,6 +207,10 @@ class ElectionLayer(ConnectionLayer):
             self.on_settled_vote(sid, n)
 
     def on_looking_vote(self, sid: int, n: Notification) -> None:
+        """Counts the vote of a LOOKING server, after joining its round if later and adopting the vote if better.
+
+        A vote from an earlier round is not counted.
+        """
         self.outofelection.pop(sid, None)
         if n.zxid == -1 or n.round < self.round:
             return
@@ -201,25 +218,26 @@ class ElectionLayer(ConnectionLayer):
         if n.round > self.round:
             self.reached("round-jump")
             self.join_round(vote)
-        elif self.better(vote, self.proposal):
+        elif self.is_better_vote(vote, self.proposal):
             if self.finalize_at is not None:
                 self.reached("better-vote-in-finalize-wait")
             self.propose(vote)
-        elif sid not in self.recvset and self.better(self.proposal, vote):
-            # It enters our round only now: while it still followed, it dropped the vote that we sent it.  ZooKeeper
-            # leaves it at that, and loses 200 ms until the vote is resent.
+        elif sid not in self.recvset and self.is_better_vote(self.proposal, vote):
+            # The sender has only just entered our round. While it was still following, it dropped our vote, so we
+            # send it again. ZooKeeper does not, and loses 200 ms until its next resend.
             self.reached("late-voter-told")
             self.send_to(sid, self.current_notification(sid))
-        self.record(sid, ballot_of(n, 0))
+        self.record_vote(sid, ballot_of(n, 0))
 
     def join_round(self, vote: Vote) -> None:
-        """Take part in a higher round, with its vote or our own, whichever is better."""
+        """Moves to the later round of `vote`, discards the counted votes, and proposes the better of it and our own."""
         self.round = vote.round
         self.recvset = {}
         own = self.initial_proposal()
-        self.propose(vote if self.better(vote, own) else own)
+        self.propose(vote if self.is_better_vote(vote, own) else own)
 
     def propose(self, vote: Vote) -> None:
+        """Makes `vote` our proposal, sends it to all voters, and counts it as our own vote."""
         self.proposal = Vote(vote.leader, vote.zxid, self.round, vote.epoch)
         self.finalize_at = None
         self.interval = self.first_interval()
@@ -227,17 +245,19 @@ class ElectionLayer(ConnectionLayer):
         self.count_own_vote()
 
     def count_own_vote(self) -> None:
+        """Counts our proposal as a vote in this round, if we are a voter."""
         if self.is_voter:
-            self.record(self.sid, self.own_ballot())
+            self.record_vote(self.sid, self.own_ballot())
 
     def own_ballot(self) -> Ballot:
+        """Returns our current proposal as a ballot, for comparison with received ballots."""
         return Ballot(self.proposal.leader, self.proposal.zxid, self.round, self.proposal.epoch, LOOKING, 0)
 
-    def record(self, sid: int, ballot: Ballot) -> None:
-        """Count a vote of this round.  The wait starts when a quorum votes for our proposal, and ends if none does.
+    def record_vote(self, sid: int, ballot: Ballot) -> None:
+        """Counts a vote of this round. Starts the final 200 ms wait if a quorum backs our proposal, else cancels it.
 
-        ZooKeeper restarts the 200 ms with any message, and drops those that come in between (trap 6); here a vote
-        that changes nothing prolongs nothing, and none is dropped.
+        ZooKeeper restarts the 200 ms with any message, and drops the messages that arrive meanwhile (trap 6). Here a
+        vote that changes nothing does not extend the wait, and no vote is dropped.
         """
         if not ballot.repeats(self.recvset.get(sid)):
             self.recvset[sid] = ballot
@@ -253,9 +273,11 @@ class ElectionLayer(ConnectionLayer):
             self.set_timer("finalize", self.finalize_at)
 
     def supporters(self, votes: Dict[int, Ballot], reference: Ballot) -> List[int]:
+        """Returns the sids of the voters in `votes` whose ballot agrees with `reference`."""
         return [sid for sid, ballot in votes.items() if same_vote(ballot, reference)]
 
     def on_finalize_timer(self) -> None:
+        """Ends the election in favor of our proposal, since no better vote arrived during the final wait."""
         if self.finalize_at is not None:
             votes = {sid: self.recvset[sid] for sid in self.supporters(self.recvset, self.own_ballot())}
             self.decide(self.proposal, votes, "a quorum stands for server %d" % self.proposal.leader)
@@ -263,12 +285,12 @@ class ElectionLayer(ConnectionLayer):
     # ---- joining an established ensemble ---------------------------------------------------------------------------
 
     def on_settled_vote(self, sid: int, n: Notification) -> None:
-        """The vote of a server that follows or leads (the FOLLOWING / LEADING rows of section 3.5)."""
+        """Counts the vote of a server that follows or leads, and joins its leader if a quorum agrees (section 3.5)."""
         reference = ballot_of(n, n.version)
         if not reference.repeats(self.outofelection.get(sid)):
             self.reset_backoff()
         if n.round == self.round:
-            self.record(sid, ballot_of(n, 0))
+            self.record_vote(sid, ballot_of(n, 0))
             if self.is_settled(self.recvset, reference):
                 self.reached("joined-in-round")
                 self.join(self.recvset, reference)
@@ -280,16 +302,21 @@ class ElectionLayer(ConnectionLayer):
             self.join(self.outofelection, reference)
 
     def is_settled(self, votes: Dict[int, Ballot], reference: Ballot) -> bool:
+        """Returns True if a quorum of `votes` agrees with `reference`, and its leader confirms that it leads."""
         return self.is_quorum(self.supporters(votes, reference)) and self.leader_confirms(votes, reference)
 
     def leader_confirms(self, votes: Dict[int, Ballot], reference: Ballot) -> bool:
-        """Has the leader itself said that it leads?  If that is us, only in this round (ZOOKEEPER-1514)."""
+        """Returns True if the leader named by `reference` itself reports LEADING in `votes`.
+
+        If we are that leader, returns whether the vote is from the current round (ZOOKEEPER-1514).
+        """
         if reference.leader == self.sid:
             return reference.round == self.round
         ballot = votes.get(reference.leader)
         return ballot is not None and ballot.state == LEADING
 
     def join(self, votes: Dict[int, Ballot], reference: Ballot) -> None:
+        """Ends the election by accepting the leader of `reference`, which a quorum already follows."""
         vote = Vote(reference.leader, reference.zxid, reference.round, reference.epoch)
         supporters = {sid: votes[sid] for sid in self.supporters(votes, reference)}
         self.decide(vote, supporters, "a quorum already follows server %d" % vote.leader)
@@ -297,6 +324,7 @@ class ElectionLayer(ConnectionLayer):
     # ---- the end ---------------------------------------------------------------------------------------------------
 
     def decide(self, vote: Vote, votes: Dict[int, Ballot], reason: str) -> None:
+        """Ends the election with the final `vote`, reports `votes` as evidence, and starts to lead or follow."""
         self.vote = vote
         self.finalize_at = None
         for timer in ("election", "finalize", "connections"):
@@ -311,5 +339,5 @@ class ElectionLayer(ConnectionLayer):
         self.start_role()
 
     def update_election_vote(self, epoch: int) -> None:
-        """An established leader's servers vote for it with its new epoch (ZOOKEEPER-1732; section 3.8)."""
+        """Puts the established leader's new epoch into our final vote (ZOOKEEPER-1732; section 3.8)."""
         self.vote = Vote(self.vote.leader, self.vote.zxid, self.vote.round, epoch)

@@ -1,6 +1,6 @@
 """The inputs of the protocol core (events) and its outputs (effects).
 
-The model.  A server of the ensemble is a state machine: `Server.step(now, event)` returns a list of effects.  The core
+A server of the ensemble is a state machine: `Server.step(now, event)` returns a list of effects.  The core
 has no sockets, files, threads, clock reads or randomness.  Its *driver* has them: the TCP agent, the simulator or the
 replayer.
 
@@ -127,6 +127,8 @@ class Dial(Value):
 
 
 class Send(Value):
+    """Send `message` on the connection `conn`."""
+
     _fields = ("conn", "message")
     __slots__ = _fields
 
@@ -136,7 +138,7 @@ class Send(Value):
 
 
 class HangUp(Value):
-    """Close, after what was sent before has been handed to the network."""
+    """Close the connection `conn`, after earlier messages have been handed to the network."""
 
     _fields = ("conn",)
     __slots__ = _fields
@@ -230,6 +232,7 @@ class Report(Value):
 
     @property
     def op_value(self) -> Dict[str, Any]:
+        """The value for the history's `state` op: the reported state, plus `granted` if an epoch was granted."""
         return self.value if self.granted is None else {**self.value, "granted": self.granted}
 
 

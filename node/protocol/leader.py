@@ -16,7 +16,7 @@
 
 *Synchronization.*
 
-7.  Each learner receives what its history lacks, drops what ours lacks, and then receives NEWLEADER.
+7.  Each learner gets the transactions that it is missing, drops those that we do not have, and then gets NEWLEADER.
 8.  When a quorum has acknowledged NEWLEADER, our whole history is committed, and we start to serve.
 
 *Broadcast.*  Each request becomes a transaction, with the next zxid of the epoch.
@@ -48,7 +48,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Dict, List, Optional, Set, Tuple
 
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.core import (
     BROADCAST,
     DISCOVERY,
@@ -105,32 +105,35 @@ SYNCED = "synced"
 
 @dataclass
 class LearnerHandler:
-    """One learner's connection (LearnerHandler).  `waits_for` is the packet that must come next."""
+    """The leader's state for one connected learner. `waits_for` says which step of the handshake is next."""
 
     sid: int
     follower: bool
-    """It came with FOLLOWERINFO: it gets PROPOSAL and COMMIT.  Otherwise INFORM."""
+    """True for a follower, which gets PROPOSAL and COMMIT. False for an observer, which gets INFORM."""
     last_received_at: int
     waits_for: str = ACKEPOCH_DUE
     zxid: int = 0
-    """Its last zxid, from its ACKEPOCH."""
+    """The learner's last zxid, from its ACKEPOCH."""
     forwarding: bool = False
+    """Whether the learner has been sent our history, and so gets new transactions."""
     up_to_date: bool = False
     held: List[QuorumPacket] = field(default_factory=list)
-    """COMMITs and INFORMs that wait for its UPTODATE (trap 8)."""
+    """COMMIT and INFORM packets that are held back until we have sent UPTODATE (trap 8)."""
     unacked: Dict[int, int] = field(default_factory=dict)
     """Proposals that it has not acknowledged: zxid to the time when they were sent."""
 
 
 @dataclass
 class Outstanding:
+    """A proposed transaction that is not committed yet, and the voters that have acknowledged it."""
+
     txn: Txn
     acks: Set[int]
 
 
 @dataclass
 class LeaderState:
-    """One attempt to lead.  `epoch` is -1 until we know an accepted epoch.  Times in ns."""
+    """The state of one attempt to lead. `epoch` is -1 until an accepted epoch is known. Times are in ns."""
 
     started_at: int
     deadline: int
@@ -138,9 +141,11 @@ class LeaderState:
     """Our current epoch and last zxid when we were elected."""
     epoch: int = -1
     proposed: bool = False
-    """The epoch is fixed."""
+    """Whether `epoch` is final and has been proposed to the learners."""
     electors: Set[int] = field(default_factory=set)
+    """The voters that have reported their accepted epoch."""
     epoch_acks: Dict[int, Tuple[int, int]] = field(default_factory=dict)
+    """The voters that have promised our epoch, each with its current epoch and last zxid."""
     minus_one: Set[int] = field(default_factory=set)
     """Voters that had accepted this epoch before, and cannot promise it again."""
     newleader_acks: Set[int] = field(default_factory=set)
@@ -151,7 +156,7 @@ class LeaderState:
     last_proposed: int = 0
     committed: int = 0
     outstanding: Dict[int, Outstanding] = field(default_factory=dict)
-    """In zxid order."""
+    """The uncommitted proposals by zxid, in zxid order."""
     syncs: List[Tuple[int, int, int, int]] = field(default_factory=list)
     """sync requests: (zxid to be committed first, connection or 0 for our own client, session, cxid)."""
     waiting: List[PendingRequest] = field(default_factory=list)
@@ -161,30 +166,36 @@ class LeaderState:
 
 
 class LeaderLayer(LearnerLayer):
-    def __init__(self, config: Config, durable: Durable) -> None:
+    """The layer of a server that leads: it establishes an epoch, synchronizes learners and commits writes."""
+
+    def __init__(self, config: ServerConfig, durable: Durable) -> None:
         super().__init__(config, durable)
         self.leading: Optional[LeaderState] = None
         self.highest_accepted = 0
-        """An epoch that a member had accepted when it could not follow us: the next one of ours is above it."""
+        """The accepted epoch of a member that could not follow us. Our next epoch must be above it."""
 
     # ---- learners ----------------------------------------------------------------------------------------------
 
     def on_learner_lost(self, leading: LeaderState, conn: int, reason: str) -> None:
+        """Forgets the learner whose connection has ended, and logs the reason."""
         handler = leading.handlers.pop(conn)
         self.log("WARN", "GOODBYE server %d: %s" % (handler.sid, reason))
 
     def close(self, leading: LeaderState, conn: int, reason: str) -> None:
+        """Closes a learner's connection and forgets the learner. Does nothing if it is already gone."""
         if conn not in leading.handlers:
             return
         self.out.append(HangUp(conn))
         self.on_learner_lost(leading, conn, reason)
 
     def send(self, conn: int, kind: int, zxid: int, data: Optional[bytes] = None) -> None:
+        """Sends a quorum packet of type `kind` on a learner's connection."""
         self.out.append(Send(conn, QuorumPacket(kind, zxid, data)))
 
     # ---- discovery: the epoch (section 5.3) ------------------------------------------------------------------------
 
     def lead(self) -> None:
+        """Starts the discovery phase as the elected leader, and admits the learners that connected early."""
         own = (self.current_epoch, self.database.last_zxid)
         leading = self.leading = LeaderState(self.now, self.now + self.init_limit, own)
         self.set_timer("leader", self.now + self.tick // 2)
@@ -195,7 +206,7 @@ class LeaderLayer(LearnerLayer):
                 self.on_learner(leading, conn, pending.held)
 
     def on_learner(self, leading: LeaderState, conn: int, packet: QuorumPacket) -> None:
-        """FOLLOWERINFO or OBSERVERINFO, the first packet on an accepted quorum connection."""
+        """Validates a learner's first packet (FOLLOWERINFO or OBSERVERINFO), and admits or refuses the learner."""
         try:
             info = packets.decode_learner_info(packet.data)
         except WireError as error:
@@ -221,9 +232,13 @@ class LeaderLayer(LearnerLayer):
             )
         else:
             del self.pending[conn]
-            self.handle(leading, conn, LearnerHandler(info.sid, packet.type == FOLLOWERINFO, self.now), accepted)
+            self.add_learner(leading, conn, LearnerHandler(info.sid, packet.type == FOLLOWERINFO, self.now), accepted)
 
-    def handle(self, leading: LeaderState, conn: int, handler: LearnerHandler, accepted: int) -> None:
+    def add_learner(self, leading: LeaderState, conn: int, handler: LearnerHandler, accepted: int) -> None:
+        """Registers a learner in place of any older connection from it, and starts its epoch handshake.
+
+        Steps down instead if the learner's `accepted` epoch is above the epoch that we have already proposed.
+        """
         for older in [c for c, h in leading.handlers.items() if h.sid == handler.sid]:
             self.reached("learner-came-again")
             self.close(leading, older, "server %d came again" % handler.sid)
@@ -242,32 +257,38 @@ class LeaderLayer(LearnerLayer):
             self.send_leader_info(leading, conn)
 
     def is_shut_out(self, leading: LeaderState, sid: int, accepted: int) -> bool:
-        """Has a member accepted an epoch above ours, from a failed attempt to lead?
+        """Returns True if `sid` is a cluster member whose `accepted` epoch is above ours, so it cannot follow us.
 
-        It would refuse our epoch for as long as we lead.  ZooKeeper shuts it out; we elect again, once,
-        and the next epoch is above all that anybody has accepted.
+        That happens after a failed attempt to lead. ZooKeeper shuts such a server out for as long as the leader lasts.
+        We hold one more election instead, and choose an epoch above every accepted epoch.
         """
         return accepted > leading.epoch and self.config.member(sid) is not None
 
     def on_accepted_epoch(self, leading: LeaderState, sid: int, accepted: int) -> None:
-        """getEpochToPropose: one above every accepted epoch; fixed once a quorum, including us, has reported."""
+        """Raises our new epoch above a server's accepted epoch, and proposes it once a quorum has reported.
+
+        This is ZooKeeper's getEpochToPropose.
+        """
         if self.config.member(sid) is not None and accepted >= leading.epoch:
             leading.epoch = self.epoch_above(accepted)
         if sid in self.voters:
             leading.electors.add(sid)
-        if self.is_complete(leading.electors):
+        if self.is_quorum_with_us(leading.electors):
             self.propose_epoch(leading)
 
     def epoch_above(self, accepted: int) -> int:
-        """Above, not equal (ZOOKEEPER-1343)."""
+        """Returns the next epoch after `accepted`. An equal epoch would be unsafe (ZOOKEEPER-1343)."""
         return accepted + 1
 
-    def is_complete(self, sids: Set[int]) -> bool:
-        """Both waits of discovery need a quorum with ourselves in it (ZOOKEEPER-1270)."""
+    def is_quorum_with_us(self, sids: Set[int]) -> bool:
+        """Returns True if `sids` is a quorum that includes this server, as discovery requires (ZOOKEEPER-1270)."""
         return self.sid in sids and self.is_quorum(sids)
 
     def propose_epoch(self, leading: LeaderState) -> None:
-        """Store the epoch before sending it (ZOOKEEPER-1291)."""
+        """Stores the new epoch as accepted, then proposes it to all learners, in that order (ZOOKEEPER-1291).
+
+        Steps down instead if the epoch would exceed `MAX_EPOCH`.
+        """
         if leading.epoch > MAX_EPOCH:
             self.stop_leading("epoch %d would be above the last one, %d" % (leading.epoch, MAX_EPOCH))
             return
@@ -281,12 +302,17 @@ class LeaderLayer(LearnerLayer):
         self.on_epoch_ack(leading, self.sid, *leading.own)
 
     def send_leader_info(self, leading: LeaderState, conn: int) -> None:
+        """Sends LEADERINFO, which proposes our epoch, to one learner."""
         data = packets.encode_int32(packets.PROTOCOL_VERSION)
         self.out.append(Send(conn, QuorumPacket(LEADERINFO, zxid_of(leading.epoch, 0), data)))
 
     # ---- discovery: the promises -----------------------------------------------------------------------------------
 
     def on_ack_epoch(self, leading: LeaderState, conn: int, handler: LearnerHandler, packet: QuorumPacket) -> None:
+        """Handles a learner's ACKEPOCH: counts its promise, or synchronizes it if we are already established.
+
+        Disconnects a learner that sends another packet, or whose history is ahead of ours during discovery.
+        """
         if packet.type != ACKEPOCH:
             self.close(leading, conn, "%s is not ACKEPOCH" % PACKET_NAMES.get(packet.type, packet.type))
             return
@@ -301,19 +327,22 @@ class LeaderLayer(LearnerLayer):
         if established:
             self.synchronize(leading, conn, handler)
         elif epoch == -1:
-            self.on_minus_one(leading, handler)
+            self.on_already_promised(leading, handler)
         else:
             self.on_epoch_ack(leading, handler.sid, epoch, packet.zxid)
 
     def is_ahead(self, leading: LeaderState, epoch: int, zxid: int) -> bool:
-        """Is a learner's history better than ours (StateSummary.isMoreRecentThan)?"""
+        """Returns True if a learner with this epoch and last zxid has a newer history than ours.
+
+        This is ZooKeeper's StateSummary.isMoreRecentThan.
+        """
         return (epoch, zxid) > leading.own
 
-    def on_minus_one(self, leading: LeaderState, handler: LearnerHandler) -> None:
-        """It promised this epoch on a connection that was lost, and must not promise it twice.
+    def on_already_promised(self, leading: LeaderState, handler: LearnerHandler) -> None:
+        """Handles an ACKEPOCH of -1: the learner had promised this epoch before, so it does not count.
 
-        ZooKeeper waits for others until initLimit ends.  If those who are here would be a quorum but for such servers,
-        we give up at once: everybody will promise the next epoch.
+        ZooKeeper waits for other learners until initLimit ends. We step down at once if the connected servers are a
+        quorum only with such learners, because all of them will be able to promise the next epoch.
         """
         if handler.sid not in self.voters or handler.sid in leading.epoch_acks:  # that promise arrived, and counts
             return
@@ -324,13 +353,14 @@ class LeaderLayer(LearnerLayer):
             self.stop_leading("epoch %d was promised before, by servers that we need" % leading.epoch)
 
     def on_epoch_ack(self, leading: LeaderState, sid: int, epoch: int, zxid: int) -> None:
-        """waitForEpochAck."""
+        """Counts a voter's promise of our epoch, and establishes the leadership at a quorum (waitForEpochAck)."""
         if sid in self.voters and zxid != -1:
             leading.epoch_acks[sid] = (epoch, zxid)
-        if self.is_complete(set(leading.epoch_acks)):
+        if self.is_quorum_with_us(set(leading.epoch_acks)):
             self.establish(leading)
 
     def establish(self, leading: LeaderState) -> None:
+        """Becomes the established leader: stores the current epoch, and synchronizes the waiting learners."""
         self.store_current_epoch(leading.epoch)
         self.phase = SYNCHRONIZATION
         leading.deadline = self.now + self.init_limit
@@ -351,7 +381,7 @@ class LeaderLayer(LearnerLayer):
             self.begin_service(leading)
 
     def on_looking_while_leading(self, sid: int) -> None:
-        """A voter that is LOOKING long after it elected us will not follow (ZOOKEEPER-3109).
+        """Notes a voter that is still LOOKING long after our election, and so will not follow (ZOOKEEPER-3109).
 
         If there is no quorum without such voters, we elect again rather than wait for them until initLimit ends.
         """
@@ -370,9 +400,9 @@ class LeaderLayer(LearnerLayer):
     # ---- synchronization (section 5.5) -----------------------------------------------------------------------------
 
     def synchronize(self, leading: LeaderState, conn: int, handler: LearnerHandler) -> None:
-        """Send what makes the learner's history ours, then NEWLEADER (syncFollower)."""
+        """Sends a learner the packets that make its history equal to ours, then NEWLEADER (syncFollower)."""
         handler.last_received_at = self.now
-        # What it acknowledged before may be cut off now and logged again; until then it does not count.
+        # The learner may now truncate what it acknowledged earlier, so those acknowledgments no longer count.
         for outstanding in leading.outstanding.values():
             outstanding.acks.discard(handler.sid)
         kind, zxid = self.choose_sync(leading, handler.zxid)
@@ -392,9 +422,10 @@ class LeaderLayer(LearnerLayer):
         self.send(conn, NEWLEADER, zxid_of(leading.epoch, 0), self.config_text.encode())
 
     def choose_sync(self, leading: LeaderState, theirs: int) -> Tuple[int, int]:
-        """DIFF, TRUNC or SNAP, and its zxid, for a learner whose last zxid is `theirs` (the table of section 5.5).
+        """Returns the packet type (DIFF, TRUNC or SNAP) and zxid that start the sync of a learner at zxid `theirs`.
 
-        A snapshot holds what is committed.  Before service begins that is less than our history: the rest follows it.
+        This follows the table in section 5.5. A snapshot holds only committed transactions. Before we serve, that is
+        less than our whole history, and the rest is sent after the snapshot.
         """
         history, last = self.database, leading.committed
         processed = leading.last_proposed if not leading.outstanding and self.phase == BROADCAST else last
@@ -413,6 +444,7 @@ class LeaderLayer(LearnerLayer):
         return SNAP, history.committed_zxid
 
     def on_newleader_ack(self, leading: LeaderState, conn: int, handler: LearnerHandler, packet: QuorumPacket) -> None:
+        """Counts a learner's ACK of NEWLEADER, and starts to serve at a quorum. A late learner gets UPTODATE."""
         if packet.type != ACK:
             name = PACKET_NAMES.get(packet.type, packet.type)
             self.close(leading, conn, "Next packet was supposed to be an ACK, but received packet: %s" % name)
@@ -428,7 +460,7 @@ class LeaderLayer(LearnerLayer):
             self.begin_service(leading)
 
     def begin_service(self, leading: LeaderState) -> None:
-        """A quorum holds our history: it is committed, all of it."""
+        """Enters the broadcast phase: commits our whole history, and sends UPTODATE to the synchronized learners."""
         self.phase = BROADCAST
         self.update_election_vote(leading.epoch)
         self.database.commit(leading.committed)
@@ -439,10 +471,11 @@ class LeaderLayer(LearnerLayer):
                 self.bring_up_to_date(conn, handler)
 
     def bring_up_to_date(self, conn: int, handler: LearnerHandler) -> None:
+        """Sends UPTODATE to a learner, followed by the commits that were held back for it."""
         self.send(conn, UPTODATE, -1)
         handler.up_to_date = True
         handler.last_received_at = self.now
-        # What it was sent before, it acknowledges from now on.
+        # The learner acknowledges earlier proposals only after UPTODATE, so their timeouts start now.
         handler.unacked = dict.fromkeys(handler.unacked, self.now)
         held, handler.held = handler.held, []
         for packet in held:
@@ -450,8 +483,12 @@ class LeaderLayer(LearnerLayer):
 
     # ---- broadcast (section 5.7) -----------------------------------------------------------------------------------
 
-    def submit(self, leading: LeaderState, request: packets.Request, time_ms: int) -> bool:
-        """Make a request a transaction, and propose it.  False if too many are outstanding, or no zxid is left."""
+    def submit(self, leading: LeaderState, request: packets.ForwardedRequest, time_ms: int) -> bool:
+        """Turns a request into a transaction and proposes it.
+
+        Returns False if too many transactions are outstanding, or if the epoch has no zxid left, in which case we step
+        down.
+        """
         if len(leading.outstanding) >= MAX_OUTSTANDING:
             return False
         zxid = leading.last_proposed + 1
@@ -464,7 +501,10 @@ class LeaderLayer(LearnerLayer):
         return True
 
     def prepare(self, leading: LeaderState, kind: int, payload: bytes) -> Tuple[int, bytes]:
-        """The transaction that a request becomes: type and record (PrepRequestProcessor, the part that we serve)."""
+        """Returns the type and record of the transaction for a request; an ERROR transaction if it is invalid.
+
+        Also reserves the path of a create. This is the supported part of ZooKeeper's PrepRequestProcessor.
+        """
         if kind == packets.CREATE_SESSION:
             return kind, payload
         if kind == packets.CLOSE_SESSION:
@@ -482,6 +522,7 @@ class LeaderLayer(LearnerLayer):
         return kind, packets.encode_create_txn(packets.CreateTxn(create.path, create.data))
 
     def create_error(self, leading: LeaderState, create: packets.CreateRequest) -> int:
+        """Returns the ZooKeeper error code for a create request, or OK (0) if the node can be created."""
         path, nodes = create.path, self.database.nodes
         if create.flags:
             return packets.UNIMPLEMENTED
@@ -495,6 +536,7 @@ class LeaderLayer(LearnerLayer):
         return packets.OK
 
     def propose_txn(self, leading: LeaderState, txn: Txn) -> None:
+        """Sends a transaction to all followers, logs it, and counts our own acknowledgment."""
         leading.last_proposed = txn.zxid
         leading.outstanding[txn.zxid] = Outstanding(txn, set())
         data = packets.encode_txn(txn)
@@ -505,11 +547,12 @@ class LeaderLayer(LearnerLayer):
         self.on_ack(leading, self.sid, txn.zxid)
 
     def send_proposal(self, conn: int, handler: LearnerHandler, txn: Txn, data: bytes) -> None:
+        """Sends a PROPOSAL with the encoded transaction `data` to one follower, and starts its ACK timeout."""
         handler.unacked[txn.zxid] = self.now
         self.send(conn, PROPOSAL, txn.zxid, data)
 
     def on_ack(self, leading: LeaderState, sid: int, zxid: int) -> None:
-        """A voter has the transaction on disk.  Commits go in zxid order."""
+        """Counts a voter's ACK of a proposal, and commits the proposals that have a quorum, in zxid order."""
         outstanding = leading.outstanding.get(zxid)
         if outstanding is None or sid not in self.voters:
             return
@@ -523,6 +566,7 @@ class LeaderLayer(LearnerLayer):
             self.commit_txn(leading, oldest.txn)
 
     def commit_txn(self, leading: LeaderState, txn: Txn) -> None:
+        """Commits a transaction: notifies the learners, applies it, and replies to the waiting clients."""
         leading.committed = txn.zxid
         commit = QuorumPacket(COMMIT, txn.zxid, None)
         inform: Optional[QuorumPacket] = None
@@ -532,7 +576,9 @@ class LeaderLayer(LearnerLayer):
             if handler.follower:
                 packet = commit
             else:
-                packet = inform = inform or QuorumPacket(INFORM, txn.zxid, packets.encode_txn(txn))
+                if inform is None:  # encoded at most once, and only if there is an observer
+                    inform = QuorumPacket(INFORM, txn.zxid, packets.encode_txn(txn))
+                packet = inform
             if handler.up_to_date:
                 self.out.append(Send(conn, packet))
             else:
@@ -545,22 +591,25 @@ class LeaderLayer(LearnerLayer):
         self.compact()
 
     def serve(self, leading: LeaderState, request: ClientRequest) -> None:
-        """A request of our own client."""
+        """Handles a write or sync request from a client that is connected to the leader itself."""
         session, cxid, kind = request.session, request.cxid, request.type
         if kind == packets.SYNC_OP:
             leading.syncs.append((self.last_outstanding(leading), 0, session, cxid))
             self.answer_syncs(leading)
             return
         leading.waiting.append((session, cxid, kind))
-        if not self.submit(leading, packets.Request(session, cxid, kind, request.payload), request.wall_time_ms):
+        if not self.submit(
+            leading, packets.ForwardedRequest(session, cxid, kind, request.payload), request.wall_time_ms
+        ):
             leading.waiting.remove((session, cxid, kind))
             self.fail(request, packets.CONNECTION_LOSS)
 
     def last_outstanding(self, leading: LeaderState) -> int:
+        """Returns the zxid of the newest uncommitted proposal, or 0 if there is none."""
         return next(reversed(leading.outstanding)) if leading.outstanding else 0
 
     def answer_syncs(self, leading: LeaderState) -> None:
-        """SYNC follows the COMMIT of everything that was outstanding when it was asked for."""
+        """Answers the sync requests for which all earlier proposals are now committed."""
         while leading.syncs and leading.syncs[0][0] <= leading.committed:
             _, conn, session, cxid = leading.syncs.pop(0)
             if conn == 0:
@@ -569,7 +618,7 @@ class LeaderLayer(LearnerLayer):
                 self.send(conn, SYNC, 0)
 
     def on_request(self, leading: LeaderState, conn: int, packet: QuorumPacket) -> None:
-        """A learner forwards a request of its client."""
+        """Handles a client request that a learner forwarded. Disconnects the learner if too many are outstanding."""
         request = packets.decode_request(packet.data)
         if request.type == packets.SYNC_OP and len(leading.syncs) < MAX_OUTSTANDING:
             leading.syncs.append((self.last_outstanding(leading), conn, request.session, request.cxid))
@@ -580,6 +629,7 @@ class LeaderLayer(LearnerLayer):
     # ---- packets of learners ---------------------------------------------------------------------------------------
 
     def on_learner_packet(self, leading: LeaderState, conn: int, packet: QuorumPacket) -> None:
+        """Dispatches a learner's packet by the state of its handshake. Disconnects it on a bad packet."""
         handler = leading.handlers[conn]
         handler.last_received_at = self.now
         try:
@@ -595,11 +645,12 @@ class LeaderLayer(LearnerLayer):
             self.close(leading, conn, str(error))
 
     def on_synced_packet(self, leading: LeaderState, conn: int, handler: LearnerHandler, packet: QuorumPacket) -> None:
+        """Handles a PING, ACK, REQUEST or REVALIDATE from a learner that has acknowledged NEWLEADER."""
         kind = packet.type
         if kind == PING:
             return
         if kind == ACK:
-            if packet.zxid & LAST_COUNTER:
+            if packet.zxid & LAST_COUNTER:  # a counter of 0 acknowledges UPTODATE, not a transaction
                 handler.unacked.pop(packet.zxid, None)
                 self.on_ack(leading, handler.sid, packet.zxid)
         elif kind == REQUEST and self.phase == BROADCAST:
@@ -613,7 +664,10 @@ class LeaderLayer(LearnerLayer):
     # ---- liveness (section 5.8) ------------------------------------------------------------------------------------
 
     def on_leader_timer(self) -> None:
-        """Twice a tick: pings, silent learners, deadlines; and once a tick, the quorum."""
+        """Runs twice a tick: drops silent learners, pings the others, and steps down if we have no quorum.
+
+        Before the broadcast phase, the quorum has until the phase's deadline. From then on, it is checked once a tick.
+        """
         leading = self.leading
         if leading is None:
             return
@@ -632,6 +686,7 @@ class LeaderLayer(LearnerLayer):
             self.check_quorum(leading)
 
     def timeout_reason(self, leading: LeaderState) -> str:
+        """Returns the message that says which wait for a quorum has timed out."""
         if self.phase == SYNCHRONIZATION:
             sids = sorted(leading.newleader_acks)
             return "Waiting for a quorum of followers, only synced with sids: %s" % sids
@@ -639,6 +694,7 @@ class LeaderLayer(LearnerLayer):
         return "Timeout while waiting for %s" % awaited
 
     def drop_silent_learners(self, leading: LeaderState) -> None:
+        """Disconnects the learners that have been silent, or have not acknowledged a proposal, for too long."""
         for conn, handler in list(leading.handlers.items()):
             # Before UPTODATE a 3.8 learner answers no PING.
             limit = self.sync_limit if handler.up_to_date else self.init_limit
@@ -650,9 +706,14 @@ class LeaderLayer(LearnerLayer):
                 self.close(leading, conn, "Closing connection to peer due to transaction timeout.")
 
     def is_ack_overdue(self, handler: LearnerHandler) -> bool:
-        return bool(handler.unacked) and next(iter(handler.unacked.values())) + self.sync_limit <= self.now
+        """Returns True if the learner has left a proposal unacknowledged for syncLimit or longer."""
+        if not handler.unacked:
+            return False
+        oldest_sent_at = next(iter(handler.unacked.values()))
+        return oldest_sent_at + self.sync_limit <= self.now
 
     def check_quorum(self, leading: LeaderState) -> None:
+        """Steps down if the connected voters are no longer a quorum."""
         synced = self.synced_servers(leading)
         if not self.still_leads(synced):
             self.reached("quorum-lost-while-leading")
@@ -660,17 +721,17 @@ class LeaderLayer(LearnerLayer):
             self.stop_leading(reason, {"synced": sorted(synced)})
 
     def still_leads(self, synced: Set[int]) -> bool:
-        """Without a quorum that answered lately, another server may lead by now."""
+        """Returns True if the responsive servers `synced` are a quorum. If not, another server may be leader by now."""
         return self.is_quorum(synced)
 
     def synced_servers(self, leading: LeaderState) -> Set[int]:
-        """We, and the voters that answered in time.  A connection that has not identified itself never counts."""
+        """Returns the sids of this server and of all voters that are connected as learners."""
         return {self.sid} | {h.sid for h in leading.handlers.values() if h.sid in self.voters}
 
     # ---- the end ---------------------------------------------------------------------------------------------------
 
     def stop_leading(self, reason: str, evidence: Optional[Dict[str, List[int]]] = None) -> None:
-        """Close all learners' connections, so that they look for a leader at once, and do so ourselves."""
+        """Steps down and starts an election. Closes all learner connections, so the learners do the same at once."""
         leading = self.leading
         if leading is None or self.role != LEADING:
             return

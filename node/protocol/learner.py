@@ -1,6 +1,6 @@
 """Following a leader: discovery, synchronization, broadcast (Learner, Follower, Observer; protocol section 5).
 
-The model, in the learner's packets to its leader, and what is on disk before each:
+The learner's packets to its leader, with what must be on disk before each is sent:
 
     connect
     FOLLOWERINFO(accepted epoch)             "these epochs I have promised"
@@ -12,7 +12,7 @@ The model, in the learner's packets to its leader, and what is on disk before ea
     ACK(zxid) of each PROPOSAL               the transaction is on disk
 
 1.  Each epoch is acknowledged once: if LEADERINFO names the epoch that we have accepted already, the answer is -1,
-    which counts for nobody, and the synchronisation goes on.
+    which does not count toward a quorum. Synchronization continues anyway.
 2.  What the leader sends before NEWLEADER is held in memory, and nothing on disk changes until NEWLEADER; then all of
     it changes at once.  A connection lost half-way leaves the history as it was (compare ZOOKEEPER-3642, 5094).
 3.  Of the log, only what contradicts the leader's history is rewritten: what was acknowledged once is never off the
@@ -33,7 +33,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Dict, List, Optional
 
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.core import BROADCAST, MAX_EPOCH, MS, SYNCHRONIZATION, epoch_of, is_epoch_start, zxid_of
 from onethrone.node.protocol.events import (
     ClientRequest,
@@ -74,7 +74,7 @@ RETRY_FIRST_MS = 5
 RETRY_LONGEST_MS = 100
 CONNECT_BUDGET_MS = 1000
 """Maximum time to reach the leader (or a tick, if that is longer).  A server that refuses us is not leading yet, and
-will be within finalizeWait.  One that does not answer is cut off, and the others had better elect soon."""
+will be within finalizeWait.  A server that does not answer is isolated, so a new election should start soon."""
 MAX_WAITING_REQUESTS = 1000
 
 
@@ -91,7 +91,7 @@ class LearnerState:
     read_limit: int = 0
     epoch: Optional[int] = None
     sync: str = ""
-    """DIFF, TRUNC or SNAP, once it came; `sync_zxid` with it: the leader's history agrees with ours up to there."""
+    """"DIFF", "TRUNC" or "SNAP", once received. Our history agrees with the leader's up to `sync_zxid`."""
     sync_zxid: int = 0
     stream: Optional[bytes] = None
     nodes: Dict[str, bytes] = field(default_factory=dict)
@@ -100,12 +100,13 @@ class LearnerState:
     unacked: List[int] = field(default_factory=list)
     """Logged at NEWLEADER and not known to be committed: acknowledged after UPTODATE."""
     synced: bool = False
+    """Whether we have acknowledged NEWLEADER."""
     commit_to: int = 0
     """The highest zxid known to be committed."""
     waiting: List[PendingRequest] = field(default_factory=list)
     """Client requests that were forwarded: (session, cxid, type), in order."""
     sessions: Dict[int, int] = field(default_factory=dict)
-    """Sessions of our clients, and their timeouts in ms: a real leader ends what no PING reply names."""
+    """Our clients' sessions and their timeouts in ms. A ZooKeeper leader expires those that PING replies omit."""
 
 
 class LeaderMisbehaved(Exception):
@@ -113,13 +114,16 @@ class LeaderMisbehaved(Exception):
 
 
 class LearnerLayer(TransactionLayer):
-    def __init__(self, config: Config, durable: Durable) -> None:
+    """The layer of a server that follows or observes a leader."""
+
+    def __init__(self, config: ServerConfig, durable: Durable) -> None:
         super().__init__(config, durable)
         self.learning: Optional[LearnerState] = None
 
     # ---- connecting (section 5.2) ----------------------------------------------------------------------------------
 
     def follow(self) -> None:
+        """Starts to connect to the elected leader, or starts a new election if that server is not configured."""
         leader = self.vote.leader
         if self.config.member(leader) is None:
             self.log("WARN", "Couldn't find the leader with id = %d" % leader)
@@ -130,6 +134,7 @@ class LearnerLayer(TransactionLayer):
         self.dial_leader(self.learning)
 
     def dial_leader(self, learning: LearnerState) -> None:
+        """Dials the leader's quorum port, with the time left until `give_up_at` as the timeout."""
         member = self.config.member(learning.leader)
         assert member is not None
         timeout_ms = max(1, (learning.give_up_at - self.now) // MS)
@@ -137,6 +142,7 @@ class LearnerLayer(TransactionLayer):
         self.out.append(Dial(learning.conn, QUORUM, member.sid, member.quorum_address, timeout_ms))
 
     def on_leader_connected(self, learning: LearnerState) -> None:
+        """Sends our accepted epoch to the leader (FOLLOWERINFO or OBSERVERINFO), and starts the read timeout."""
         assert learning.conn is not None
         learning.connected = True
         learning.last_received_at = self.now
@@ -147,6 +153,7 @@ class LearnerLayer(TransactionLayer):
         self.send_to_leader(kind, zxid_of(self.accepted_epoch, 0), packets.encode_learner_info(info))
 
     def on_leader_lost(self, learning: LearnerState, reason: str) -> None:
+        """Retries a failed dial of the leader with backoff, while time is left. Otherwise starts a new election."""
         if learning.connected:
             learning.conn = None
             self.stop_following("lost the leader: %s" % reason)
@@ -162,11 +169,15 @@ class LearnerLayer(TransactionLayer):
         self.set_timer("leader-retry", self.now + pause)
 
     def on_retry_timer(self) -> None:
+        """Dials the leader again, if we are still trying to connect."""
         if self.learning is not None and self.learning.conn is None:
             self.dial_leader(self.learning)
 
     def on_silence_timer(self) -> None:
-        """The read time-out (section 5.8): checked when it could have expired, not reset with each packet."""
+        """Stops following if the leader has been silent for the read timeout, or else sets the timer again.
+
+        The timer is not reset with each packet, but checked whenever it could have expired (section 5.8).
+        """
         learning = self.learning
         if learning is None or not learning.connected:
             return
@@ -178,6 +189,7 @@ class LearnerLayer(TransactionLayer):
         self.stop_following("no packet from the leader for %d ms" % (learning.read_limit // MS))
 
     def stop_following(self, reason: str) -> None:
+        """Closes the connection to the leader, and starts a new election."""
         learning = self.learning
         assert learning is not None
         if learning.conn is not None:
@@ -188,6 +200,7 @@ class LearnerLayer(TransactionLayer):
         self.look_for_leader(reason)
 
     def send_to_leader(self, kind: int, zxid: int, data: Optional[bytes] = None) -> None:
+        """Sends a quorum packet of type `kind` to the leader."""
         assert self.learning is not None
         assert self.learning.conn is not None
         self.out.append(Send(self.learning.conn, QuorumPacket(kind, zxid, data)))
@@ -195,6 +208,7 @@ class LearnerLayer(TransactionLayer):
     # ---- packets ---------------------------------------------------------------------------------------------------
 
     def on_leader_packet(self, learning: LearnerState, packet: QuorumPacket) -> None:
+        """Answers a PING, or dispatches the leader's packet by phase. Stops following on a protocol violation."""
         learning.last_received_at = self.now
         kind = packet.type
         if kind == PING:
@@ -218,6 +232,7 @@ class LearnerLayer(TransactionLayer):
     # ---- discovery (section 5.3) -----------------------------------------------------------------------------------
 
     def on_leader_info(self, learning: LearnerState, epoch: int) -> None:
+        """Promises the leader's proposed epoch and replies with ACKEPOCH, or stops following if it is too low."""
         if epoch > MAX_EPOCH:
             raise LeaderMisbehaved("LEADERINFO of epoch %d, above the last one, %d" % (epoch, MAX_EPOCH))
         if not self.may_promise(epoch):
@@ -233,11 +248,11 @@ class LearnerLayer(TransactionLayer):
         self.send_to_leader(ACKEPOCH, self.database.last_zxid, packets.encode_int32(answer))
 
     def may_promise(self, epoch: int) -> bool:
-        """Never accept an epoch below one that was promised."""
+        """Returns True unless `epoch` is below the epoch that we have already accepted."""
         return epoch >= self.accepted_epoch
 
     def promise_epoch(self, epoch: int) -> int:
-        """Store the epoch.  Returns the answer for ACKEPOCH: our current epoch, or -1 if we had promised it before."""
+        """Stores `epoch` as accepted. Returns the answer for ACKEPOCH: our current epoch, or -1 if already promised."""
         if epoch == self.accepted_epoch:
             self.reached("epoch-answered-minus-one")
             return -1
@@ -247,6 +262,7 @@ class LearnerLayer(TransactionLayer):
     # ---- synchronization (section 5.6) -----------------------------------------------------------------------------
 
     def on_sync_packet(self, learning: LearnerState, packet: QuorumPacket) -> None:
+        """Handles a leader's packet during synchronization. Raises LeaderMisbehaved if it is out of order."""
         kind = packet.type
         if not learning.sync:
             self.on_sync_start(learning, packet)
@@ -266,6 +282,7 @@ class LearnerLayer(TransactionLayer):
             raise LeaderMisbehaved("%s in the synchronisation" % PACKET_NAMES.get(kind, kind))
 
     def on_sync_start(self, learning: LearnerState, packet: QuorumPacket) -> None:
+        """Handles the DIFF, TRUNC or SNAP that starts synchronization, and notes where our histories agree."""
         kind = packet.type
         if kind not in (DIFF, TRUNC, SNAP):
             raise LeaderMisbehaved("%s where DIFF, TRUNC or SNAP belongs" % PACKET_NAMES.get(kind, kind))
@@ -275,6 +292,7 @@ class LearnerLayer(TransactionLayer):
         learning.commit_to = learning.sync_zxid
 
     def on_sync_txn(self, learning: LearnerState, packet: QuorumPacket) -> None:
+        """Buffers in memory a transaction (PROPOSAL or INFORM) that arrives during synchronization."""
         txn = packets.decode_txn(packet.data)
         self.expect_epoch_of(txn.zxid)
         previous = learning.proposals[-1].zxid if learning.proposals else learning.sync_zxid
@@ -285,12 +303,18 @@ class LearnerLayer(TransactionLayer):
             learning.commit_to = max(learning.commit_to, txn.zxid)
 
     def expect_epoch_of(self, zxid: int) -> None:
-        """Reject a zxid outside the range of epochs.  With a planted bug, it may be above the leader's epoch."""
+        """Raises LeaderMisbehaved if the zxid's epoch is negative or above `MAX_EPOCH`.
+
+        An epoch above the leader's own is allowed, because a planted bug can cause that.
+        """
         if not 0 <= epoch_of(zxid) <= MAX_EPOCH:
             raise LeaderMisbehaved("zxid 0x%x is of no epoch" % zxid)
 
     def sync_point(self, kind: int, zxid: int) -> int:
-        """The last zxid that our history shares with the leader's.  The leader sends what follows it."""
+        """Returns the last zxid that our history shares with the leader's, given its DIFF, TRUNC or SNAP packet.
+
+        Raises LeaderMisbehaved for a TRUNC to a zxid that is not in our history.
+        """
         if kind == SNAP:
             return zxid
         last = self.database.last_zxid
@@ -301,8 +325,8 @@ class LearnerLayer(TransactionLayer):
             return last
         start = self.database.snapshot_zxid
         if zxid < start and is_epoch_start(start):
-            # A ZooKeeper leader names its snapshot by the start of its epoch, which is no transaction.  Whoever leads
-            # later holds what that leader began with, and nothing between it and that start.
+            # A ZooKeeper leader labels its snapshot with the start of its epoch, which is not a transaction. Any later
+            # leader has the history that this leader began with, and no transaction between that and the epoch's start.
             self.reached("truncation-to-the-start-of-an-epoch")
             return start
         point = self.database.floor(zxid)
@@ -313,6 +337,7 @@ class LearnerLayer(TransactionLayer):
         return point
 
     def on_snapshot(self, learning: LearnerState, snapshot: SnapshotStream) -> None:
+        """Decodes the leader's snapshot and keeps it in memory. Stops following if it is malformed or unexpected."""
         learning.last_received_at = self.now
         if learning.sync != "SNAP" or learning.stream is not None:
             self.stop_following("a snapshot without SNAP")
@@ -326,7 +351,7 @@ class LearnerLayer(TransactionLayer):
         learning.stream = snapshot.stream
 
     def on_new_leader(self, learning: LearnerState, zxid: int) -> None:
-        """Make the leader's history and epoch durable, then acknowledge (ZOOKEEPER-1282, 3911, 4785)."""
+        """Stores the leader's history, then its epoch, then acknowledges NEWLEADER (ZOOKEEPER-1282, 3911, 4785)."""
         self.adopt_history(learning)
         if epoch_of(zxid) != self.current_epoch:
             self.store_current_epoch(epoch_of(zxid))
@@ -337,6 +362,10 @@ class LearnerLayer(TransactionLayer):
         self.send_to_leader(ACK, zxid)
 
     def adopt_history(self, learning: LearnerState) -> None:
+        """Stores the snapshot and transactions received during synchronization.
+
+        Without a snapshot, our log is truncated only from the point where it differs from the leader's.
+        """
         received = learning.proposals
         if learning.stream is not None:
             self.replace(learning.sync_zxid, learning.stream, learning.nodes, tuple(received))
@@ -355,6 +384,7 @@ class LearnerLayer(TransactionLayer):
         learning.proposals = []
 
     def on_up_to_date(self, learning: LearnerState) -> None:
+        """Enters the broadcast phase: acknowledges the pending proposals, and applies the committed transactions."""
         assert learning.epoch is not None
         self.phase = BROADCAST
         self.update_election_vote(learning.epoch)
@@ -371,6 +401,7 @@ class LearnerLayer(TransactionLayer):
     # ---- broadcast (section 5.7) -----------------------------------------------------------------------------------
 
     def on_broadcast_packet(self, learning: LearnerState, packet: QuorumPacket) -> None:
+        """Handles the leader's PROPOSAL, COMMIT, INFORM or SYNC during the broadcast phase."""
         kind = packet.type
         if kind == PROPOSAL:
             txn = packets.decode_txn(packet.data)
@@ -390,6 +421,10 @@ class LearnerLayer(TransactionLayer):
             self.log("WARN", "Unexpected packet from the leader: %s" % PACKET_NAMES.get(kind, kind))
 
     def on_proposal(self, txn: Txn) -> None:
+        """Logs and acknowledges a proposed transaction. A duplicate is only acknowledged.
+
+        Raises LeaderMisbehaved if the transaction is out of order.
+        """
         if txn.zxid <= self.database.last_zxid:
             self.reached("proposal-again")
             if self.database.has(txn.zxid):
@@ -400,17 +435,19 @@ class LearnerLayer(TransactionLayer):
         self.acknowledge(txn.zxid)
 
     def acknowledge(self, zxid: int) -> None:
+        """Sends the leader an ACK for `zxid`, unless we are an observer."""
         if self.role != OBSERVING:
             self.send_to_leader(ACK, zxid)
 
     def on_commit(self, learning: LearnerState, zxid: int) -> None:
+        """Commits the transactions up to `zxid`. Raises LeaderMisbehaved if `zxid` is beyond our log."""
         if zxid > self.database.last_zxid:
-            # ZooKeeper ends its process here (exit 12); the history is whole, so a new synchronisation will do.
+            # ZooKeeper ends its process here (exit 12); our history is intact, so synchronizing again is enough.
             raise LeaderMisbehaved("COMMIT of 0x%x, which was never proposed to us" % zxid)
         self.commit(learning, zxid)
 
     def commit(self, learning: LearnerState, zxid: int) -> None:
-        """Apply up to `zxid`, and answer our clients."""
+        """Applies the transactions up to `zxid`, replies to the waiting clients, and compacts the log if needed."""
         learning.commit_to = max(learning.commit_to, zxid)
         self.apply(learning.commit_to, learning.waiting)
         self.compact()
@@ -418,7 +455,7 @@ class LearnerLayer(TransactionLayer):
     # ---- our clients -----------------------------------------------------------------------------------------------
 
     def forward(self, learning: LearnerState, request: ClientRequest) -> None:
-        """Hand a client's request to the leader; the transaction that comes back answers it."""
+        """Forwards a client's request to the leader, or fails it if too many are waiting. It is answered on commit."""
         if len(learning.waiting) >= MAX_WAITING_REQUESTS:
             self.fail(request, packets.CONNECTION_LOSS)
             return
@@ -431,7 +468,7 @@ class LearnerLayer(TransactionLayer):
         self.send_to_leader(REQUEST, -1, data)
 
     def on_synced(self, learning: LearnerState) -> None:
-        """SYNC answers the oldest sync that we forwarded: everything committed before it has reached us."""
+        """Handles the leader's SYNC by replying to the oldest sync request that we forwarded."""
         for at, (session, cxid, kind) in enumerate(learning.waiting):
             if kind == packets.SYNC_OP:
                 del learning.waiting[at]

@@ -60,13 +60,13 @@ class Server(LeaderLayer):
     # ---- events ----------------------------------------------------------------------------------------------------
 
     def start(self, now: int) -> List[Effect]:
-        """The server process has started; its disk holds `durable`."""
+        """Starts the server's first election at time `now` (ns), and returns the effects to perform."""
         self.now = now
         self.look_for_leader("started")
         return self.take_effects()
 
     def step(self, now: int, event: Event) -> List[Effect]:
-        """One event, at `now` (ns on the server's monotonic clock, never less than before)."""
+        """Handles one event, and returns the effects to perform. `now` is in ns on the server's monotonic clock."""
         self.now = now
         if isinstance(event, Received):
             self.on_received(event.conn, event.message)
@@ -85,10 +85,12 @@ class Server(LeaderLayer):
         return self.take_effects()
 
     def take_effects(self) -> List[Effect]:
+        """Returns the effects collected so far, and clears the list."""
         effects, self.out = self.out, []
         return effects
 
     def on_timer(self, name: str) -> None:
+        """Calls the handler of the timer `name`, unless the timer was canceled or is not due yet."""
         due = self.timers.get(name)
         if due is None or due > self.now:
             return
@@ -109,6 +111,7 @@ class Server(LeaderLayer):
             self.on_pending_timer()
 
     def on_received(self, conn: int, message: Message) -> None:
+        """Dispatches a received message by its type and connection. Ignores messages on unknown connections."""
         if isinstance(message, QuorumPacket):
             leading, learning = self.leading, self.learning
             if leading is not None and conn in leading.handlers:
@@ -127,7 +130,11 @@ class Server(LeaderLayer):
             self.on_snapshot(self.learning, message)
 
     def on_first_packet(self, conn: int, packet: QuorumPacket) -> None:
-        """A learner connects.  While we are LOOKING it is held: it may have counted the votes sooner than we did."""
+        """Handles the first packet of a connecting learner: admits it if we lead, and refuses it if we follow.
+
+        While we are LOOKING, the packet is held, because the learner may have finished counting the votes before we
+        did.
+        """
         pending = self.pending[conn]
         if pending.port != QUORUM or packet.type not in (FOLLOWERINFO, OBSERVERINFO) or pending.held is not None:
             self.refuse(conn, "its first packet is %s" % packet.type)
@@ -142,12 +149,14 @@ class Server(LeaderLayer):
             self.refuse(conn, "we do not lead")
 
     def on_connected(self, conn: int) -> None:
+        """Dispatches a successful dial, either to an election peer or to our leader."""
         if conn in self.dials:
             self.on_dialed(conn)
         elif self.learning is not None and conn == self.learning.conn:
             self.on_leader_connected(self.learning)
 
     def on_lost(self, conn: int, reason: str) -> None:
+        """Dispatches a failed dial or a closed connection to the layer that owns it."""
         if conn in self.sid_of:
             self.on_peer_lost(conn)
         elif conn in self.dials:
@@ -160,6 +169,7 @@ class Server(LeaderLayer):
             self.on_leader_lost(self.learning, reason)
 
     def on_client_request(self, request: ClientRequest) -> None:
+        """Serves a client's request as leader or forwards it as learner. Fails it if we are not serving."""
         if not self.serving:
             self.fail(request, packets.CONNECTION_LOSS)
         elif self.leading is not None:
@@ -170,6 +180,7 @@ class Server(LeaderLayer):
     # ---- roles -----------------------------------------------------------------------------------------------------
 
     def start_role(self) -> None:
+        """Starts to lead or to follow after an election. A new follower refuses the learners that it was holding."""
         if self.role == LEADING:
             self.lead()
             return
@@ -180,39 +191,46 @@ class Server(LeaderLayer):
     # ---- the state that we report ----------------------------------------------------------------------------------
 
     def reported_vote(self) -> Vote:
+        """Returns our proposal during an election, and our final vote after it."""
         return self.proposal if self.role == LOOKING else self.vote
 
     def reported_epoch(self) -> Tuple[Optional[int], bool]:
+        """Returns the epoch that we lead or follow (None until known), and whether we are its established leader."""
         if self.leading is not None:
             epoch = self.leading.epoch if self.leading.proposed else None
             return epoch, self.phase != DISCOVERY
-        return (self.learning.epoch if self.learning is not None else None), False
+        if self.learning is not None:
+            return self.learning.epoch, False
+        return None, False
 
     @property
     def serving(self) -> bool:
-        """Clients may read and write here: the server leads or follows, in broadcast."""
+        """Whether clients may read and write here, which is the case in the broadcast phase."""
         return self.phase == BROADCAST
 
     @property
     def processed_zxid(self) -> int:
-        """As ZooKeeper: a leader has processed its NEWLEADER, a follower nothing until the first commit."""
+        """The zxid shown to clients: the last committed one, but on a leader at least the start of its epoch."""
         own = zxid_of(self.current_epoch, 0) if self.role == LEADING else 0
         return max(self.database.committed_zxid, own)
 
     @property
     def learners(self) -> Dict[int, str]:
-        """A leader's connected learners: the sid, and what we wait for ("synced" in service)."""
+        """The handshake state of each connected learner ("synced" when done), by sid. Empty unless we lead."""
         return {} if self.leading is None else {h.sid: h.waits_for for h in self.leading.handlers.values()}
 
     @property
     def synced_followers(self) -> int:
+        """The number of followers that have synchronized with us, or 0 if we do not lead."""
         return self.count_synced(True)
 
     @property
     def synced_observers(self) -> int:
+        """The number of observers that have synchronized with us, or 0 if we do not lead."""
         return self.count_synced(False)
 
     def count_synced(self, followers: bool) -> int:
+        """Returns the number of synchronized followers, or of synchronized observers if `followers` is False."""
         if self.leading is None:
             return 0
         handlers = self.leading.handlers.values()
@@ -220,5 +238,5 @@ class Server(LeaderLayer):
 
     @property
     def outstanding(self) -> int:
-        """Transactions proposed and not committed (0 at a learner)."""
+        """The number of proposed transactions that are not committed yet, or 0 if we do not lead."""
         return 0 if self.leading is None else len(self.leading.outstanding)

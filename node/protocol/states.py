@@ -1,7 +1,7 @@
 """The states of a server and the transitions between them, as data: for tests, and for the picture in the docs.
 
-The model.  A state is a role, as notifications carry it, and a phase, as ZAB names them.  A transition is one rule of
-the core: the method that makes it, and when it does.
+A state is a role (such as LOOKING) and a ZAB phase (such as discovery). A transition names the method of the core that
+makes it, and the condition under which it happens.
 
 1.  Each transition is reported in the step that makes it.  So two successive reports of one server are in the same
     state, or in two states that this table connects.
@@ -23,14 +23,14 @@ from onethrone.node.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING,
 
 
 class ServerState(NamedTuple):
-    """`role` is a number of `STATE_NAMES`, `phase` a name of ZAB."""
+    """A server's role (an index into `STATE_NAMES`) and its ZAB phase."""
 
     role: int
     phase: str
 
 
-class Transition(NamedTuple):
-    """`rule` is the method of `Server` that makes it.  `before` is None when the server process starts."""
+class StateTransition(NamedTuple):
+    """A change of state. `rule` is the `Server` method that makes it. `before` is None at process start."""
 
     before: Optional[ServerState]
     after: ServerState
@@ -71,34 +71,35 @@ STATES: Dict[ServerState, str] = {
 }
 
 
-def _transitions() -> List[Transition]:
+def _transitions() -> List[StateTransition]:
+    """Returns every state transition that a server can make."""
     discovery, synchronization, broadcast = [
         {role: ServerState(role, phase) for role in (FOLLOWING, OBSERVING, LEADING)}
         for phase in (DISCOVERY, SYNCHRONIZATION, BROADCAST)
     ]
     elected = "a quorum votes for %s for 200 ms, or says that it follows %s"
     table = [
-        Transition(None, ELECTING, "look_for_leader", "the server process starts"),
-        Transition(ELECTING, discovery[LEADING], "decide", elected % ("it", "it")),
-        Transition(
+        StateTransition(None, ELECTING, "look_for_leader", "the server process starts"),
+        StateTransition(ELECTING, discovery[LEADING], "decide", elected % ("it", "it")),
+        StateTransition(
             discovery[LEADING],
             synchronization[LEADING],
             "establish",
             "a quorum, including the leader, has promised the epoch",
         ),
-        Transition(
+        StateTransition(
             synchronization[LEADING], broadcast[LEADING], "begin_service", "a quorum has acknowledged NEWLEADER"
         ),
-        Transition(
+        StateTransition(
             discovery[LEADING],
             ELECTING,
             "stop_leading",
             "no quorum within initLimit, or the leader can no longer get the epoch or its voters' support",
         ),
-        Transition(
+        StateTransition(
             synchronization[LEADING], ELECTING, "stop_leading", "no quorum acknowledged NEWLEADER within initLimit"
         ),
-        Transition(
+        StateTransition(
             broadcast[LEADING],
             ELECTING,
             "stop_leading",
@@ -107,18 +108,18 @@ def _transitions() -> List[Transition]:
     ]
     for role in (FOLLOWING, OBSERVING):
         table += [
-            Transition(ELECTING, discovery[role], "decide", elected % ("another server", "another")),
-            Transition(
+            StateTransition(ELECTING, discovery[role], "decide", elected % ("another server", "another")),
+            StateTransition(
                 discovery[role], synchronization[role], "on_leader_info", "LEADERINFO arrives with a high enough epoch"
             ),
-            Transition(synchronization[role], broadcast[role], "on_up_to_date", "UPTODATE"),
+            StateTransition(synchronization[role], broadcast[role], "on_up_to_date", "UPTODATE"),
         ]
         for state, reason in (
             (discovery[role], "the leader cannot be reached, is silent or lost, or its epoch is too low"),
             (synchronization[role], "the leader is silent or lost, or violates the protocol"),
             (broadcast[role], "the leader is silent or lost, or violates the protocol"),
         ):
-            table.append(Transition(state, ELECTING, "stop_following", reason))
+            table.append(StateTransition(state, ELECTING, "stop_following", reason))
     return table
 
 
@@ -126,6 +127,7 @@ TRANSITIONS = _transitions()
 
 
 def name(state: ServerState) -> str:
+    """Returns the display name of a state, such as "LOOKING" or "LEADING, broadcast"."""
     role = STATE_NAMES[state.role]
     return role if state == ELECTING else "%s, %s" % (role, state.phase)
 
@@ -134,6 +136,8 @@ def name(state: ServerState) -> str:
 
 
 def _mermaid() -> List[str]:
+    """Returns the lines of a Mermaid diagram of all states and transitions."""
+
     def key(state: Optional[ServerState]) -> str:
         return "[*]" if state is None else name(state).replace(", ", "_")
 
@@ -144,7 +148,7 @@ def _mermaid() -> List[str]:
 
 
 def page() -> str:
-    """The text of `docs/node/states.md`."""
+    """Returns the Markdown text of `docs/node/states.md`."""
     lines = [
         "# The states of a server",
         "",

@@ -1,12 +1,12 @@
 """What a leader and a learner both do with transactions: store them, apply them, and answer the clients who sent them.
 
-The model.  A learner receives its transactions from its leader, and a leader builds them from requests.  After that,
+A learner receives its transactions from its leader, and a leader builds them from requests.  After that,
 both treat them alike.
 
 1.  The log on disk and the log in memory change together.  Each change of the database comes with the effect that
     makes it durable: `append`, `truncate`, `replace`, `compact`.  Nothing else changes the log.
 2.  A transaction is applied to the tree when it is known to be committed, and then answers the client that asked for
-    it, if that client is one of ours.  A request is recognised by its session and its cxid.
+    it, if that client is one of ours.  A request is recognized by its session and its cxid.
 3.  A long log is compacted: its older part becomes a snapshot.
 
 Example, a learner that receives the commit of its client's create:
@@ -32,34 +32,39 @@ PendingRequest = Tuple[int, int, int]
 class TransactionLayer(ElectionLayer):
     # ---- the log: on disk and in memory alike ------------------------------------------------------------------
 
+    """The layer of a server that logs and applies transactions, and replies to its clients."""
+
     def append(self, txns: Tuple[Txn, ...]) -> None:
-        """Log, durably."""
+        """Appends transactions to the log, both on disk and in memory."""
         if txns:
             self.out.append(AppendTxns(txns))
             self.database.append(txns)
 
     def truncate(self, zxid: int) -> None:
-        """Drop what is logged above `zxid`."""
+        """Removes all transactions above `zxid` from the log, both on disk and in memory."""
         self.out.append(TruncateLog(zxid))
         self.database.truncate(zxid)
 
     def replace(self, zxid: int, stream: bytes, nodes: Dict[str, bytes], txns: Tuple[Txn, ...]) -> None:
-        """Replace everything by a snapshot at `zxid`, whose tree is `nodes`, and by the transactions that follow it.
+        """Replaces all data with a snapshot at `zxid` and the transactions `txns` that follow it.
 
-        In one write: the snapshot may be older than what we hold, and only what follows it makes up for that.
+        `stream` is the encoded snapshot, and `nodes` is its decoded tree. Snapshot and transactions are stored in one
+        write, because the snapshot alone may be older than the data that it replaces.
         """
         self.out.append(StoreSnapshot(zxid, stream, txns))
         self.database.restore(zxid, nodes)
         self.database.append(txns)
 
     def compact(self) -> None:
-        """Replace the older part of a long log by a snapshot.
+        """Replaces the older part of the log with a snapshot, if the log has grown too long.
 
-        The younger part stays, so that a server that comes back soon needs no snapshot.  All servers commit the same
-        transaction at the same time, and writing a snapshot takes a while; so each has a limit of its own, and all
-        remove the same number of transactions: they compact at different times.
+        The newer part stays, so that a server that was down briefly can catch up without a snapshot. Writing a snapshot
+        takes a while, and all servers commit in step. Each server therefore has its own limit, and they compact at
+        different
+        times.
         """
         database, count = self.database, self.config.snap_count
+        # The sid adds up to 7/16 of snapCount, so that the servers do not all compact at once.
         limit = count + self.sid % 8 * count // 16
         if database.applied >= limit:
             self.reached("log-compacted")
@@ -70,13 +75,13 @@ class TransactionLayer(ElectionLayer):
     # ---- the tree, and our clients -----------------------------------------------------------------------------
 
     def apply(self, zxid: int, waiting: List[PendingRequest]) -> None:
-        """Everything up to `zxid` is committed: apply it, and answer those of our clients who wait for it."""
+        """Applies all transactions up to the committed `zxid`, and replies to the `waiting` requests among them."""
         for txn in self.database.commit(zxid):
             if waiting:
                 self.answer(waiting, txn)
 
     def answer(self, waiting: List[PendingRequest], txn: Txn) -> None:
-        """Answer the client whose request became `txn`, if it is one of ours."""
+        """Replies to the `waiting` request that became `txn`, if there is one, and removes it from the list."""
         for at, (session, cxid, kind) in enumerate(waiting):
             if session == txn.session and cxid == txn.cxid and kind != packets.SYNC_OP:
                 del waiting[at]
@@ -85,15 +90,16 @@ class TransactionLayer(ElectionLayer):
                 return
 
     def answer_sync(self, session: int, cxid: int) -> None:
-        """Everything that was committed before the client asked for a sync is applied here."""
+        """Replies to a client's sync request with success and the last committed zxid."""
         self.out.append(Reply(session, cxid, packets.SYNC_OP, packets.OK, self.database.committed_zxid, b""))
 
     def fail(self, request: ClientRequest, error: int) -> None:
+        """Replies to a client's request with the ZooKeeper error code `error`."""
         self.out.append(Reply(request.session, request.cxid, request.type, error, self.database.committed_zxid, b""))
 
 
 def reply_of(txn: Txn) -> Tuple[int, bytes]:
-    """Error code and response record for the client of a committed transaction."""
+    """Returns the error code and the response record to send to the client of a committed transaction."""
     try:
         if txn.type == packets.ERROR:
             return packets.decode_error_txn(txn.record), b""

@@ -1,6 +1,6 @@
 """Votes: whom a server wants as its leader, which of two votes is the better one, and when two are for the same thing.
 
-The model.  A vote names a leader, with that leader's last zxid and current epoch, and the round of the voter.
+A vote names a leader, with that leader's last zxid and current epoch, and the round of the voter.
 
 1.  *Order.*  Votes are ordered by (epoch, zxid, sid) of the named leader.  No two different servers compare equal, so
     servers that have received the same votes adopt the same one.  The round is not part of the order.
@@ -50,34 +50,38 @@ class Ballot(Value):
         self.version = version
 
     def repeats(self, last: Optional[Ballot]) -> bool:
-        """Is this the same as its voter's `last` ballot?  Faster than `==`, which looks up each field by name."""
+        """Returns True if this equals the voter's `last` ballot. Faster than `==`, which looks up fields by name."""
         return last is not None and _agree(self, last) and self.state == last.state and self.version == last.version
 
 
 def beats(a: Vote, b: Vote) -> bool:
-    """Is `a` better than `b` (totalOrderPredicate)?"""
+    """Returns True if vote `a` is better than `b`, by epoch, then zxid, then server id (totalOrderPredicate)."""
     if a.epoch != b.epoch:
         return a.epoch > b.epoch
-    return a.zxid > b.zxid if a.zxid != b.zxid else a.leader > b.leader
+    if a.zxid != b.zxid:
+        return a.zxid > b.zxid
+    return a.leader > b.leader
 
 
 def ballot_of(n: Notification, version: int) -> Ballot:
+    """Returns the vote in the notification `n` as a ballot with the given message version."""
     return Ballot(n.leader, n.zxid, n.round, n.peer_epoch, n.state, version)
 
 
 def same_vote(a: Ballot, b: Ballot) -> bool:
-    """Are two votes for the same thing (Vote.equals; section 3.3)?"""
+    """Returns True if two ballots count as votes for the same leadership (Vote.equals; section 3.3)."""
     if a.state == LOOKING or b.state == LOOKING:  # noqa: PLR1714 - a tuple for each pair of votes takes longer
         return _agree(a, b)
     return a.leader == b.leader and ((a.version > 0) != (b.version > 0) or a.epoch == b.epoch)
 
 
 def _agree(a: Ballot, b: Ballot) -> bool:
+    """Returns True if two ballots have the same leader, epoch, zxid and round."""
     return a.leader == b.leader and a.epoch == b.epoch and a.zxid == b.zxid and a.round == b.round
 
 
 def votes_evidence(votes: Iterable[Tuple[int, Ballot]]) -> Dict[str, Any]:
-    """Pairs of a voter and its ballot, as a report names them."""
+    """Converts (sid, ballot) pairs to the JSON object that a state report includes as evidence."""
     return {
         str(sid): {"round": b.round, "epoch": b.epoch, "zxid": b.zxid, "state": STATE_NAMES[b.state]}
         for sid, b in sorted(votes)

@@ -1,1 +1,1 @@
-"""What travels between servers: the messages, and their bytes (jute, ZooKeeper's packets, the ports' frames)."""
+"""ZooKeeper's wire protocol: the message types, and their encoding as bytes (jute, packets and frames)."""

@@ -44,7 +44,7 @@ V1, V2 = -65536, -65535
 MAX_ADDRESSES = 2048
 MAX_FRAME = 512 * 1024
 MAX_SNAPSHOT = 64 * 1024 * 1024
-"""Longest snapshot stream, in bytes, that a server accepts.  A bound of our own: ZooKeeper has none."""
+"""Longest snapshot stream, in bytes, that a server accepts.  ZooKeeper has no such limit."""
 SIGNATURE = "BenWasHere"
 
 _NOTIFICATION = struct.Struct(">iqqqq")
@@ -70,10 +70,11 @@ class ElectionDecoder:
 
     @property
     def buffered(self) -> int:
-        """Bytes of the unfinished message."""
+        """The number of bytes received of an incomplete message."""
         return len(self._buffer)
 
     def feed(self, data: bytes) -> List[Message]:
+        """Adds received bytes, and returns the messages that they complete. After a WireError, every call raises it."""
         if self._error is not None:
             raise self._error
         self._buffer += data
@@ -90,11 +91,12 @@ class ElectionDecoder:
             raise
 
     def _initial(self) -> Optional[Message]:
+        """Removes and returns the initial message from the buffer, or returns None if it is incomplete."""
         buffer = self._buffer
         if len(buffer) < 8:
             return None
         version = int.from_bytes(buffer[:8], "big", signed=True)
-        if version >= 0:
+        if version >= 0:  # a ZooKeeper 3.4 server sends only its sid, in place of the version
             del buffer[:8]
             self._expect_initial = False
             return InitialMessage(0, version, ())
@@ -116,6 +118,7 @@ class ElectionDecoder:
         return InitialMessage(version, sid, addresses)
 
     def _frame(self) -> Optional[Message]:
+        """Removes and returns the next notification from the buffer, or returns None if it is incomplete."""
         buffer = self._buffer
         if len(buffer) < 4:
             return None
@@ -130,14 +133,14 @@ class ElectionDecoder:
 
 
 def decode_notification(payload: bytes) -> Notification:
-    """One frame's payload, by the size and version rules of protocol section 2.3."""
+    """Decodes a frame's payload as a notification, in any of the formats of protocol section 2.3."""
     size = len(payload)
-    reader = jute.Reader(payload, "notification of %d bytes" % size)
+    reader = jute.JuteReader(payload, "notification of %d bytes" % size)
     state = reader.int32("state")
     if not 0 <= state <= 3:
         raise reader.error("unknown state %d" % state)
     leader, zxid, round_ = reader.int64("leader"), reader.int64("zxid"), reader.int64("electionEpoch")
-    if size == 28:
+    if size == 28:  # the oldest format has no peerEpoch, so it is taken from the zxid
         return Notification(state, leader, zxid, round_, zxid >> 32, 0, None)
     peer_epoch = reader.int64("peerEpoch")
     version = reader.int32("version")
@@ -153,7 +156,7 @@ def decode_notification(payload: bytes) -> Notification:
 
 
 def _parse_addresses(data: bytes) -> Tuple[Address, ...]:
-    """ "host:port|[v6]:port": wildcard hosts are dropped (ZOOKEEPER-2164), anything odd is a WireError."""
+    """Parses a list such as "host:port|[v6]:port", without wildcard hosts (ZOOKEEPER-2164). Raises WireError."""
     try:
         text = data.decode("utf-8")
     except UnicodeDecodeError:
@@ -176,11 +179,13 @@ def _parse_addresses(data: bytes) -> Tuple[Address, ...]:
 
 
 def format_address(address: Address) -> str:
+    """Returns "host:port", with brackets around an IPv6 host."""
     host, port = address
     return "[%s]:%d" % (host, port) if ":" in host else "%s:%d" % (host, port)
 
 
 def _encode_initial(message: InitialMessage) -> bytes:
+    """Encodes the first message of an election connection. The 3.4 format is only the sid."""
     if message.version >= 0:
         return jute.int64(message.sid)
     text = "|".join(format_address(address) for address in message.addresses)
@@ -188,6 +193,7 @@ def _encode_initial(message: InitialMessage) -> bytes:
 
 
 def _encode_notification(n: Notification) -> bytes:
+    """Encodes a notification as a length-prefixed frame."""
     payload = _NOTIFICATION.pack(n.state, n.leader, n.zxid, n.round, n.peer_epoch) + _INT32.pack(n.version)
     if n.version >= 2:
         payload += jute.string(n.config or "")
@@ -202,8 +208,8 @@ _Steps = Generator[None, None, None]
 class QuorumDecoder:
     """Decodes what a peer sends on a quorum connection.
 
-    `expect_snapshot` is for the learner's side: a learner never sends SNAP, so that a leader refuses it, and the 64 MiB
-    of a snapshot are open only to the server that we dialed ourselves.
+    Only a learner sets `expect_snapshot`. A leader refuses SNAP, so only a server that we dialed ourselves can make us
+    buffer a snapshot of up to 64 MiB.
     """
 
     def __init__(self, expect_snapshot: bool = True) -> None:
@@ -222,10 +228,11 @@ class QuorumDecoder:
 
     @property
     def buffered(self) -> int:
-        """Bytes of the unfinished message."""
+        """The number of bytes received of an incomplete message."""
         return len(self._buffer)
 
     def feed(self, data: bytes) -> List[Message]:
+        """Adds received bytes, and returns the messages that they complete. After a WireError, every call raises it."""
         if self._error is not None:
             raise self._error
         self._buffer += data
@@ -239,7 +246,7 @@ class QuorumDecoder:
         return messages
 
     def _parse(self) -> _Steps:
-        """Walks the stream, and yields whenever it needs more bytes than there are."""
+        """Parses packets from the buffer into `_messages` forever, yielding whenever it needs more bytes."""
         buffer = self._buffer
         while True:
             del buffer[: self._position]
@@ -264,30 +271,32 @@ class QuorumDecoder:
                 self._messages.append(SnapshotStream(zxid, bytes(buffer[start : self._position])))
 
     def _need(self, end: int) -> _Steps:
-        """Wait until the buffer reaches `end`."""
+        """Yields until the buffer holds `end` bytes. Raises WireError if that exceeds `MAX_SNAPSHOT`."""
         if end > MAX_SNAPSHOT:
             raise WireError("snapshot: longer than %d bytes" % MAX_SNAPSHOT)
         while len(self._buffer) < end:
             yield
 
     def _int32(self) -> Generator[None, None, int]:
+        """Reads and returns a 32-bit integer, yielding until its bytes have arrived."""
         self._position += 4
         yield from self._need(self._position)
         return int(_INT32.unpack_from(self._buffer, self._position - 4)[0])
 
     def _skip(self, size: int) -> _Steps:
+        """Skips `size` bytes, yielding until they have arrived."""
         self._position += size
         yield from self._need(self._position)
 
     def _count(self, field: str) -> Generator[None, None, int]:
-        """A vector's count: -1 (null) is none; a peer that announces many elements must still send them."""
+        """Reads and returns the element count of a vector, with 0 for null. `field` names it in errors."""
         count = yield from self._int32()
         if count < -1:
             raise WireError("quorum stream: %s count %d" % (field, count))
         return max(count, 0)
 
     def _length(self, field: str) -> Generator[None, None, int]:
-        """A buffer's length, with the bytes waited for; -1 (null) is 0."""
+        """Skips a length-prefixed buffer and returns its length, with 0 for null. `field` names it in errors."""
         size = yield from self._int32()
         if not -1 <= size <= jute.MAX_BUFFER:
             raise WireError("quorum stream: unreasonable length %d of %s" % (size, field))
@@ -296,6 +305,7 @@ class QuorumDecoder:
         return size
 
     def _authinfo(self) -> _Steps:
+        """Skips the authinfo at the end of a packet. Raises WireError if it has more than 16 ids."""
         count = yield from self._count("authinfo")
         if count > 16:
             raise WireError("quorum packet: authinfo of %d ids" % count)
@@ -303,9 +313,9 @@ class QuorumDecoder:
             yield from self._length("authinfo")
 
     def _snapshot(self) -> _Steps:
-        """Finds the end of a snapshot stream (protocol section 5.5): sessions, ACLs, nodes, signature."""
+        """Skips to the end of a snapshot stream (protocol section 5.5): sessions, ACLs, nodes and signature."""
         for _ in range((yield from self._count("session"))):
-            yield from self._skip(12)
+            yield from self._skip(12)  # the session's id and timeout
         for _ in range((yield from self._count("ACL"))):
             yield from self._skip(8)
             for _ in range((yield from self._count("ACL entry"))):
@@ -317,14 +327,14 @@ class QuorumDecoder:
             if self._buffer[self._position - size : self._position] == b"/":
                 break
             yield from self._length("node data")
-            yield from self._skip(8 + 60)
+            yield from self._skip(8 + 60)  # the node's ACL id and its stat
         size = yield from self._length("signature")
         if self._buffer[self._position - size : self._position] != SIGNATURE.encode():
             raise WireError("snapshot: missing signature")
 
 
 def encode(message: Message) -> bytes:
-    """The message's bytes on its port.  A `SnapshotStream` is its raw stream; its SNAP packet was sent before it."""
+    """Returns the bytes to send for a message. For a `SnapshotStream`, this excludes the SNAP packet before it."""
     if isinstance(message, Notification):
         return _encode_notification(message)
     if isinstance(message, QuorumPacket):

@@ -1,10 +1,10 @@
 """The messages between servers: votes on the election port, packets on the quorum port, and their constants.
 
-The model.  Two servers talk on two ports.  On the election port a connection begins with an `InitialMessage`, then
+Two servers talk on two ports.  On the election port a connection begins with an `InitialMessage`, then
 carries `Notification`s, each a whole vote.  On the quorum port it carries `QuorumPacket`s, and after a SNAP packet one
 `SnapshotStream`.  `node/wire/frames.py` turns messages into bytes and back; here they are values.
 
-1.  The numbers are ZooKeeper's, as they travel.  A number that we do not know is kept, so that it can be logged.
+1.  The constants are the numbers that ZooKeeper sends.  A number that we do not know is kept, so that it can be logged.
 2.  A message is never changed once it exists.
 
 Example, the leader of epoch 6 asks for a promise:  `QuorumPacket(LEADERINFO, 6 << 32, encode_int32(0x10000))`
@@ -55,7 +55,7 @@ PACKET_NAMES = {
 
 
 class Value:
-    """An event, an effect, a vote, or a frequent message: equal if the class and all fields are.  Never modify one.
+    """The base class of events, effects, votes and messages, which are compared by class and fields. Never modify one.
 
     Named tuples would need fewer lines, but take twice as long to create, and a simulated minute creates 15,000.
     """

@@ -12,7 +12,7 @@ from typing import Dict, List, NamedTuple, Optional, Tuple
 
 from onethrone.node.wire import jute
 from onethrone.node.wire.frames import SIGNATURE
-from onethrone.node.wire.jute import Reader, WireError
+from onethrone.node.wire.jute import JuteReader, WireError
 from onethrone.node.wire.messages import Txn
 
 PROTOCOL_VERSION = 0x10000
@@ -61,12 +61,15 @@ class LearnerInfo(NamedTuple):
 
 
 def encode_learner_info(info: LearnerInfo) -> bytes:
+    """Encodes the data of a FOLLOWERINFO or OBSERVERINFO packet."""
     return struct.pack(">qiq", *info)
 
 
 def decode_learner_info(data: Optional[bytes]) -> LearnerInfo:
-    """8 bytes are a sid (protocol version 1), 12 a version too, 20 a config version too; less is no learner we know."""
-    reader = Reader(data or b"", "LearnerInfo")
+    """Decodes the data of FOLLOWERINFO or OBSERVERINFO. A missing protocol version is 1, and a missing config version
+    0.
+    """
+    reader = JuteReader(data or b"", "LearnerInfo")
     sid = reader.int64("serverid")
     protocol_version = reader.int32("protocolVersion") if reader.remaining >= 4 else 1
     config_version = reader.int64("configVersion") if reader.remaining >= 8 else 0
@@ -74,19 +77,20 @@ def decode_learner_info(data: Optional[bytes]) -> LearnerInfo:
 
 
 def encode_int32(value: int) -> bytes:
-    """Data of LEADERINFO (the protocol version) and of ACKEPOCH (the current epoch, or -1)."""
+    """Encodes packet data that is one integer: the protocol version in LEADERINFO, or the epoch in ACKEPOCH."""
     return jute.int32(value)
 
 
 def decode_int32(data: Optional[bytes]) -> int:
-    return Reader(data or b"", "int32 data").int32("value")
+    """Decodes the 32-bit integer at the start of a packet's data."""
+    return JuteReader(data or b"", "int32 data").int32("value")
 
 
 _PING_SESSION = struct.Struct(">qi")
 
 
 def encode_ping_sessions(sessions: Dict[int, int]) -> bytes:
-    """Data of a PING reply: each session with its timeout in ms.  May be empty, never null (protocol section 5.8)."""
+    """Encodes the data of a PING reply: each session with its timeout in ms. Never null (protocol section 5.8)."""
     if not sessions:
         return b""  # nearly always
     return b"".join([_PING_SESSION.pack(session, timeout_ms) for session, timeout_ms in sessions.items()])
@@ -99,17 +103,19 @@ _TXN_HEADER = struct.Struct(">qiqqi")
 
 
 def encode_txn(txn: Txn) -> bytes:
-    """Data of PROPOSAL and INFORM: TxnHeader, then the record."""
+    """Encodes a transaction as the data of PROPOSAL or INFORM: its TxnHeader, then its record."""
     return _TXN_HEADER.pack(txn.session, txn.cxid, txn.zxid, txn.time_ms, txn.type) + txn.record
 
 
 def decode_txn(data: Optional[bytes]) -> Txn:
+    """Decodes the transaction in the data of PROPOSAL or INFORM. Small transactions are cached."""
     if data is None or len(data) < 32:
         raise WireError("transaction: %s bytes is too short for a TxnHeader" % (None if data is None else len(data)))
     return _cached_txn(data) if len(data) <= RECORD_CACHED_MAX else _txn(data)
 
 
 def _txn(data: bytes) -> Txn:
+    """Decodes a transaction without the cache. `data` must hold at least the 32-byte header."""
     session, cxid, zxid, time_ms, type_ = _TXN_HEADER.unpack_from(data)
     return Txn(zxid, session, cxid, time_ms, type_, data[32:])
 
@@ -117,7 +123,7 @@ def _txn(data: bytes) -> Txn:
 _cached_txn = lru_cache(maxsize=16)(_txn)
 
 
-class Request(NamedTuple):
+class ForwardedRequest(NamedTuple):
     """Data of REQUEST: what a learner forwards to its leader for a client."""
 
     session: int
@@ -127,14 +133,16 @@ class Request(NamedTuple):
 
 
 def encode_request(session: int, cxid: int, type: int, payload: bytes) -> bytes:
+    """Encodes a client's request as the data of a REQUEST packet for the leader."""
     return struct.pack(">qii", session, cxid, type) + payload
 
 
-def decode_request(data: Optional[bytes]) -> Request:
+def decode_request(data: Optional[bytes]) -> ForwardedRequest:
+    """Decodes the client's request in the data of a REQUEST packet."""
     if data is None or len(data) < 16:
         raise WireError("REQUEST: %s bytes is too short for a request" % (None if data is None else len(data)))
     session, cxid, type_ = struct.unpack_from(">qii", data)
-    return Request(session, cxid, type_, data[16:])
+    return ForwardedRequest(session, cxid, type_, data[16:])
 
 
 Acl = Tuple[int, str, str]
@@ -143,11 +151,13 @@ Acl = Tuple[int, str, str]
 
 @lru_cache(maxsize=16)
 def _encode_acls(acls: Tuple[Acl, ...]) -> bytes:
+    """Encodes a list of ACL entries as a jute vector."""
     entries = (jute.int32(perms) + jute.string(scheme) + jute.string(id_) for perms, scheme, id_ in acls)
     return jute.int32(len(acls)) + b"".join(entries)
 
 
-def _acl(reader: Reader) -> Acl:
+def _acl(reader: JuteReader) -> Acl:
+    """Reads one ACL entry: permissions, scheme and id."""
     return reader.int32("perms"), reader.string("scheme"), reader.string("id")
 
 
@@ -162,6 +172,7 @@ class CreateTxn(NamedTuple):
 
 
 def encode_create_txn(txn: CreateTxn) -> bytes:
+    """Encodes the record of a transaction that creates a node."""
     return b"".join(
         (
             jute.string(txn.path),
@@ -174,12 +185,13 @@ def encode_create_txn(txn: CreateTxn) -> bytes:
 
 
 def decode_create_txn(record: bytes) -> CreateTxn:
-    """A digest after the record (3.6 and later) is left unread."""
+    """Decodes the record of a transaction that creates a node, ignoring the digest that 3.6 and later append."""
     return _cached_create_txn(record) if len(record) <= RECORD_CACHED_MAX else _create_txn(record)
 
 
 def _create_txn(record: bytes) -> CreateTxn:
-    reader = Reader(record, "CreateTxn")
+    """Decodes the record of a create transaction without the cache."""
+    reader = JuteReader(record, "CreateTxn")
     return CreateTxn(
         reader.string("path"),
         reader.buffer("data") or b"",
@@ -193,21 +205,23 @@ _cached_create_txn = lru_cache(maxsize=256)(_create_txn)
 
 
 def encode_error_txn(error: int) -> bytes:
-    """Record of an ERROR transaction: a request that failed takes a zxid too."""
+    """Encodes the record of an ERROR transaction, which is what a failed request becomes."""
     return jute.int32(error)
 
 
 def decode_error_txn(record: bytes) -> int:
-    return Reader(record, "ErrorTxn").int32("err")
+    """Returns the error code in the record of an ERROR transaction."""
+    return JuteReader(record, "ErrorTxn").int32("err")
 
 
 # ---- snapshots ---------------------------------------------------------------------------------------------------
 
 
 def encode_snapshot(nodes: Dict[str, bytes]) -> bytes:
-    """What follows a SNAP packet: no sessions, no ACL but the open one, the nodes parents first, the signature.
+    """Encodes the tree `nodes` as the snapshot stream that follows a SNAP packet. Small trees are cached.
 
-    The root is "/" in `nodes` ("" on the wire); it and other missing parents are written with empty data.
+    The stream has no sessions, only the open ACL, the nodes with parents first, and the signature. The root is "/" in
+    `nodes` and "" on the wire. A missing root and other missing parents are written with empty data.
     """
     if sum(len(path) + len(data) for path, data in nodes.items()) > TREE_CACHED_MAX:
         return _snapshot(nodes)
@@ -216,10 +230,12 @@ def encode_snapshot(nodes: Dict[str, bytes]) -> bytes:
 
 @lru_cache(maxsize=2)
 def _cached_snapshot(paths: Tuple[str, ...], values: Tuple[bytes, ...]) -> bytes:
+    """Encodes and caches a snapshot. The tree is passed as two tuples because a dict is not hashable."""
     return _snapshot(dict(zip(paths, values)))
 
 
 def _snapshot(nodes: Dict[str, bytes]) -> bytes:
+    """Encodes the tree `nodes` as a snapshot stream without the cache, adding any missing parents."""
     missing = {"/"}.difference(nodes)
     siblings_of = ""
     for path in nodes:
@@ -241,7 +257,7 @@ def _snapshot(nodes: Dict[str, bytes]) -> bytes:
 
 
 def _parent(path: str) -> str:
-    """The path of the node above, or "" where that is the root."""
+    """Returns the path of a node's parent, or "" if the parent is the root."""
     return path[: max(path.rfind("/"), 0)]
 
 
@@ -250,8 +266,8 @@ _OPEN_ACL_AND_STAT = jute.int64(-1) + bytes(60)
 
 
 def decode_snapshot(stream: bytes) -> Dict[str, bytes]:
-    """The nodes of a stream, with the root as "/".  Sessions, ACLs and stats are skipped."""
-    reader = Reader(stream, "snapshot")
+    """Returns the data of each node in a snapshot stream, by path. Sessions, ACLs and stats are skipped."""
+    reader = JuteReader(stream, "snapshot")
     reader.vector("sessions", lambda r: r.take(12, "session"))
     reader.vector("ACLs", lambda r: (r.int64("acl id"), r.vector("acl", _acl)))
     nodes: Dict[str, bytes] = {}
@@ -260,7 +276,7 @@ def decode_snapshot(stream: bytes) -> Dict[str, bytes]:
         if path == "/":
             break
         nodes[path or "/"] = reader.buffer("node data") or b""
-        reader.skip(68, "node stat")
+        reader.skip(68, "node stat")  # 8 bytes of ACL id and 60 of stat
     if reader.string("signature") != SIGNATURE:
         raise reader.error("missing signature")
     reader.end()
@@ -282,7 +298,8 @@ class ConnectRequest(NamedTuple):
 
 
 def decode_connect_request(data: bytes) -> ConnectRequest:
-    reader = Reader(data, "ConnectRequest")
+    """Decodes a client's first frame, which asks for a session."""
+    reader = JuteReader(data, "ConnectRequest")
     return ConnectRequest(
         reader.int32("protocolVersion"),
         reader.int64("lastZxidSeen"),
@@ -294,27 +311,34 @@ def decode_connect_request(data: bytes) -> ConnectRequest:
 
 
 def encode_connect_response(timeout_ms: int, session: int, password: bytes, read_only: Optional[bool]) -> bytes:
-    """`read_only` None leaves the field out, for a client that did not send it."""
+    """Encodes the response to a ConnectRequest. If `read_only` is None, the field is omitted for an old client."""
     head = jute.int32(0) + jute.int32(timeout_ms) + jute.int64(session) + jute.buffer(password)
-    return head + (b"" if read_only is None else b"\1" if read_only else b"\0")
+    if read_only is None:
+        return head
+    return head + (b"\1" if read_only else b"\0")
 
 
 class RequestHeader(NamedTuple):
+    """The start of every client request: its sequence number (`xid`) and its opcode."""
+
     xid: int
     type: int
 
 
 def decode_request_header(data: bytes) -> Tuple[RequestHeader, bytes]:
-    """The header, and the record after it."""
-    reader = Reader(data, "RequestHeader")
+    """Splits a client's request into its decoded header and the undecoded record after it."""
+    reader = JuteReader(data, "RequestHeader")
     return RequestHeader(reader.int32("xid"), reader.int32("type")), reader.rest()
 
 
 def encode_reply_header(xid: int, zxid: int, error: int) -> bytes:
+    """Encodes the header of a response to the client request `xid`."""
     return jute.int32(xid) + jute.int64(zxid) + jute.int32(error)
 
 
 class CreateRequest(NamedTuple):
+    """A client's request to create a node. `flags` is 0 for a persistent node."""
+
     path: str
     data: bytes
     acl: Tuple[Acl, ...] = OPEN_ACL
@@ -322,6 +346,7 @@ class CreateRequest(NamedTuple):
 
 
 def encode_create_request(request: CreateRequest) -> bytes:
+    """Encodes the record of a client's request to create a node."""
     return (
         jute.string(request.path)
         + jute.buffer(request.data)
@@ -331,22 +356,25 @@ def encode_create_request(request: CreateRequest) -> bytes:
 
 
 def decode_create_request(data: bytes) -> CreateRequest:
-    reader = Reader(data, "CreateRequest")
+    """Decodes the record of a client's request to create a node."""
+    reader = JuteReader(data, "CreateRequest")
     path, value = reader.string("path"), reader.buffer("data") or b""
     return CreateRequest(path, value, tuple(reader.vector("acl", _acl)), reader.int32("flags"))
 
 
 def encode_path(path: str) -> bytes:
-    """CreateResponse, SyncRequest and SyncResponse are a path and nothing else."""
+    """Encodes a record that is only a path: CreateResponse, SyncRequest or SyncResponse."""
     return jute.string(path)
 
 
 def decode_path(data: bytes) -> str:
-    """The path that a request to read, or to sync, begins with; a watch after it is ignored."""
-    return Reader(data, "path").string("path")
+    """Returns the path at the start of a record, ignoring the rest, such as a watch flag."""
+    return JuteReader(data, "path").string("path")
 
 
 class Stat(NamedTuple):
+    """The metadata of a node, as ZooKeeper returns it to clients."""
+
     czxid: int
     mzxid: int
     ctime: int
@@ -361,9 +389,10 @@ class Stat(NamedTuple):
 
 
 def encode_stat(stat: Stat) -> bytes:
+    """Encodes a node's metadata for a response to a client."""
     return struct.pack(">qqqqiiiqiiq", *stat)
 
 
 def encode_paths(paths: List[str]) -> bytes:
-    """The children of GetChildrenResponse."""
+    """Encodes the list of child names for a GetChildrenResponse."""
     return jute.int32(len(paths)) + b"".join(jute.string(path) for path in paths)

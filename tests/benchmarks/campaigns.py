@@ -1,7 +1,7 @@
 """How much a default campaign tests in an hour, and how soon it finds known bugs, beside an older version.
 
     make suite NAME=campaigns ARGS='--old /path/to/an/older/onethrone'
-    python -m tests.benchmarks.nights --old 'COMMAND' --systems etcd --bugs '' --busy-loops 2
+    python -m tests.benchmarks.campaigns --old 'COMMAND' --systems etcd --bugs '' --busy-loops 2
 
 The versions take turns.  The wall time is that of the whole command, its checks and its report included.  A run that
 was lost and repeated counts as a run, and as unknown.  A search for a bug ends at the first failure.

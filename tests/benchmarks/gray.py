@@ -3,8 +3,9 @@
     make suite NAME=gray
     python -m tests.benchmarks.gray --system etcd/pre_vote=true
 
-Each cell is one run on `lab:3`, which holds one fault for a little over one and a half times the system's bound.  If no
-promise breaks meanwhile, the cell has the longest time without an acknowledged write, and any that broke afterwards.
+Each cell is one run on `lab:3`, which holds one fault for a little over one and a half times the system's deadline.  If
+no guarantee is violated meanwhile, the cell has the longest time without an acknowledged write, and any later
+violation.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The history of a night under load, as long as one likes: what checking is measured with.
+"""Generates an arbitrarily long history of a run under load, for measuring the speed of the checker.
 
-Ten minutes of a run of five servers are simulated, with every kind of fault and ten requests a
-second.  A night is these ten minutes over and over, each told as what happened after the last: later
+Ten minutes of a run of five servers are simulated, with every fault type and ten requests a
+second.  The long history repeats these ten minutes, each time as a continuation of the last: later
 ops, higher epochs, new faults, new values.  A *load* of 20 is what 20 times as many clients would have been told: each
-client's op is there 20 times, by other clients and of other values.  So what a night's ops are, and in which numbers,
+client's op is there 20 times, by other clients and of other values.  So the types of ops, and their numbers,
 is what a run wrote, but for the load.
 
     write(path, 1_000_000, load=7)      # 90 % clients' ops, 6 % states, 2.4 % faults

@@ -1,4 +1,4 @@
-"""How much a minute on hosts tests: elections, kinds of fault and held faults, beside those of an older version.
+"""Measures what one minute on hosts tests (elections, fault types and held faults), compared with an older version.
 
     make suite NAME=pace ARGS='--old /path/to/an/older/onethrone'
     python -m tests.benchmarks.pace --old 'COMMAND' --systems etcd --seeds 1
@@ -6,7 +6,7 @@
 Both versions run the same systems and seeds in turn, so a change of the machine's load hits both.  All figures are read
 from the histories in the same way.  An *election* is an epoch that had an established leader, the first included.  The
 wall time is that of the whole command, from making the hosts to writing the report.  A *held* fault lasted until the
-cluster had converged or the bound had passed; permanent faults are not counted.
+cluster had converged or the deadline had passed; permanent faults are not counted.
 """
 
 from __future__ import annotations

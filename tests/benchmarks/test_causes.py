@@ -1,9 +1,9 @@
-"""Whether stories blame the right faults, among others that have nothing to do with the failure.
+"""Whether explanations blame the right faults, among others that have nothing to do with the failure.
 
-Each smallest case of a planted bug that has a fault gets three more, drawn from other schedules and put at random
-times.  Where it still fails, the story should name a fault of the smallest case.
+Each smallest case of a planted bug that has a fault gets three more, generated from other schedules and put at random
+times.  Where it still fails, the explanation should name a fault of the smallest case.
 
-    python -m tests.benchmarks.test_causes [FIRST_DRAW [DRAWS]]      prints the figure, and each story that missed
+    python -m tests.benchmarks.test_causes [FIRST_SAMPLE [SAMPLES]]      prints the rate, and each wrong explanation
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ class Trial(NamedTuple):
 
     @property
     def hit(self) -> bool:
-        """Whether the story names a fault of the smallest case."""
+        """Whether the explanation names a fault of the smallest case."""
         needed = {fault.id for fault in self.case.schedule.faults}
         return any({part, part.partition("_")[0]} & needed for part in self.explanation.faults)  # f2_3 is a part of f2
 
 
 def with_irrelevant_faults(case: SavedCase, number: int) -> SavedCase:
-    """The case with faults of any kind that begin during its storm, and end in time for its recovery."""
+    """The case with faults of any kind that begin during its fault phase, and end in time for its recovery."""
     rng, schedule = random.Random(f"{case.bug} {number}"), case.schedule
     generated = generate(rng.randrange(1 << 30), schedule.servers).faults
     timed = [fault for fault in generated if fault.for_s and not (fault.when or fault.until)]
@@ -52,7 +52,7 @@ def with_irrelevant_faults(case: SavedCase, number: int) -> SavedCase:
 
 
 def trials(draws: range) -> Iterator[Trial]:
-    """The draws in which the case still breaks its promise, with the story that opens the report."""
+    """The samples in which the case still violates its guarantee, each with the report's opening explanation."""
     for case in map(load, sorted(CASES.glob("*.json"))):
         for number in draws if case.schedule.faults else ():
             run = with_irrelevant_faults(case, number).run()
@@ -62,9 +62,8 @@ def trials(draws: range) -> Iterator[Trial]:
 
 def summary(failing: list[Trial]) -> str:
     hits, most = sum(trial.hit for trial in failing), max(len(trial.explanation.faults) for trial in failing)
-    return (
-        f"{hits} of {len(failing)} stories ({hits / len(failing):.0%}) name a fault of the case; at most {most} faults"
-    )
+    share = hits / len(failing)
+    return f"{hits} of {len(failing)} explanations ({share:.0%}) name a fault of the case; at most {most} faults"
 
 
 @pytest.mark.benchmark
@@ -78,5 +77,5 @@ if __name__ == "__main__":
     first, count = (int(argument) for argument in [*sys.argv[1:], *("0", "10")[len(sys.argv) - 1 :]])
     results = list(trials(range(first, first + count)))
     for miss in (trial for trial in results if not trial.hit):
-        print(f"{miss.case.bug}, draw {miss.number}: {miss.explanation}\n")
+        print(f"{miss.case.bug}, sample {miss.number}: {miss.explanation}\n")
     print(summary(results))

@@ -3,7 +3,7 @@
 A window is 100 ms in which every group is `led` by the account of time, between the first write and the final reads.
 Targets: 90 % of the windows hold an acknowledged write, and 50 % an answered read on each server while that is in the
 healthy majority.  The whole machine, with the servers, uses at most one core over the time limit; that needs a quiet
-machine.  The schedule is drawn from faults that add no delay.
+machine.  The schedule is generated from faults that add no delay.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from typing import NamedTuple
 
 import pytest
 
-from onethrone.checker import account
+from onethrone.checker import run_stats
 from onethrone.checker.facts.conditions import certain_majority
-from onethrone.checker.facts.loading import load_readable
 from onethrone.checker.history import Op, read
+from onethrone.checker.loading import load_readable
 from onethrone.harness.results.groups import of_group
 from tests.support.processes import ONETHRONE
 
@@ -55,7 +55,7 @@ class Figures(NamedTuple):
 def led_windows(ops: list[Op], host: str | None) -> set[int]:
     """The windows throughout which the only group of this history is led, with `host` in its healthy majority."""
     table = load_readable(ops)
-    led = account.states(table)["led"]
+    led = run_stats.time_breakdown(table)["led"]
     if host is not None:
         led &= certain_majority(table).where(lambda one: one and not one.gray and host in one.hosts)
     return {window for since, until in led for window in range(since // WINDOW_NS + 1, until // WINDOW_NS)}

@@ -1,6 +1,6 @@
 """What containers cost: the time from the command to the first leader of etcd, with cached images.
 
-Target: at most 1.5 times as long as the same system needs without containers.  etcd draws its first timeout, so the
+Target: at most 1.5 times as long as the same system needs without containers.  etcd picks its first timeout, so the
 runs take turns, and their medians count.
 """
 

@@ -1,8 +1,8 @@
-"""Ten candidates act 100 times a second each: the controller keeps up, and the history stays small.
+"""Ten candidates report work 100 times a second each: the controller keeps up, and the history stays small.
 
-They all act at once, so the run is not valid, which does not matter here.  Each one ends by
-printing how many acts it made, and the history has to account for all of them.  Targets: at most 1 MB of history an
-hour while nothing changes, and no recorded act arrives more than a second late.
+They all work as leader at once, so the run fails, which does not matter here.  Each one ends by
+printing how many work reports it made, and the history has to account for all of them.  Targets: at most 1 MB of
+history an hour while nothing changes, and no recorded work report arrives more than a second late.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def test_a_thousand_work_reports_a_second_are_all_counted_in_a_small_history(tmp
         max(until - work_reports[index].time for until, index in arrivals if not work_reports[index].value.get("last"))
         / 1e9
     )
-    print(f"\n{made} acts in {len(work_reports)} ops; bytes an hour: {per_hour}; at most {late_s:.3f} s late")
+    print(f"\n{made} work reports in {len(work_reports)} ops; bytes an hour: {per_hour}; at most {late_s:.3f} s late")
     assert made >= 0.9 * CANDIDATES * RATE_PER_S * QUIET_S
     assert sum(op.value.get("folded", 0) + 1 for op in work_reports.values()) == made
     assert not [op for op in ops if op.f == "unreadable"]

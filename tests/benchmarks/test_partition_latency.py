@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from onethrone.nemesis.faults import Fault, resolve
+from onethrone.nemesis.faults import FaultSpec, resolve
 from onethrone.nemesis.targets import ClusterView
 from tests.support.injectors import DEADLINE_S, ensemble
 
@@ -26,7 +26,7 @@ def test_a_partition_of_five_hosts_is_verified_within_50_ms_and_begins_within_10
     with ensemble(5) as hosts:
         view = ClusterView(servers=tuple(hosts.lab.hosts), leader="n2")
         for number in range(ROUNDS):
-            fault = Fault(
+            fault = FaultSpec(
                 id=f"f{number}", type="partition", at_s=0, targets="leader", shape=SHAPES[number % len(SHAPES)]
             )
             resolved = resolve(fault, view, seed=number)

@@ -23,12 +23,12 @@ from typing import NamedTuple
 import pytest
 from playwright.sync_api import Browser, Page
 
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.replay.messages import Exchange
 from onethrone.harness.report.build import build
+from onethrone.harness.report.chart.messages import MESSAGES_MAX, columns
 from onethrone.harness.report.outputs.page import render
-from onethrone.harness.report.timeline.messages import MESSAGES_MAX, columns
 from tests.support.browser import chromium as chromium  # noqa: PLC0414 - a fixture
 from tests.support.paths import ROOT
 from tests.support.report_histories import S, an_hour
@@ -42,8 +42,10 @@ HOSTS = ["n1", "n2", "n3", "n4", "n5"]
 
 
 def verdict(times: list[int]) -> Verdict:
-    """A run that broke a promise every minute."""
-    violations = [Violation("evidence", f"no quorum, {n}", [40 * n], ["n1"], [], t) for n, t in enumerate(times, 1)]
+    """A run that violated a guarantee every minute."""
+    violations = [
+        ViolationRecord("evidence", f"no quorum, {n}", [40 * n], ["n1"], [], t) for n, t in enumerate(times, 1)
+    ]
     return verdict_with(*violations, summary="FAILED: 60 times.")
 
 

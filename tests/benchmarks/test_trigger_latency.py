@@ -1,7 +1,7 @@
 """How soon a fault is in effect after the event that it waits for was written.
 
-Target: within 5 ms (median) on a quiet machine, for a server that is killed, paused or cut off.  The server writes down
-by the host's own monotonic clock when it wrote the event, so nothing is estimated.
+Target: within 5 ms (median) on a quiet machine, for a server that is killed, paused or isolated.  The server writes
+down by the host's own monotonic clock when it wrote the event, so nothing is estimated.
 """
 
 from __future__ import annotations
@@ -40,7 +40,9 @@ def test_a_fault_is_in_effect_within_5_ms_of_its_event() -> None:
                 answer = injector.wait(pending, time.monotonic() + DEADLINE_S)
                 assert answer.ok, answer.error
                 times = map(int, hosts.sh("n1", f"tail -n 20 {DIRECTORY}/events").split()[1::2])
-                written = max(time_ns for time_ns in times if time_ns <= answer.began_ns)  # a cut server writes on
+                written = max(
+                    time_ns for time_ns in times if time_ns <= answer.began_ns
+                )  # an isolated server keeps writing
                 late_ms.append((answer.done_ns - written) / 1e6)  # a lab shares the controller's clock
                 said_ms.append(answer.verified["late_ms"])
                 hosts.ask("n1", "undo", fault=f"{do}{number}")

@@ -34,7 +34,7 @@ class Progress(msgspec.Struct):
 
     next: int
     counts: list[tuple[str, str, int]] = []
-    """Promise, verdict, and how often it was that."""
+    """Guarantee, verdict, and how often it was that."""
     kinds: list[tuple[Kind, int]] = []
 
     def write(self, path: Path) -> None:

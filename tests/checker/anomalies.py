@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-# What may go wrong, and in how many of the histories; where it may, it does so with a chance that is drawn too.
+# What may go wrong, and in how many of the histories; where it may, it does so with a chance that is generated too.
 ANOMALIES = {
     "time-error": 0.5,
     "clock-changes": 0.15,  # the error of a host's clock differs from report to report
@@ -39,11 +39,11 @@ ANOMALIES = {
     "unknown-effect": 0.12,
     "toggle": 0.1,
     "unreadable": 0.02,
-    "flurry": 0.25,  # ops whose order is in doubt
+    "flurry": 0.25,  # ops whose order is uncertain
     "killed-leader": 0.06,  # before it has shown all its evidence
     "healed": 0.15,
     "starved": 0.2,
-    "outage": 0.3,  # of about one bound, with excuses in it
+    "outage": 0.3,  # of about one deadline, with allowances in it
     "witness": 0.3,  # reports are incomplete, and servers are asked for their status
     "slow-boot": 0.05,
     "no-final-read": 0.1,

@@ -40,7 +40,7 @@ def split(one: str = "n1 n2 n3", other: str = "n4 n5") -> HistoryBuilder:
 
 
 def assert_spans(builder: HistoryBuilder, folder: Path, window_s: float, leader_s: float) -> None:
-    """The servers keep these bounds, and break bounds that are a nanosecond shorter."""
+    """The servers meet these deadlines, and miss deadlines that are a nanosecond shorter."""
     for less, violated in ((0, False), (NANOSECOND_S, True)):
         builder.ops[0].value["bounds"] = {"convergence_s": window_s - less, "stepping_down_s": leader_s - less}
         verdicts = verdict_labels(builder.check(folder))

@@ -46,7 +46,7 @@ def verdict_labels(verdict: Verdict) -> Verdicts:
 
 @dataclass(frozen=True, order=True)
 class Kind:
-    """A way to disagree on a promise."""
+    """A way to disagree on a guarantee."""
 
     guarantee: str
     checker: str
@@ -57,9 +57,9 @@ class Kind:
 
 
 def differences(checkers: Verdicts, referee: dict[str, Answer]) -> list[Kind]:
-    """Where they differ; on the verdict of the run only if they agree on every promise.
+    """Where they differ; on the verdict of the run only if they agree on every guarantee.
 
-    To the referee, a promise that is not judged or not tested is valid: nothing speaks against it.
+    To the referee, a guarantee that is not enforced or not tested has passed: nothing speaks against it.
     """
     kinds = [
         Kind(name, checkers.get(name, "not checked"), " or ".join(sorted(referee.get(name, ["not checked"]))))

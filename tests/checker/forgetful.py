@@ -1,4 +1,4 @@
-"""Stories with data faults, for the tests and for tests/histories."""
+"""Histories with data faults, for the tests and for tests/histories."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
 """Builds short histories in a few lines, for the tests and for the small histories of tests/histories.
 
-    story = Story(3)                       # three servers on n1, n2, n3: the run op, phase calm, everybody started
-    story.elect("n3", epoch=1, at=0.5)     # n3 is established in epoch 1, n1 and n2 follow it
-    story.create(1, at=1.0)
-    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2.0, end=4.0)
+    builder = HistoryBuilder(3)              # three servers on n1, n2, n3: the run op, phase calm, everybody started
+    builder.elect("n3", epoch=1, at=0.5)     # n3 is established in epoch 1, n1 and n2 follow it
+    builder.create(1, at=1.0)
+    builder.fault("f1", "partition", partition("n3", "n1 n2"), begin=2.0, end=4.0)
 
 Times are seconds of the run.  Ops may be added in any order: `ops` sorts them, as the controller would have learned
 them.
@@ -23,7 +23,7 @@ STEPPING_DOWN_S = 1.7  # (5 + 2) * 0.1 + 1
 
 
 def partition(*sides: str) -> list[dict[str, Any]]:
-    """The effects of a partition into sides, each a string of hosts: cut("n1", "n2 n3")."""
+    """The effects of a partition into sides, each a string of hosts: partition("n1", "n2 n3")."""
     parts = [side.split() for side in sides]
     drops = {a: sorted(b for other in parts if other is not part for b in other) for part in parts for a in part}
     return [{"drops": drops}]
@@ -166,7 +166,8 @@ class HistoryBuilder:
 def good(**run: Any) -> HistoryBuilder:
     """A run of nine seconds in which everything went as it should: the others are this one, spoilt in one place.
 
-    n3 leads epoch 1, is cut off and steps down; n2 leads epoch 2; n1 is killed, stays down in act one, and is healed.
+    n3 leads epoch 1, is isolated and steps down; n2 leads epoch 2; n1 is killed, stays down during majority recovery,
+    and is healed.
     """
     builder = HistoryBuilder(3, **run)
     builder.elect("n3", epoch=1, at=0.5)

@@ -13,7 +13,9 @@ HERE = Path(__file__).parent
 
 
 class WrongVerdict(NamedTuple):
-    """A history, the promise that was misjudged, its right verdict, and all promises that the history breaks."""
+    """A history, the guarantee that got a wrong verdict, its right verdict, and all guarantees that the history
+    violates.
+    """
 
     name: str
     guarantee: str
@@ -37,7 +39,7 @@ WRONG_VERDICTS = {
     "B7": WrongVerdict("elected", "leader-history", PASSED),
     "B10": WrongVerdict("out-of-order", "epochs", INCONCLUSIVE),
 }
-"""A: a violation was missed.  B: a server was accused falsely."""
+"""A: a violation was missed.  B: a false violation was reported."""
 
 
 class Malformed(NamedTuple):
@@ -76,14 +78,14 @@ MALFORMED = {
     "vote of --1": Malformed("evidence.votes", op=_votes("--1")),
     "vote of true": Malformed("evidence.votes", op=_votes(True)),
     "time of -2^70": Malformed("$.time", op={"time": -(1 << 70)}),
-    "bound of 1e300": Malformed("convergence_s", {"bounds": {"convergence_s": 1e300}}),
-    "negative bound": Malformed("convergence_s", {"bounds": {"convergence_s": -1}}),
+    "deadline of 1e300": Malformed("convergence_s", {"bounds": {"convergence_s": 1e300}}),
+    "negative deadline": Malformed("convergence_s", {"bounds": {"convergence_s": -1}}),
     "negative interval": Malformed("interval_ms", {"settings": SETTINGS | {"max_notification_interval_ms": -1}}),
     "negative error": Malformed("time_error", op={"time_error": -1}),
     "negative weight": Malformed("weight", _weights(-1, 2, 2)),
     "negative epoch": Malformed("$.epoch", op={"value": {"role": "FOLLOWING", "epoch": -1}}),
     "all weights 0": Malformed("weight", _weights(0, 0, 0)),
-    "unknown promise": Malformed("unjudged", {"unjudged": ["typo"]}),
+    "unknown guarantee": Malformed("unjudged", {"unjudged": ["typo"]}),
     "host called controller": Malformed("controller", {"ensemble": _HOSTS}),
     "unknown server": Malformed('"server"', op=_CREATE | {"value": 9, "server": "n9"}),
     "op after end": Malformed('after "end"', op={}, after_end=True),

@@ -1,10 +1,10 @@
 """Builds short histories of an election through a lease.
 
-    story = LeaseHistoryBuilder()                   # the store n1, the candidates n2, n3, n4, and a lease of 10 s
-    story.acts("n2", 1, 25)                # n2 acts five times a second; the acts are folded as a run folds them
-    story.isolate("n2", 10, 40)
-    story.acts("n3", 20, 60)               # so both act from 20 to 25 s
-    verdict = story.finish(60).check(tmp_path)
+    builder = LeaseHistoryBuilder()   # the lock service n1, the candidates n2, n3, n4, and a lease of 10 s
+    builder.works("n2", 1, 25)        # n2 reports work five times a second; the reports are folded as in a run
+    builder.isolate("n2", 10, 40)
+    builder.works("n3", 20, 60)       # so both work as leader from 20 to 25 s
+    verdict = builder.finish(60).check(tmp_path)
 
 Times are seconds of the run.  A fault is possible from its `begin`, and sure 20 ms later; likewise for its end.
 """
@@ -20,11 +20,11 @@ LEASE_S = 10
 FAILOVER_DEADLINE_S = 15
 BOOT_S = 3
 STEP_S = 0.2
-"""Seconds between two acts."""
+"""Seconds between two work reports."""
 
 
 def recorded_work_reports(begin: float, end: float) -> list[tuple[float, dict[str, Any]]]:
-    """The times of the steady acts that a host records, each with the fields that count those left out."""
+    """The times of the steady work reports that a host records, each with the fields that count those left out."""
     last = round((end - begin) / STEP_S)
     steps = sorted({0, *(step for step in (1, 2, *range(0, last, 150), last) if 0 < step <= last)})
     folded = [step - previous - 1 for previous, step in pairwise([-1, *steps])]
@@ -69,7 +69,7 @@ class LeaseHistoryBuilder(HistoryBuilder):
         self._last_line[host] = at
 
     def works(self, host: str, begin: float, end: float, token: int | None = None, *, lead: bool = False) -> None:
-        """Steady acts.  The first window reaches back to the host's previous line, so add its acts in order."""
+        """Steady work reports.  The first window reaches back to the host's previous line, so add them in order."""
         if lead:
             self.add(host, "info", "lead", {"token": token}, at=begin - 0.01)
         self.report_work(host, begin, 0.01 if lead else begin - self._last_line.get(host, 0.1), token=token)
@@ -77,7 +77,7 @@ class LeaseHistoryBuilder(HistoryBuilder):
             self.report_work(host, at, token=token, **folded)
 
     def probes(self, host: str, begin: float, end: float, token: int | None = None) -> None:
-        """As `acts`, but seen by a probe, whose window is always short."""
+        """Like `works`, but seen by a probe, whose window is always short."""
         self._last_line[host] = begin - STEP_S
         self.works(host, begin, end, token)
 
@@ -123,7 +123,9 @@ class LeaseHistoryBuilder(HistoryBuilder):
 
 
 def handover(stops_at: float = 17, **terms: Any) -> LeaseHistoryBuilder:
-    """n2 leads, and is cut off from 10 to 40 s.  It acts until `stops_at`.  n3 acts from 20 s to the end, at 90 s."""
+    """n2 leads, and is isolated from 10 to 40 s.  It works as leader until `stops_at`.  n3 works from 20 s to the end,
+    at 90 s.
+    """
     builder = LeaseHistoryBuilder(**terms)
     builder.works("n2", 1, stops_at)
     builder.isolate("n2", 10, 40)

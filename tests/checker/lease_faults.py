@@ -88,7 +88,7 @@ class Nemesis:
         world.report("nemesis", fault.f, stop | {"evidence": evidence | backoff}, "ok")
 
     def back_off(self, hosts: list[Host]) -> Value:
-        """Keeps hosts silent for a while after a cut, and returns the evidence of it."""
+        """Keeps hosts silent for a while after a partition, and returns the evidence of it."""
         world = self.world
         if self.rng.random() < 0.7:
             return {}

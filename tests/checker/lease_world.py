@@ -1,12 +1,12 @@
-"""A small simulated election through a lease, whose true story is known.
+"""A small simulated election through a lease, in which the true events are known.
 
 Candidates are coroutines that yield how long their next step takes.  A pause or a stall holds back whichever step is
-next, so it may fall between a candidate's check of its lease and its act, or between the act and its line.  The world
-keeps what truly happened (`acts`), and what a controller would learn of it (`events`), still with true times.
+next, so it may fall between a candidate's check of its lease and its work, or between the work and its line.  The world
+keeps what truly happened (the work), and what a controller would learn of it (`events`), still with true times.
 `random_leases` makes a history of that.
 
-Times are multiples of a *step*, a fortieth of the lease, in most worlds.  So are all bounds and clock errors.  Values
-therefore often lie exactly on a boundary.
+Times are multiples of a *step*, a fortieth of the lease, in most worlds.  So are all deadlines and clock errors.
+Values therefore often lie exactly on a boundary.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ SECOND = 10**9
 BUGS = ("blocks", "never-stops", "stops-late", "lingers", "steals", "gives-up", "own-tokens", "repeats-tokens")
 """What a candidate may do wrong.
 
-blocks          acts until the store tells it to stop, so a cut keeps it acting
-never-stops     acts for ever, once it has led
+blocks          works until the lock service tells it to stop, so it keeps working during a partition
+never-stops     works forever, once it has led
 stops-late      its deadline is after the end of the lease
 lingers         counts its lease in rounds of work, so it does not notice a pause
 steals          takes the lock with the holder's token, after it could not reach the store
@@ -44,7 +44,7 @@ class Setup:
     candidates: int
     lease_ns: int
     pace: int
-    """Steps between two acts."""
+    """Steps between two work reports."""
     bug: str | None = None
     probed: bool = False
     tokens: bool = False
@@ -243,7 +243,7 @@ class World:
         rivals = self.candidates[: self.candidates.index(host)]
         return not any(rival.leadership and self.is_awake(rival) and self.hears(host, rival) for rival in rivals)
 
-    # Acts
+    # Work as leader
 
     def say(self, host: Host, f: str, token: int | None = None) -> None:
         """The candidate prints a line."""
@@ -252,7 +252,7 @@ class World:
         host.last_line = self.now
 
     def probe(self, host: Host) -> Steps:
-        """Asks the host whether it acts.  Its answer takes a step or two, and a stall holds it back."""
+        """Asks the host whether it works.  Its answer takes a step or two, and a stall holds it back."""
         while True:
             yield max(self.steps(self.setup.pace - 2), host.stalled_until - self.now)
             began = self.now
@@ -269,7 +269,7 @@ class World:
 
 
 class Candidate:
-    """One process of a candidate.  Without a bug it checks its lease, on its own clock, before each act."""
+    """One process of a candidate.  Without a bug it checks its lease, on its own clock, before each work report."""
 
     def __init__(self, world: World, host: Host) -> None:
         self.world, self.host, self.setup = world, host, world.setup

@@ -1,4 +1,4 @@
-"""A small valid history for tests to damage."""
+"""A small passing history for tests to corrupt."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ def led(**run: Any) -> HistoryBuilder:
 
 
 def checked(builder: HistoryBuilder, folder: Path, epoch: int = 2) -> Verdict:
-    """Ends the run well at 100 s: n3 leads this epoch, and n1 is cut off for a while."""
+    """Ends the run well at 100 s: n3 leads this epoch, and n1 is isolated for a while."""
     builder.epochs = dict.fromkeys(EVERYONE, (epoch, epoch))
     builder.phase("majority", at=90)
     builder.fault("last", "partition", partition("n1", "n2 n3"), begin=90.1, end=95.1)

@@ -9,16 +9,16 @@ from tests.checker.history_builder import HistoryBuilder
 
 
 def with_groups(groups: dict[str, list[str]], builder: HistoryBuilder, declared: Any = None) -> HistoryBuilder:
-    """The same run, in which each group does what the one of the story does."""
+    """The same run, in which each group does what the builder's single group does."""
     builder.entries[0][2].value["groups"] = groups if declared is None else declared
     entries = []
     for at, number, op in builder.entries:
         of = groups if op.f in ("state", "stored") else (None,)
         for group in of:
-            twin = copy.copy(op)
+            duplicate = copy.copy(op)
             if group is not None:
-                twin.value = {**op.value, "group": group}
-            entries.append((at, number, twin))
+                duplicate.value = {**op.value, "group": group}
+            entries.append((at, number, duplicate))
     builder.entries = entries
     return builder
 

@@ -1,4 +1,4 @@
-"""A story in which members join and leave."""
+"""Builds histories in which members join and leave."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ THREE, FOUR = "n1 n2 n3", "n1 n2 n3 n4"
 
 
 class Changes(HistoryBuilder):
-    """n3 leads n1 and n2, and has acknowledged the value 1.  n4 and n5 are spares.  The storm lasts until 30 s."""
+    """n3 leads n1 and n2, and has acknowledged the value 1.  n4 and n5 are spares.  The fault phase ends at 30 s."""
 
     def __init__(self, **run: Any) -> None:
         ensemble = {f"n{sid}": {"sid": sid, "role": "participant" if sid <= 3 else "spare"} for sid in range(1, 6)}
@@ -61,7 +61,9 @@ class Changes(HistoryBuilder):
         self.end(at=33)
 
     def answer(self, folder: Path, readers: str) -> str:
-        """Ends the run.  Returns "passed", or the verdict with the codes of its violations or else of its doubts."""
+        """Ends the run.  Returns "passed", or the verdict with the codes of its violations or else of its
+        uncertainties.
+        """
         self.finish(readers)
         verdict = self.check(folder)
         if verdict.valid is True:

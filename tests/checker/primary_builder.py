@@ -1,4 +1,4 @@
-"""Short histories of a primary and its replicas.  n1 is the first primary, and d1 to d3 are the deciders."""
+"""Short histories of a primary and its replicas.  n1 is the first primary, and d1 to d3 are the coordinators."""
 
 from __future__ import annotations
 

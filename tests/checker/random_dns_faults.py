@@ -1,4 +1,4 @@
-"""Turns some faults of a random history into wrong names and moves."""
+"""Turns some faults of a random history into DNS faults and moves."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ GRAY = ("degraded", "clock", "disk")
 
 
 def with_dns_faults(ops: list[Value], rng: random.Random) -> list[Value]:
-    """The same run, in which gray faults and some cuts are wrong names, and some killed servers move."""
+    """The same run, in which gray failures and some partitions become DNS faults, and some killed servers move."""
     hosts = list(ops[0]["value"]["ensemble"])
     times = {name: rng.choice((0, 1, 4, 30)) for name in ("timeout_s", "cache_s", "negative_cache_s")}
     changed = [{**ops[0], "value": ops[0]["value"] | ({"lookup_times": times} if rng.random() < 0.8 else {})}]

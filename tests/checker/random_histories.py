@@ -1,8 +1,8 @@
-"""Random histories from a seed, for two judges to disagree about.
+"""Random histories from a seed, for comparing the checker with the referee.
 
 A history begins as the record of a plausible run: servers start, elect, lose their leader to faults and elect again,
-clients write and read.  Whatever may go wrong in it goes wrong with a chance that is drawn for the history, often 0:
-the servers break promises, hosts' clocks are wrong, reports are late or lost, and the file is cut.
+clients write and read.  Whatever may go wrong in it goes wrong with a chance that is generated for the history, often
+0: the servers violate guarantees, hosts' clocks are wrong, reports are late or lost, and the file is truncated.
 
     history = random_history(17)       # the same one each time
     history.write(Path("h.jsonl"))
@@ -27,13 +27,13 @@ GROUPED = 0.15
 LOSING_SYNCS = 0.15
 """Part of the histories in which faults make a disk lose synced data."""
 READ = 0.5
-"""Part of the histories with more readers, most of whose systems claim linearizable reads."""
+"""Part of the histories with more readers, most of whose systems guarantee linearizable reads."""
 VARIED_EXITS = 0.3
 """The share of histories whose servers exit in all ways."""
 SIZED = 0.7
 """Part of the histories from after `gray-failures`, whose faults have sizes and meet packets or not."""
 NAMED = 0.25
-"""Part of the histories with wrong names and moves."""
+"""Part of the histories with DNS faults and moves."""
 MUTATED = 0.4
 """Part of the histories of which a few ops are changed at random."""
 
@@ -41,7 +41,7 @@ MUTATED = 0.4
 @dataclass(frozen=True)
 class RandomHistory:
     ops: tuple[Value, ...]
-    tail: bytes = b""  # a last line that was cut
+    tail: bytes = b""  # a truncated last line
 
     def write(self, path: Path) -> None:
         path.unlink(missing_ok=True)  # ext4 flushes a file that is written anew: a millisecond
@@ -135,7 +135,7 @@ def file_of(run: RandomRun) -> list[Value]:
     if run.chance["cut"]:
         ops = ops[: rng.choice((-1, -1, rng.randrange(len(ops) // 2, len(ops))))]
         if rng.random() < 0.5:
-            # A run may go on for long before it is cut.
+            # A run may go on for a long time before its history is truncated.
             ops.append({"time": last + 60 * SECOND, "process": "controller", "type": "info", "f": "phase"})
             ops[-1]["value"] = {"phase": "end"}
     return ops
@@ -167,7 +167,7 @@ def in_groups(ops: list[Value], voters: list[str], rng: random.Random) -> list[V
 
 
 def with_lost_syncs(ops: list[Value], rng: random.Random) -> list[Value]:
-    """The same run, in which some faults say `forgets`, and the starts of some of these fail or stay in doubt."""
+    """The same run, in which some faults say `forgets`, and the starts of some of these fail or stay uncertain."""
     answers: dict[str, str | None] = {}
     copies = [dict(op) for op in ops]
     for op in copies:

@@ -1,9 +1,9 @@
-"""Random histories of an election through a lease, each with the true story behind it.
+"""Random histories of an election through a lease, each with the true events behind it.
 
 run = LeaseRun(17)              # the same one each time
 run.history()                   # as a controller would record it: with clock errors, and folded or not
 run.longest_overlap_ns()        # what truly happened
-random_lease_history(17)        # the history, perhaps damaged: for two judges to disagree about
+random_lease_history(17)        # the history, perhaps corrupted, for comparing the checker with the referee
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
-from onethrone.harness.systems.lease.work_reports_on_host import Event as Line
-from onethrone.harness.systems.lease.work_reports_on_host import Folder
+from onethrone.harness.systems.lease.work_reports_on_host import CandidateEvent as Line
+from onethrone.harness.systems.lease.work_reports_on_host import WorkReportCollapser
 from tests.checker.lease_faults import FAULT_TYPES, LENGTHS, TARGETS, Nemesis
 from tests.checker.lease_world import BUGS, SECOND, Setup, Steps, Value, World
 from tests.checker.random_dns_faults import with_dns_faults
@@ -44,7 +44,7 @@ def random_setup(rng: random.Random) -> Setup:
 
 
 class LeaseRun:
-    """A simulated run.  Keywords replace parts of the drawn `Setup`."""
+    """A simulated run.  Keywords replace parts of the generated `Setup`."""
 
     def __init__(self, seed: int, **fixed: object) -> None:
         self.seed = seed
@@ -135,7 +135,7 @@ class LeaseRun:
     # What is true
 
     def longest_overlap_ns(self) -> int:
-        """The longest time in which two leaderships acted side by side."""
+        """The longest time in which two leaderships worked as leader side by side."""
         spans: dict[tuple[str, int], list[int]] = {}
         for report in self.world.work_reports:
             spans.setdefault((report.host, report.leadership), []).append(report.time)
@@ -205,7 +205,7 @@ class LeaseRun:
 
 
 class PartitionRun(LeaseRun):
-    """The leader is cut off for six leases.  Meanwhile candidates stall or are paused, each time only briefly."""
+    """The leader is isolated for six leases.  Meanwhile candidates stall or are paused, each time only briefly."""
 
     def fault_phase(self) -> int:
         self.nemesis.failure_rate = 0
@@ -220,7 +220,9 @@ class PartitionRun(LeaseRun):
 
 
 def fold(arrivals: Arrivals, lease_ns: int, hosts: list[str]) -> Arrivals:
-    """What is left of the ops when each candidate's lines go through the real `Folder`, by their true times."""
+    """What is left of the ops when each candidate's lines go through the real `WorkReportCollapser`, by their true
+    times.
+    """
     kept: Arrivals = []
     now = 0
 
@@ -229,7 +231,7 @@ def fold(arrivals: Arrivals, lease_ns: int, hosts: list[str]) -> Arrivals:
             op = arrivals[int(line)][1]
             kept.append((now, op | {"value": op["value"] | {"folded": folded, "gap_ns": gap_ns}} if folded else op))
 
-    folders = {host: Folder(keep, lease_ns / SECOND) for host in hosts}
+    folders = {host: WorkReportCollapser(keep, lease_ns / SECOND) for host in hosts}
     for position, (now, op) in enumerate(arrivals):
         for folder in folders.values():
             folder.tick(now)
@@ -266,7 +268,7 @@ def random_lease_history(seed: int) -> RandomHistory:
 
 
 def some_overlap_ns(ops: list[Value], rng: random.Random) -> int:
-    """The time from one host's first act to another's last, so that an overlap may be exactly as long."""
+    """The time from one host's first work report to another's last, so that an overlap may be exactly as long."""
     work_reports = [op for op in ops if op["f"] == "act"]
     firsts = {op["process"]: op["time"] + op["time_error"] for op in reversed(work_reports)}
     lasts = {op["process"]: op["time"] - op["time_error"] - op["value"]["window_ns"] for op in work_reports}

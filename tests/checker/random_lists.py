@@ -37,7 +37,7 @@ def calls(rng: random.Random, count: int, width: int, wrong: float = 0.0) -> Ite
 
 
 def compare(seeds: int) -> Counter[str]:
-    """Counts the outcomes.  Also asserts that the few ops of each proof are enough to convict."""
+    """Counts the outcomes.  Also asserts that the few ops of each proof are enough to show the violation."""
     outcomes: Counter[str] = Counter()
     for seed in range(seeds):
         rng = random.Random(seed)

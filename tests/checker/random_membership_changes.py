@@ -1,4 +1,4 @@
-"""A random run whose members change: steps that fail or stay in doubt, lists that lag, removed servers that go on."""
+"""A random run whose members change: steps that fail or stay uncertain, lists that lag, removed servers that go on."""
 
 from __future__ import annotations
 

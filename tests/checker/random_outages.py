@@ -1,4 +1,4 @@
-"""Outages of about one bound in a random run, and what may excuse, interrupt or contradict them."""
+"""Outages of about one deadline in a random run, and what may explain, interrupt or contradict them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ DELAYS = (10**8, 15 * 10**7, 19 * 10**7, 2 * 10**8, 6 * 10**8, 2 * SECOND)
 
 class RandomOutages(RandomRun):
     refuses = False
-    """Whether the storm ends with a time in which clients try in vain."""
+    """Whether the fault phase ends with a time in which clients try in vain."""
 
     def run_value(self) -> Value:
         rng, value = self.rng, super().run_value()
@@ -44,7 +44,7 @@ class RandomOutages(RandomRun):
             self.refuse()
 
     def refuse(self) -> None:
-        """Writes and connections fail for about a bound, amid whatever may excuse that."""
+        """Writes and connections fail for about a deadline, amid whatever may explain that."""
         rng, hosts = self.rng, self.rng.choice((self.hosts, [self.leader or "n1"]))
         interludes = (self.hiccup, self.uncertain_fault, self.isolate_clients, self.create, self.fall, self.elect)
         self.create()
@@ -163,7 +163,7 @@ class RandomOutages(RandomRun):
             self.report(host, "recovered", longest | still)
 
     def uncertain_fault(self) -> None:
-        """A fault that fails, stays in doubt, or has no evidence."""
+        """A fault that fails, stays uncertain, or has no evidence."""
         rng = self.rng
         fault_type, effects = self.fault()
         value = {"fault": "uncertain", "step": "start", "effects": effects}

@@ -364,7 +364,7 @@ class RandomRun(RandomReports):
         self.report(host, "healed", {"faults": self.rng.choice((None, [fault], ["f0"]))})
 
     def flurry(self) -> None:
-        """A voter stops by itself, and other ops follow so soon that their order is in doubt."""
+        """A voter stops by itself, and other ops follow so soon that their order is uncertain."""
         rng, victim = self.rng, self.rng.choice(self.voters)
         self.down.add(victim)
         for f in ("stopped", *rng.choices(("stopped", "stopped", "healed", "started", "starved"), k=3)):

@@ -1,4 +1,4 @@
-"""Stories that several test files judge."""
+"""Histories that several test files check."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def led(**run: Any) -> HistoryBuilder:
 
 
 def isolated_leader(*, elected_s: float | None = 3.0, steps_down_s: float | None = 2.5, **run: Any) -> HistoryBuilder:
-    """The cut is verified at 2.02 s.  The followers follow the new leader 0.05 s after `elected_s`."""
+    """The partition is verified at 2.02 s.  The followers follow the new leader 0.05 s after `elected_s`."""
     builder = led(**run)
     builder.fault("f1", "partition", partition("n3", "n1 n2"), begin=2.0)
     if steps_down_s is not None:
@@ -69,7 +69,7 @@ FAST_LEASE = {"speedup": 4, "fast_bounds": {"convergence_s": 5, "stepping_down_s
 
 
 def outage(elected_s: float, steps_down_s: float = 0.3) -> HistoryBuilder:
-    """The leader is cut off at 2 s.  The others elect a new one, and it steps down, this much later."""
+    """The leader is isolated at 2 s.  The others elect a new one, and it steps down, this much later."""
     builder = HistoryBuilder(3, **FAST)
     builder.elect("n3", epoch=1, at=0.5)
     builder.create(1, at=1.9)

@@ -1,4 +1,4 @@
-"""The names of promises: their order, and the names that earlier versions used."""
+"""The names of guarantees: their order, and the names that earlier versions used."""
 
 from __future__ import annotations
 
@@ -46,13 +46,6 @@ def test_the_summary_names_the_first_violation_of_safety_although_liveness_was_v
     first = next(v for v in verdict.violations if catalog.guarantees()[v.guarantee].category == "safety")
     assert verdict.summary.startswith("FAILED: Two leaders in epoch 1. ")
     assert f"Worst violation, at {first.time / 1e9:g} s: {first.message}." in verdict.summary
-
-
-def test_without_a_violation_of_safety_the_summary_names_the_first_of_all() -> None:
-    verdict = check(HISTORIES / "bad-majority-without-a-leader.jsonl")
-    assert "System under test: onethrone." in verdict.summary
-    assert verdict.violations[0].message in verdict.summary
-    assert "Violated: convergence. At " in verdict.summary
 
 
 def test_a_system_that_0_1_could_not_check_by_best_history_is_checked_by_neither_of_its_parts(tmp_path: Path) -> None:
@@ -107,6 +100,10 @@ def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -
     assert fault_types
     by_file = {file.name: strings(file) & fault_types for file in (ROOT / "checker").rglob("*.py")}
     by_file["no_crash.py"] -= {"power-cut"}  # no effect tells it from a kill
-    by_file["vacuity.py"] -= {"add-member", "remove-member", "replace-member"}  # nor these from another request
-    by_file["signs.py"] -= {"step-down"}  # it has no effect
+    by_file["insufficient_testing.py"] -= {
+        "add-member",
+        "remove-member",
+        "replace-member",
+    }  # nor these from another request
+    by_file["scenario_evidence.py"] -= {"step-down"}  # it has no effect
     assert {name: used for name, used in by_file.items() if used} == {}

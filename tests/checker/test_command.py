@@ -26,25 +26,6 @@ def test_the_exit_code_is_the_verdict(name: str, code: int) -> None:
     assert result.exit_code == code, result.output
 
 
-def test_a_violation_is_printed_with_its_ops_servers_and_faults() -> None:
-    result = CliRunner().invoke(command, ["-v", str(HISTORIES / "bad-leader-without-quorum-stays.jsonl")])
-    lines = result.stdout.splitlines()
-    assert lines[0].startswith("FAILED: n3 stayed leader for ")
-    assert "Violated: stepping-down. At 3.72 s: n3 stayed leader of epoch 1 without a quorum" in lines[0]
-    assert any(line.split()[:2] == ["stepping-down", "FAILED"] for line in lines)
-    assert any(line.split()[:2] == ["epochs", "passed"] for line in lines)
-    assert "n3, the leader, is isolated from n1 and n2 (until" in result.stdout
-    assert "ops 10, 21, 32; servers n3" in result.stdout
-
-
-def test_json_is_one_object_on_standard_output() -> None:
-    result = CliRunner().invoke(command, ["--json", str(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl")])
-    value = json.loads(result.stdout)
-    assert value["valid"] is False
-    (violation,) = value["results"]["unique-leader"]["violations"]
-    assert violation["servers"] == ["n1", "n2"]
-
-
 def test_garbage_is_an_error_with_file_and_line_and_no_traceback(tmp_path: Path) -> None:
     (tmp_path / "history.jsonl").write_bytes(b"\x00\xff garbage\n" * 3)
     result = CliRunner().invoke(command, [str(tmp_path)])

@@ -1,4 +1,4 @@
-"""Custom promises, and the ops of one's own code (docs/custom-checks.md)."""
+"""Custom guarantees, and the ops of one's own code (docs/custom-checks.md)."""
 
 from __future__ import annotations
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker import group_results
-from onethrone.checker.facts.loading import load
 from onethrone.checker.history import HistoryError
+from onethrone.checker.loading import load
 from onethrone.checker.results import Reason, Result, not_reported
 from onethrone.checker.verdict import check
 from tests.checker.clock_errors import SECOND, assert_spans, report, split
@@ -73,7 +73,7 @@ def test_groups_that_report_nothing_count_only_if_none_reports_anything() -> Non
     )
 
 
-def test_a_cut_history_may_state_a_lease_of_zero_and_must_state_a_run(tmp_path: Path) -> None:
+def test_a_truncated_history_may_state_a_lease_of_zero_and_must_state_a_run(tmp_path: Path) -> None:
     builder = HistoryBuilder(3, lease_s=0)
     builder.phase("storm", at=50)
     assert load(builder.ops).horizon == 40 * SECOND

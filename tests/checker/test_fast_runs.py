@@ -1,4 +1,4 @@
-"""What counts in a run whose timeouts were divided, and when its faults are held (docs/checking.md, "Fast runs")."""
+"""How a run with shortened timeouts is checked (docs/checking.md, "Shortened timeouts")."""
 
 from __future__ import annotations
 

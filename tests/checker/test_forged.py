@@ -1,4 +1,4 @@
-"""Histories that an outside examiner forged, of those kinds that a verdict got wrong; each beside its twin.
+"""Forged histories that once got a wrong verdict, each paired with a nearly identical control history.
 
 Each begins with three servers: n3 is established in epoch 1 with full evidence, n1 and n2 follow it.
 """
@@ -171,7 +171,7 @@ def test_a_report_is_neither_asked_nor_answered(process: str, f: str, type: str,
 
 
 def test_groups_count_for_a_hierarchical_quorum_alone(tmp_path: Path) -> None:
-    """n1 is cut off; by groups, it would be all of the quorum."""
+    """n1 is isolated; by groups, it would be all of the quorum."""
 
     def violated(**rule: Any) -> list[str]:
         builder = led(quorum={"groups": {"a": [1], "b": [2], "c": [3]}, "weights": {"2": 0, "3": 0}, **rule})

@@ -1,4 +1,4 @@
-"""With a lease too, a fault explains only the time without a takeover that it can cause."""
+"""With a lease too, a fault explains only the time without a failover that it can cause."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.checker.lease_builder import LeaseHistoryBuilder
 
 
 def idle(stores: int = 1, killed: bool = True, **run: Any) -> LeaseHistoryBuilder:
-    """The first candidate acts until 10 s, and nobody does until 205 s."""
+    """The first candidate works as leader until 10 s, and nobody does until 205 s."""
     builder, holder, successor = LeaseHistoryBuilder(stores), f"n{stores + 1}", f"n{stores + 2}"
     builder.ops[0].value |= {"known_limits": []} | run
     builder.works(holder, 1, 10)

@@ -18,7 +18,7 @@ OFTEN = range(6, 58, 5)
 
 
 def leaderless(until: float, **run: Any) -> HistoryBuilder:
-    """Nobody leads from 3 s on.  The bound is 9 s."""
+    """Nobody leads from 3 s on.  The deadline is 9 s."""
     builder = outage(until, **run)
     builder.fault("first", "pause", [{"paused": ["n1"]}], 1.6, 1.7)
     builder.epochs = dict.fromkeys(builder.hosts, (1, 1))
@@ -121,7 +121,7 @@ def test_a_kill_explains_no_abort_of_the_next_process(at: float, expected: str, 
 
 
 def idle(until: int) -> LeaseHistoryBuilder:
-    """Nobody acts from 10 s on."""
+    """Nobody works from 10 s on."""
     builder = LeaseHistoryBuilder(run={"known_limits": []})
     builder.works("n2", 1, 10)
     builder.works("n3", until, 260)

@@ -79,7 +79,7 @@ def test_a_violation_without_a_span_has_no_such_fields_in_results_json() -> None
 
 @pytest.mark.parametrize("path", named("bad"))
 def test_a_bad_history_is_found_by_exactly_the_guarantee_that_it_violates(path: Path) -> None:
-    """So no other promise finds it by luck: the test of the test."""
+    """So no other guarantee finds it by luck: the test of the test."""
     (guarantee,) = expected_verdict(path)["violated"]
     assert violated(check(path)) == {guarantee}
 

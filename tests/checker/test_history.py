@@ -75,7 +75,7 @@ def test_a_last_line_cut_anywhere_is_left_out_with_a_note(tmp_path: Path, cut: i
     path.write_bytes(b"".join(lines)[: -len(lines[-1]) + min(cut, len(lines[-1]) - 2)])
     history = read(path)
     assert [op.index for op in history] == [0, 1]
-    assert history.cut
+    assert history.is_truncated
     assert len(history.notes) == 1
     assert "line 3 is truncated" in history.notes[0]
 
@@ -85,7 +85,7 @@ def test_a_last_line_that_lacks_only_its_newline_is_whole(tmp_path: Path) -> Non
     path.write_bytes(encode(Op(0, 0, "n1", "info", "state"))[:-1])
     history = read(path)
     assert len(list(history)) == 1
-    assert not history.cut
+    assert not history.is_truncated
 
 
 def test_every_line_that_append_returned_survives_kill_9(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The damage of a run in plain words, worst first."""
+"""A run's impact in plain words, worst first."""
 
 from __future__ import annotations
 
@@ -8,22 +8,24 @@ import pytest
 
 from onethrone.checker import catalog
 from onethrone.checker.impact import impact_of, worst_first
-from onethrone.checker.results import Result, Violation
+from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
 
-def violation(code: str, servers: str = "n1", time: int = 0, group: str | None = None, **numbers: Any) -> Violation:
+def violation(
+    code: str, servers: str = "n1", time: int = 0, group: str | None = None, **numbers: Any
+) -> ViolationRecord:
     guarantee = str(catalog.guarantee_of(code))
-    return Violation(guarantee, "", [], servers.split(), [], time, code=code, group=group, numbers=numbers)
+    return ViolationRecord(guarantee, "", [], servers.split(), [], time, code=code, group=group, numbers=numbers)
 
 
-def results(*violations: Violation) -> list[Result]:
+def results(*violations: ViolationRecord) -> list[Result]:
     stats = {"servers_read_at_the_end": ["n1", "n2"]}
     guarantees = dict.fromkeys(violation.guarantee for violation in violations)
     return [Result(name, False, [v for v in violations if v.guarantee == name], stats=stats) for name in guarantees]
 
 
-def sentences(*violations: Violation, words: Vocabulary = ZAB) -> list[str]:
+def sentences(*violations: ViolationRecord, words: Vocabulary = ZAB) -> list[str]:
     return [impact.text for impact in impact_of(results(*violations), words)]
 
 
@@ -64,7 +66,7 @@ def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
         (violation("two-leaders", "n1 n2", epoch=1), "Two primaries in term 1."),
     ],
 )
-def test_a_sentence_is_made_from_fields_in_the_words_of_the_system(one: Violation, sentence: str) -> None:
+def test_a_sentence_is_made_from_fields_in_the_words_of_the_system(one: ViolationRecord, sentence: str) -> None:
     assert sentences(one, words=Vocabulary(epoch="term", leader="primary")) == [sentence]
 
 

@@ -1,6 +1,6 @@
-"""The promises of an election through a lease (docs/checking.md, "Leases"), each rule from both sides.
+"""The guarantees of an election through a lease (docs/checking.md, "Leases"), each rule from both sides.
 
-Unless a test says otherwise, the lease and the grace are 10 s, the bound of a takeover is 15 s, and a boot takes 3 s.
+Unless a test says otherwise, the lease and the grace are 10 s, the failover deadline is 15 s, and a boot takes 3 s.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ VerdictOf = Callable[[LeaseHistoryBuilder], str]
 
 @pytest.fixture
 def verdict_of(tmp_path: Path) -> VerdictOf:
-    """The verdict in a few words: the codes of its violations, or else those of its doubts, or else its limits."""
+    """The verdict in a few words: the codes of its violations, or else of its uncertainties, or else its limits."""
 
     def outcome(builder: LeaseHistoryBuilder) -> str:
         verdict = builder.check(tmp_path)
@@ -367,11 +367,11 @@ def test_leaderships_of_one_work_report_each_show_too_little(verdict_of: Verdict
     assert verdict_of(builder.finish(60)) == "inconclusive: too-few-work-reports"
 
 
-# ---- excuses ----
+# ---- allowances ----
 
 
 def paused_leader(stops_at: float, **terms: Any) -> LeaseHistoryBuilder:
-    """n2 is paused from 10 to 40 s, and then acts until `stops_at`.  n3 acts from 20 s on."""
+    """n2 is paused from 10 to 40 s, and then works as leader until `stops_at`.  n3 works from 20 s on."""
     builder = LeaseHistoryBuilder(**terms)
     builder.works("n2", 1, 10)
     builder.pause("n2", 10.1, 40)
@@ -662,7 +662,7 @@ def test_without_a_store_there_is_one_again_after_the_heal(
 ) -> None:
     builder = LeaseHistoryBuilder(stores=0)
     builder.works("n1", 1, stops_at)
-    builder.isolate("n1", 10, 22)  # then 12 s of back-off, and the bound
+    builder.isolate("n1", 10, 22)  # then 12 s of back-off, and the deadline
     builder.works("n2", 15, 90)
     assert verdict_of(builder.finish(90)) == expected
 
@@ -738,7 +738,7 @@ def test_a_store_that_forgets_may_forget_its_tokens(strict: bool, expected: str,
 
 
 def isolated_leader(stops_at: float, heals_at: float = 60, **terms: Any) -> LeaseHistoryBuilder:
-    """n2's lease expires at 20 s.  Its rivals are cut off too, so none takes over early."""
+    """n2's lease expires at 20 s.  Its rivals are isolated too, so none takes over early."""
     builder = LeaseHistoryBuilder(run={"claimed": ["lease-expiry"]}, **terms)
     builder.works("n2", 1, stops_at)
     builder.effect("partition", partition("n1", "n2 n3 n4"), 10, heals_at)
@@ -751,7 +751,7 @@ def isolated_leader(stops_at: float, heals_at: float = 60, **terms: Any) -> Leas
     (20.4, 60, {}, "worked-after-expiry"),
     (20.4, 60, {"tolerance_s": 1}, "passed"),
     (20.4, 60, {"assumed": True}, "inconclusive: lease-assumed"),
-    (69, 22, {}, "worked-after-expiry"),  # only folded acts show it
+    (69, 22, {}, "worked-after-expiry"),  # only folded work reports show it
     (69, 20.2, {}, "passed"),
 ])  # fmt: skip
 def test_a_leader_stops_before_its_lease_ends(
@@ -774,7 +774,7 @@ def test_an_expiry_that_is_not_enforced_is_only_mentioned(tmp_path: Path) -> Non
     assert "4.78 s after its lease had expired (lease-expiry is not enforced)." in verdict.summary
 
 
-# ---- takeover ----
+# ---- failover ----
 
 
 def dead_leader(taken_over_at: float, **options: Any) -> LeaseHistoryBuilder:
@@ -996,7 +996,7 @@ def test_a_run_that_ends_without_a_leader_is_inconclusive(verdict_of: VerdictOf)
     assert verdict_of(builder.finish(100)) == "inconclusive: no-recovery"
 
 
-def test_a_history_that_was_cut_off_may_lack_its_last_folded_work_reports(verdict_of: VerdictOf) -> None:
+def test_a_history_that_was_truncated_may_lack_its_last_folded_work_reports(verdict_of: VerdictOf) -> None:
     builder = LeaseHistoryBuilder()
     builder.works("n2", 1, 17)
     builder.isolate("n2", 10, 40)

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker import tcp_backoff
-from onethrone.checker.facts.loading import load
 from onethrone.checker.history import HistoryError, Op, Writer, encode, read, reader
-from onethrone.checker.reported_errors import ReportedErrors
+from onethrone.checker.loading import load
+from onethrone.checker.reported_errors import LoggedErrorCounter
 from onethrone.checker.verdict import check
 from tests.checker.history_builder import good
 
@@ -54,7 +54,7 @@ def test_notes_on_missing_lines_are_limited(tmp_path: Path) -> None:
 
 
 def test_a_reported_error_counts_at_least_once() -> None:
-    errors = ReportedErrors()
+    errors = LoggedErrorCounter()
     errors.add(Op(1, 1, "n1", "info", "complaint", {"count": 0}))
     assert errors.errors[0].count == 1
 

@@ -1,4 +1,4 @@
-"""A promise is declared once: the recipe in CONTRIBUTING.md works, and a declaration with a mistake says so."""
+"""A guarantee is declared once: the recipe in CONTRIBUTING.md works, and a declaration with a mistake says so."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.guarantees import epochs
 from onethrone.checker.impact import impact_of
-from onethrone.checker.results import Result, Violation
+from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.vocabulary import ZAB
 
 ROOT = Path(__file__).parents[2]
@@ -37,7 +37,7 @@ def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for path in (ROOT / "onethrone").iterdir():
         if path.name != "checker":
             (package / path.name).symlink_to(path)
-    recipe = (ROOT / "CONTRIBUTING.md").read_text().partition("## Add a promise")[2]
+    recipe = (ROOT / "CONTRIBUTING.md").read_text().partition("## Add a guarantee")[2]
     (package / "checker/guarantees/few_epochs.py").write_text(textwrap.dedent(re.split("```(?:python)?", recipe)[1]))
     line, listing = re.findall(r'Add `(".*",)` to', recipe)[0], package / "checker/catalog.py"
     listing.write_text(listing.read_text().replace('"guarantees.evidence",', f'"guarantees.evidence", {line}'))
@@ -80,7 +80,9 @@ def test_a_run_that_violates_it_is_shrunk(copy: Path) -> None:
 
 
 def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last() -> None:
-    known, later = (Violation("epochs", "", [], ["n1"], [], 1, code=code) for code in ("epoch-decreased", "from-0-9"))
+    known, later = (
+        ViolationRecord("epochs", "", [], ["n1"], [], 1, code=code) for code in ("epoch-decreased", "from-0-9")
+    )
     impact = impact_of([Result("epochs", False, [later, known])], ZAB)
     assert [each.text for each in impact] == ["n1 went back to an earlier epoch.", "The epochs guarantee was violated."]
     assert (catalog.guarantee_of("from-0-9"), catalog.severity_of("from-0-9")) == (None, None)

@@ -17,7 +17,7 @@ IsQuorum = Callable[[Collection[int]], bool]
 
 @st.composite
 def ensembles(draw: st.DrawFn) -> tuple[Quorum[int], IsQuorum]:
-    """The same ensemble for both judges."""
+    """The same cluster for the checker and the referee."""
     voters = list(range(1, draw(st.integers(1, 6)) + 1))
     if draw(st.booleans()):
         return Quorum(voters), partial(is_quorum, {}, voters)

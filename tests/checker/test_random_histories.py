@@ -64,7 +64,7 @@ FEATURES: dict[str, Callable[[Sample], bool]] = {
     "events missing": lambda sample: bool(sample.case.silent),
     "lines missing": lambda sample: sample.case.lines_missing,
     "reports against their own clock": lambda sample: bool(sample.case.disordered),
-    "cut": lambda sample: sample.case.is_cut_off,
+    "cut": lambda sample: sample.case.is_truncated,
     "ended early": lambda sample: sample.case.end.get("complete") is False,
     "hiccup": lambda sample: any(period.delay < sample.case.detection for period in periods(sample.case)),
     "stall": lambda sample: any(period.delay >= sample.case.detection for period in periods(sample.case)),
@@ -72,7 +72,7 @@ FEATURES: dict[str, Callable[[Sample], bool]] = {
     "witness": lambda sample: "complete_reports" in sample.run and bool(sample.case.those("status")),
     "unverified fault": lambda sample: not all(fault.verified for fault in faults(sample.case)),
     "fault with a size": lambda sample: any(fault.value.get("size") for fault in faults(sample.case)),
-    "fault that met nothing": lambda sample: any(fault.had_no_effect for fault in faults(sample.case)),
+    "fault that had no effect": lambda sample: any(fault.had_no_effect for fault in faults(sample.case)),
     "own name": lambda sample: bool(with_effect(sample.case, "name")),
     "allowance": lambda sample: any(allowances(sample.case)),
 }
@@ -92,7 +92,7 @@ def test_a_seed_makes_the_same_history_each_time() -> None:
 
 
 def test_a_smaller_history_is_still_a_history() -> None:
-    """So that a minimal file can be judged: the run op stays, and no line is missing that was not."""
+    """So that a minimal file can be checked: the run op stays, and no line is missing that was not."""
     history = next(h for h in map(random_history, range(100)) if h.ops[-1]["index"] == len(h.ops) - 1)
     smaller = list(shrinks(history))
     assert min(len(h.ops) for h in smaller) < len(history.ops) * 2 // 3

@@ -1,4 +1,4 @@
-"""The promises of a lease on simulated runs, against what truly happened in them."""
+"""The guarantees of a lease on simulated runs, against what truly happened in them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def tiers(first: int) -> pytest.MarkDecorator:
 
 
 def verdicts(history: RandomHistory, folder: Path) -> dict[str, str]:
-    """The status of each judged promise, and of the run."""
+    """The status of each checked guarantee, and of the run."""
     history.write(folder / "history.jsonl")
     verdict = check(folder / "history.jsonl")
     whole = {True: PASSED, False: FAILED, "unknown": INCONCLUSIVE}[verdict.valid]
@@ -37,9 +37,10 @@ def verdicts(history: RandomHistory, folder: Path) -> dict[str, str]:
 
 @tiers(30)
 def test_a_correct_candidate_is_never_blamed(seeds: range, tmp_path: Path) -> None:
-    """It checks its lease before each act.  Pauses fall anywhere, also between that check and its line.
+    """It checks its lease before each work report.  Pauses fall anywhere, also between that check and its line.
 
-    Such a pause makes only one line late.  So where nothing else can defeat the lease, even `strict` does not accuse.
+    Such a pause makes only one line late.  So where nothing else can defeat the lease, even `strict` reports no
+    violation.
     """
     outcomes = {}
     for seed in seeds:
@@ -66,9 +67,9 @@ def test_a_long_overlap_under_a_partition_never_passes_whatever_the_short_stalls
 
 @tiers(12)
 def test_folding_changes_no_verdict(seeds: range, tmp_path: Path) -> None:
-    """Candidates act at least ten times in a lease, and clocks are exact: an act's own error is folded away with it.
+    """Candidates report work at least ten times per lease, and clocks are exact, since folding drops a report's error.
 
-    Folded acts are dated only to within two gaps, so `lease-expiry` may miss a leader that is late by less.
+    Folded work reports are dated only to within two gaps, so `lease-expiry` may miss a leader that is late by less.
     """
     differences, saved = [], 0
     for seed in seeds:

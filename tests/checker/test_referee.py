@@ -16,11 +16,11 @@ HERE = Path(__file__).parent
 STORED = sorted([*HERE.glob("disagreements/*.jsonl"), *HERE.parent.glob("histories/*.jsonl")])
 SEEDS = {"servers": 100, "members": 15, "leases": 50}
 PLANTED = {
-    "the bound of convergence is endless": ("servers", "schema.RunOp.convergence_ns", 10**15),
+    "the failover deadline is endless": ("servers", "schema.RunOp.convergence_ns", 10**15),
     "a leader must step down at once": ("servers", "schema.RunOp.stepping_down_ns", 0),
-    "no mild wait is too long": ("members", "waits.Wait.is_overdue", False),
-    "there is no harsh reading": ("servers", "waits._harsh_overruns", lambda *_: []),
-    "nothing is in doubt": ("servers", "facts.loading.UNCERTAINTY_SOURCES", ()),
+    "no best-case wait is too long": ("members", "waits.DutyWait.is_overdue", False),
+    "there is no worst case": ("servers", "waits._worst_case_overruns", lambda *_: []),
+    "nothing is uncertain": ("servers", "loading.UNCERTAINTY_SOURCES", ()),
     "no host is starved": ("servers", "facts.starvation.periods", lambda _: []),
     "no server waits for a CPU": ("servers", "facts.cpu_waits.CpuDelay.explained_ns", lambda *_: 0),
     "nothing is gray": ("servers", "facts.conditions.Majority.is_gray", False),

@@ -1,4 +1,4 @@
-"""Which scenarios a history has reached.  Each sign has a story that shows it, and one that just misses it."""
+"""Which scenarios a history has reached.  Each sign has a history that shows it, and one that just misses it."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.scenario_evidence import EVIDENCE_CHECKS
 from onethrone.checker.scenarios import Reach
-from onethrone.checker.signs import SIGNS
 from onethrone.nemesis.scenarios import Sign
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
@@ -159,11 +159,11 @@ def lagging_replica(builder: PrimaryHistoryBuilder, hits: bool) -> None:
 
 
 @pytest.mark.parametrize("hits", [True, False])
-@pytest.mark.parametrize("sign", SIGNS)
+@pytest.mark.parametrize("sign", EVIDENCE_CHECKS)
 def test_a_scenario_is_reached_only_if_the_history_shows_its_point(sign: str, hits: bool, tmp_path: Path) -> None:
     is_of_primary = sign.startswith(("decider", "lagging"))
     builder = PrimaryHistoryBuilder(2, {"scenarios": {"it": [sign]}}) if is_of_primary else led_by_n1(sign)
-    tell: Callable[[HistoryBuilder, bool], None] = globals()[SIGNS[sign].is_shown.__name__.lstrip("_")]
+    tell: Callable[[HistoryBuilder, bool], None] = globals()[EVIDENCE_CHECKS[sign].is_shown.__name__.lstrip("_")]
     tell(builder, hits)
     builder.end(at=40)
     verdict = builder.check(tmp_path)
@@ -202,7 +202,7 @@ def test_what_only_resembles_a_sign_does_not_count(
 
 
 def test_the_nemesis_and_the_checker_know_the_same_signs() -> None:
-    assert {sign.key for sign in Sign} == set(SIGNS)
+    assert {sign.key for sign in Sign} == set(EVIDENCE_CHECKS)
 
 
 def test_each_occurrence_counts_once_and_only_with_a_verified_fault(tmp_path: Path) -> None:

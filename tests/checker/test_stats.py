@@ -1,4 +1,4 @@
-"""The figures that each promise reports beside its verdict, counted by hand in three short stories."""
+"""The figures that each guarantee reports beside its verdict, counted by hand in three short histories."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def test_each_time_that_a_leader_loses_its_quorum_counts(tmp_path: Path) -> None
 
 
 def test_each_time_that_the_ensemble_is_partly_connected_counts(tmp_path: Path) -> None:
-    """n1 and n3 are cut from each other; n2 reaches both.  n3 has its quorum until n2 looks for a leader."""
+    """n1 and n3 are partitioned from each other; n2 reaches both.  n3 has its quorum until n2 looks for a leader."""
     builder = HistoryBuilder(3, known_limits=[])
     builder.elect("n3", epoch=1, at=0.5)
     builder.fault("f1", "partition", [{"drops": {"n1": ["n3"], "n3": ["n1"]}}], begin=1.0, end=1.5)

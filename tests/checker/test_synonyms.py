@@ -18,7 +18,7 @@ from onethrone.harness.campaign.planning.plan import Canary
 from onethrone.harness.cli.commands import onethrone as command_line
 from onethrone.harness.plan.options import EnsemblePlan
 from onethrone.harness.simulator.run import simulate
-from onethrone.nemesis.faults import Fault, When
+from onethrone.nemesis.faults import FaultSpec, When
 from onethrone.nemesis.schedule import Schedule
 from tests.checker.history_builder import good
 from tests.support.simulations import short_run
@@ -45,8 +45,8 @@ def test_a_bug_in_a_plan_or_a_campaign() -> None:
 
 def test_the_event_that_a_fault_waits_for() -> None:
     faults = (
-        Fault("f1", "kill", 2.0, 2.0, "leader"),
-        Fault("f2", "kill", 1.5, 1.0, "reporter", when=When("term accepted")),
+        FaultSpec("f1", "kill", 2.0, 2.0, "leader"),
+        FaultSpec("f2", "kill", 1.5, 1.0, "reporter", when=When("term accepted")),
     )
     schedule = Schedule(
         seed=1, servers=3, duration_s=20.0, warm_up_s=1.0, majority_at_s=9.0, full_recovery_at_s=14.0, faults=faults

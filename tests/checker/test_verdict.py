@@ -1,4 +1,4 @@
-"""The verdict: how results combine, what is in doubt, and the vacuity rule."""
+"""The verdict: how results combine, what is uncertain, and when a run tested too little."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_results_json_says_valid_in_the_words_of_the_design(tmp_path: Path) -> N
     assert json.loads(check(HISTORIES / "inconclusive-cut-off.jsonl").to_json())["valid"] == "unknown"
 
 
-def test_a_cut_history_is_checked_up_to_the_cut_and_silence_at_its_end_blames_nobody(tmp_path: Path) -> None:
+def test_a_truncated_history_is_checked_up_to_its_end_and_silence_at_its_end_blames_nobody(tmp_path: Path) -> None:
     """Nobody steps down, and nobody is elected, in the last 30 s before the controller died: nobody knows."""
     builder = HistoryBuilder(3)
     builder.elect("n3", epoch=1, at=0.5)
@@ -48,7 +48,7 @@ def test_a_cut_history_is_checked_up_to_the_cut_and_silence_at_its_end_blames_no
 
 
 @pytest.mark.parametrize(("lease_s", "is_reported"), [(None, True), (10, True), (30, False)])
-def test_where_a_history_was_cut_reports_may_be_missing_until_the_run_gives_up(
+def test_where_a_history_was_truncated_reports_may_be_missing_until_the_run_gives_up(
     lease_s: int | None, is_reported: bool, tmp_path: Path
 ) -> None:
     """The run waits that long for a host that it has lost."""
@@ -60,7 +60,7 @@ def test_where_a_history_was_cut_reports_may_be_missing_until_the_run_gives_up(
     assert ({r.name for r in builder.check(tmp_path).results if r.valid is False} != set()) is is_reported
 
 
-def test_a_cut_last_line_is_noted(tmp_path: Path) -> None:
+def test_a_truncated_last_line_is_noted(tmp_path: Path) -> None:
     path = good().write(tmp_path / "history.jsonl")
     path.write_bytes(path.read_bytes()[:-30])
     verdict = check(path)
@@ -110,7 +110,7 @@ def test_silence_blames_no_server_whose_host_could_not_reach_the_others(tmp_path
     assert (left_out.untestable.faults, left_out.violated) == ({"clock": "it is static"}, ["convergence"])
 
 
-def test_what_a_server_says_of_itself_blames_it_also_where_its_host_was_hindered(tmp_path: Path) -> None:
+def test_what_a_server_says_of_itself_blames_it_also_where_its_host_was_blocked(tmp_path: Path) -> None:
     builder = good()
     builder.lead("n1", 2, at=4.5)
     builder.entries = [entry for entry in builder.entries if entry[2].f != "end"]
@@ -153,7 +153,7 @@ def test_our_clock_explains_nothing_before_its_first_fault(tmp_path: Path, skewe
     assert check(builder.write(tmp_path / "history.jsonl")).valid == valid
 
 
-def test_a_run_whose_hosts_were_hindered_does_not_pass(tmp_path: Path) -> None:
+def test_a_run_whose_hosts_were_blocked_by_their_environment_does_not_pass(tmp_path: Path) -> None:
     builder = good()
     builder.entries = [entry for entry in builder.entries if entry[2].f != "end"]
     builder.end(at=9.0, hindered=HINDERED)
@@ -182,7 +182,7 @@ def test_a_guarantee_that_a_system_cannot_show_is_not_checked(tmp_path: Path) ->
     assert verdict.valid is True
 
 
-def test_violations_are_listed_up_to_a_bound_and_all_counted(tmp_path: Path) -> None:
+def test_violations_are_listed_up_to_a_limit_and_all_counted(tmp_path: Path) -> None:
     builder = good()
     for i in range(300):
         builder.epochs["n3"] = (9 - i % 2, 0)
@@ -201,7 +201,9 @@ def test_a_lost_value_names_the_op_that_acknowledged_it(tmp_path: Path) -> None:
 
 
 def test_a_time_within_the_error_bounds_of_the_deadline_does_not_fail_the_run(tmp_path: Path) -> None:
-    """n3 steps down 1.93 s after the cut is sure, 0.23 s beyond its bound: with 0.25 s of error nobody can say so."""
+    """n3 steps down 1.93 s after the partition is certain, 0.23 s beyond its deadline: with 0.25 s of error nobody can
+    say so.
+    """
     for error, valid in ((None, False), (250_000_000, "unknown")):
         builder = good()
         builder.drop("state", 2.3, "n3")

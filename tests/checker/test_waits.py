@@ -1,6 +1,6 @@
-"""The account of time: each excuse has a case that it excuses, and one that it must not.
+"""The time breakdown: each allowance has a case that it explains, and one that it must not.
 
-The bound of `convergence` is 3.2 s here, that of `stepping-down` 1.7 s, and the detection time 0.2 s.
+The deadline of `convergence` is 3.2 s here, that of `stepping-down` 1.7 s, and the detection time 0.2 s.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def status_of(verdict: Verdict, guarantee: str) -> str:
     return next(result.status for result in verdict.results if result.name == guarantee)
 
 
-# ---- excuses ---------------------------------------------------------------------------------------------------------
+# ---- allowances ------------------------------------------------------------------------------------------------------
 
 
 def test_hiccups_of_one_host_do_not_cover_the_outage_of_a_real_run() -> None:
@@ -64,13 +64,13 @@ def test_hiccups_of_one_host_do_not_cover_the_outage_of_a_real_run() -> None:
         (3.2, [], "passed"),
         (3.3, [], "no-leader"),
         (3.3, [(4, 0.15)], "starved"),  # it might have met the deadline on an idle machine
-        (3.4, [(4, 0.15)], "starved"),  # the second until `recovered` neither accuses nor acquits
+        (3.4, [(4, 0.15)], "starved"),  # the second until `recovered` counts neither for nor against the cluster
         (4.4, [(4, 0.15)], "no-leader"),
         (60, [(at, 0.11) for at in range(4, 62, 4)], "no-leader"),
-        (7, [(6, 0.2)], "starved"),  # a stall starts the mild clock again
+        (7, [(6, 0.2)], "starved"),  # a stall starts the best-case clock again
         (7, [(6, 0.19)], "no-leader"),
-        (8, [(6, 0.2)], "no-leader"),  # and what follows it is judged
-        (7, [(5, 3.3)], "starved"),  # it is longer than a bound
+        (8, [(6, 0.2)], "no-leader"),  # and what follows it is checked
+        (7, [(5, 3.3)], "starved"),  # it is longer than a deadline
         (30, [(at, 0.2) for at in range(5, 33, 3)], "starved"),
     ],
 )
@@ -133,8 +133,8 @@ hiccups = st.lists(
 )
 
 
-def with_hiccups(builder: HistoryBuilder, drawn: list[tuple[str, int, float, bool]]) -> Verdict:
-    for host, slot, late_s, at_once in drawn:
+def with_hiccups(builder: HistoryBuilder, generated: list[tuple[str, int, float, bool]]) -> Verdict:
+    for host, slot, late_s, at_once in generated:
         starve(builder, host, 2 + 1.3 * slot, late_s, late_s if at_once else None)
     with tempfile.TemporaryDirectory() as folder:
         return checked(builder, Path(folder))
@@ -143,21 +143,21 @@ def with_hiccups(builder: HistoryBuilder, drawn: list[tuple[str, int, float, boo
 @settings(max_examples=150, deadline=None)
 @given(hiccups, st.floats(0.001, 10))
 def test_short_allowances_never_make_a_longer_outage_pass(
-    drawn: list[tuple[str, int, float, bool]], more_s: float
+    generated: list[tuple[str, int, float, bool]], more_s: float
 ) -> None:
-    allowance_s = sum(late_s for _, _, late_s, _ in drawn)
-    assert with_hiccups(outage(CONVERGENCE_S + allowance_s + more_s), drawn).valid is not True
+    allowance_s = sum(late_s for _, _, late_s, _ in generated)
+    assert with_hiccups(outage(CONVERGENCE_S + allowance_s + more_s), generated).valid is not True
 
 
 @pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(hiccups, st.floats(0.1, CONVERGENCE_S), st.floats(0.01, 30))
 def test_an_allowance_never_makes_a_passing_history_fail(
-    drawn: list[tuple[str, int, float, bool]], length_s: float, stall_s: float
+    generated: list[tuple[str, int, float, bool]], length_s: float, stall_s: float
 ) -> None:
     builder = outage(length_s)
     starve(builder, "n2", 2.5, stall_s)
-    assert with_hiccups(builder, drawn).valid is not False
+    assert with_hiccups(builder, generated).valid is not False
 
 
 # ---- faults that explain nothing -------------------------------------------------------------------------------------
@@ -371,7 +371,7 @@ def test_a_pause_stops_the_clock_of_a_boot(tmp_path: Path) -> None:
 
 
 def isolated(partition_s: float, leads_s: float | None, **run: Any) -> HistoryBuilder:
-    """n2 leads epoch 2 and is cut off at 3.02 s.  It steps down after `leads_s`, or else when the cut heals."""
+    """n2 leads epoch 2 and is isolated at 3.02 s.  It steps down after `leads_s`, or else when the partition heals."""
     builder = led(**run)
     builder.elect("n2", epoch=2, at=2)
     builder.fault("f1", "partition", partition("n2", "n1 n3"), begin=BEGIN_S, end=BEGIN_S + 0.02 + partition_s)
@@ -440,7 +440,7 @@ def test_a_heal_that_fails_does_not_start_the_leaders_clock_again(tmp_path: Path
     [
         (False, range(4, 13, 2), "ok", "contradicted"),
         (False, range(4, 13, 2), "info", "no-leader"),
-        (False, range(4, 8, 2), "ok", "no-leader"),  # what follows is still judged
+        (False, range(4, 8, 2), "ok", "no-leader"),  # what follows is still checked
         (True, range(4, 13, 2), "ok", "no-leader"),
     ],
 )
@@ -493,7 +493,7 @@ def test_a_follower_that_is_silent_since_its_start_blames_no_leader_if_reports_m
     assert ("stepping-down" in builder.check(tmp_path).violated) is is_reported
 
 
-# ---- one record, and what is not claimed -----------------------------------------------------------------------------
+# ---- one record, and what is not enforced ----------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Small histories in which a verdict once accused the innocent, missed the guilty, or took what makes no sense.
+"""Small histories that once got a false violation, had a violation missed, or were accepted although malformed.
 
 Each begins with three servers: n3 is established in epoch 1 with full evidence, n1 and n2 follow it.
 """
@@ -54,7 +54,7 @@ def test_a_server_that_was_only_perhaps_killed_need_not_report_its_state_again(t
 
 @pytest.mark.parametrize("unrelated", [True, False])
 def test_an_unrelated_op_does_not_show_that_a_leader_still_leads(unrelated: bool, tmp_path: Path) -> None:
-    """The bound is over at 2.72 s, and n3 steps down at 2.721 s, give or take 2 ms."""
+    """The deadline is over at 2.72 s, and n3 steps down at 2.721 s, give or take 2 ms."""
     builder = led()
     builder.fault("p", "partition", ALONE, begin=1.0)
     if unrelated:
@@ -114,7 +114,7 @@ def test_a_run_that_ended_early_with_all_its_events_is_checked(tmp_path: Path) -
 
 
 @pytest.mark.parametrize(("last", "valid"), [(1.5, "unknown"), (100.0, False)])
-def test_a_leader_whose_evidence_may_be_on_its_way_at_the_cut_is_not_blamed(
+def test_a_leader_whose_evidence_may_be_on_its_way_at_the_end_of_a_truncated_history_is_not_blamed(
     last: float, valid: Any, tmp_path: Path
 ) -> None:
     builder = HistoryBuilder(3)

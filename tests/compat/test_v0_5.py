@@ -23,11 +23,12 @@ import pytest
 
 import onethrone as api
 from onethrone import _old_files, _old_names, errors, systems, testing
-from onethrone.checker import catalog, history, results, signs, verdict
+from onethrone.checker import catalog, history, results, scenario_evidence, verdict
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaign_plan
 from onethrone.harness.cli import commands, old_options
-from onethrone.harness.common import provenance, toml
+from onethrone.harness.filesystem import provenance
+from onethrone.harness.formats import toml
 from onethrone.harness.pack.inputs import Inputs
 from onethrone.harness.plan import custom, trust, written_schedule
 from onethrone.harness.plan import file as plan_file
@@ -148,7 +149,7 @@ def test_new_python_name_exists(name: str) -> None:
     public |= {name: getattr(module, name) for module in PUBLIC_MODULES for name in module.__all__}
     path, _, keyword = name.removesuffix(")").partition("(")
     owner_name, _, attribute = path.partition(".")
-    owner = results.Violation if name == "Violation.explained_by" else public[owner_name]
+    owner = results.ViolationRecord if name == "Violation.explained_by" else public[owner_name]
     if keyword:
         parameters = inspect.signature(getattr(owner, attribute) if attribute else owner).parameters
         assert keyword in parameters or ("options" in parameters and keyword in api.Options.__annotations__)
@@ -307,7 +308,9 @@ def test_saved_verdict_has_the_names_of_a_new_one(old: Path, name: str) -> None:
 def test_history_has_the_current_names(old: Path, tmp_path: Path) -> None:
     first, *_ = history.read(old / "runs/sentinel")
     assert {"coordinators-down", "long-partition"} <= first.value["scenarios"].keys()
-    assert {sign for names in first.value["scenarios"].values() for sign in names} <= signs.SIGNS.keys()
+    assert {
+        sign for names in first.value["scenarios"].values() for sign in names
+    } <= scenario_evidence.EVIDENCE_CHECKS.keys()
     ops: list[dict[str, Any]] = [
         {"process": "controller", "f": "run", "value": {"unjudged": ["takeover"], "why": {"takeover": "slow"}}},
         {"process": "nemesis", "f": "cut-clients", "value": {"scenario": "long-cut.2"}},
@@ -335,7 +338,7 @@ def test_campaign_gets_the_same_summary_again(old: Path, tmp_path: Path) -> None
 
 def test_search_recognizes_the_schedules_that_it_has_tried(old: Path) -> None:
     folder = old / "campaign/failures/g1/small"
-    records = runner._read(folder / "tried.jsonl", "search")
+    records = runner._read_records(folder / "tried.jsonl", "search")
     smallest = written_schedule.load(folder / "schedule.json").to_json()
     assert ("unique-leader",) in [record.violated for record in records if record.schedule == smallest]
 

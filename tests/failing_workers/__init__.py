@@ -1,1 +1,1 @@
-"""A night on hosts that fail in every way, and what each worker of it should end as: `make suite NAME=workers`."""
+"""A campaign on hosts that fail in every way, and what each worker of it should end as: `make suite NAME=workers`."""

@@ -1,11 +1,11 @@
 """Campaigns whose workers fail in every way, compared with what was written down beforehand
 (`tests.failing_workers.table`).
 
-    python -m tests.night --runs 200
-    python -m tests.night --only frozen,full --runs 30
+    python -m tests.failing_workers --runs 200
+    python -m tests.failing_workers --only frozen,full --runs 30
 
 1.  A campaign whose workers are all broken before it begins, but one, is refused, with a line for each.
-2.  A campaign of the healthy worker alone is valid.
+2.  A campaign of the healthy worker alone passes.
 3.  Campaigns of some ways of failing at a time, beside the healthy worker, are unknown.  They are repeated until there
     were as many runs as were asked for, and each way had its turn.
 
@@ -37,7 +37,7 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import RunCounts
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.host_run import run_folder
-from onethrone.harness.common import signals
+from onethrone.harness.process import signals
 from onethrone.harness.runs import consent
 from tests.failing_workers.lab_worker import LabWorker, command_line, in_namespaces, write_config
 from tests.failing_workers.table import HEAL_AFTER_S, MODES, FailureMode, Hit, ObservedRun, Outage, deviations
@@ -129,11 +129,12 @@ class Trial:
         for mode in self.modes:
             lines = [line for line in process.stderr.splitlines() if f" {self.workers[mode.name].ensemble}: " in line]
             if not mode.refused and lines:
-                self.problems.append(f"{mode.name} is fine, and is accused: {lines}")
+                self.problems.append(f"{mode.name} is fine, but is blamed: {lines}")
             elif mode.refused and not contains(mode.refused, lines):
                 self.problems.append(f"{mode.name}: no line says {mode.refused!r}: {lines}")
 
-    # ---- a campaign that goes through the night --------------------------------------------------------------------
+    # ---- a campaign that runs to its end
+    # ---------------------------------------------------------------------------------
 
     def execute(self) -> None:
         """Begins the campaign, breaks and repairs its workers when it is time, and compares."""
@@ -322,7 +323,7 @@ def read_runs(folder: Path) -> list[ObservedRun]:
 
 
 def left_behind(base: Path, namespaces: set[str]) -> list[str]:
-    """Processes, mounts, namespaces and folders of a night whose labs were removed."""
+    """Processes, mounts, namespaces and folders of a campaign whose labs were removed."""
     until = time.monotonic() + 20
     while (leftovers := list(_leftovers(base, namespaces))) and time.monotonic() < until:
         time.sleep(POLL_S)
@@ -344,7 +345,7 @@ def _leftovers(base: Path, namespaces: set[str]) -> Iterator[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--runs", type=int, default=200, help="Repeat nights until there were this many runs.")
+    parser.add_argument("--runs", type=int, default=200, help="Repeat campaigns until there were this many runs.")
     parser.add_argument("--at-once", type=int, default=4, help="Ways of failing in one campaign, beside the healthy.")
     parser.add_argument("--length", type=float, default=420.0, help="Seconds of one campaign.")
     parser.add_argument("--only", default="", help="These ways of failing alone, with commas between.")
@@ -377,9 +378,11 @@ class Suite:
             self.one("well", [healthy], Trial.execute)
         turn = 0
         before = -1
-        while groups and (turn < len(groups) or before < self.counted < runs):  # a night without a run: so is the next
+        while groups and (
+            turn < len(groups) or before < self.counted < runs
+        ):  # a campaign without a run: so is the next
             before = self.counted
-            self.one(f"night {turn + 1}", [healthy, *groups[turn % len(groups)]], Trial.execute)
+            self.one(f"campaign {turn + 1}", [healthy, *groups[turn % len(groups)]], Trial.execute)
             turn += 1
         print(f"{self.counted} runs, {self.problems} problems; {self.results}/workers.md")
         return 1 if self.problems else 0

@@ -1,4 +1,4 @@
-"""A worker of the night: three lab hosts that can be broken one way each, and repaired.
+"""A worker of the campaign: three lab hosts that can be broken one way each, and repaired.
 
 Campaigns reach all workers through one OpenSSH config, `<base>/ssh_config`.  It calls the hosts of the worker `frozen`
 frozen1, frozen2 and frozen3.  Everything that breaks a worker breaks its second host.

@@ -1,14 +1,13 @@
-"""What each worker of the night should end as.  This table was written before a night ran; the driver compares.
+"""What each worker of the campaign should end as.  This table was written before a campaign ran; the driver compares.
 
-A worker has good runs first.  In the storm of its second or third run it breaks.  `during` is what that run should end
-as.  `after` is how each run should end that starts while the worker is broken.  Then the worker is repaired, if it can
-be, and every later run should be valid.  A worker may also be broken before the campaign begins: then the campaign is
-refused with 254, and `refused` is what it should say.
+A worker has good runs first.  In the fault phase of its second or third run it breaks.  `during` is what that run
+should end as.  `after` is how each run should end that starts while the worker is broken.  Then the worker is repaired,
+if it can be, and every later run should be valid.  A worker may also be broken before the campaign begins: then the
+campaign is refused with 254, and `refused` is what it should say.
 
-Every night with a broken worker in it should be unknown (2), unless each run that broke was repeated and then valid,
-and few did.
-The night whose workers are all well should be valid (0).
-No run at all should be invalid: nothing here is the servers' fault.
+Every campaign with a broken worker in it should be inconclusive (2), unless each run that broke was repeated and then
+passed, and few did. The campaign whose workers are all healthy should pass (0). No run at all should be invalid:
+nothing here is the servers' fault.
 """
 
 from __future__ import annotations
@@ -63,7 +62,7 @@ class FailureMode:
     repairs: Callable[[LabWorker], None] | None = None
     prepares: Callable[[LabWorker], None] | None = None
     refused: str = ""
-    """A pattern of what the campaign says if it is broken before the night; empty: that cannot be."""
+    """A pattern of what the campaign says if it is broken before the campaign; empty: that cannot be."""
     between: bool = False
     """It breaks when the run is over."""
     at_once: bool = False
@@ -101,7 +100,7 @@ MODES = (
         LabWorker.accept, refused="cannot reach firewalled2", between=True,
     ),
     FailureMode(
-        "cutoff", "a firewall rejects the servers' ports from the storm of a run on",
+        "cutoff", "a firewall rejects the servers' ports from a run's fault phase on",
         lambda worker, hit: worker.reject(), LOST, refusal("cannot reach cutoff2"),
         LabWorker.accept, refused="cannot reach cutoff2",
     ),
@@ -206,7 +205,7 @@ def deviations(mode: FailureMode, runs: Sequence[ObservedRun], broken: Outage) -
     for run in counted:
         if run.canary:
             if run.word == "passed" and run.harness:
-                problems.append(f"{run.id}: a canary that failed in the harness is valid")
+                problems.append(f"{run.id}: a canary that failed in the harness has passed")
             continue
         goal = expected(mode, run, broken)
         if run.word == "failed":
@@ -219,7 +218,7 @@ def deviations(mode: FailureMode, runs: Sequence[ObservedRun], broken: Outage) -
         elif goal.why and not re.search(goal.why, run.why):
             problems.append(f"{run.id}: its reason is {run.why!r}, and not {goal.why!r}")
     if mode.breaks is not None and not broken.at:
-        problems.append("it was not broken: no run was in its storm after a good one")
+        problems.append("it was not broken: no run was in its fault phase after a good one")
     if mode.after is not None and not any(run.started > broken.by for run in counted):
         problems.append("no run began while it was broken")
     if mode.repairs is not None and not any(run.started > broken.repaired_at > 0 for run in counted):

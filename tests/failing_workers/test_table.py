@@ -1,4 +1,4 @@
-"""The comparison of a night can fail: what ended otherwise than the table says is named."""
+"""The comparison of a campaign can fail: what ended otherwise than the table says is named."""
 
 from __future__ import annotations
 
@@ -66,6 +66,6 @@ def test_a_reason_that_names_something_else_is_a_deviation() -> None:
 def test_a_place_that_never_broke_or_never_ran_again_is_a_deviation() -> None:
     mode = BY_NAME["full"]
     runs = as_written(mode)
-    assert "it was not broken: no run was in its storm after a good one" in deviations(mode, runs[:1], Outage())
+    assert "it was not broken: no run was in its fault phase after a good one" in deviations(mode, runs[:1], Outage())
     assert deviations(mode, runs[:2], Outage(at=100.0, by=101.0))[0] == "no run began while it was broken"
     assert deviations(mode, runs[:3], BROKEN) == ["no run began after it was repaired"]

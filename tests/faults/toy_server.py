@@ -76,7 +76,7 @@ def listen(name: str, port: int) -> Server:
 def serve(host: str, workers: int) -> None:
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))  # process 1 of a container needs a handler
     os.makedirs("data", exist_ok=True)
-    with open("data/log", "ab") as log:  # something for the faults that damage data
+    with open("data/log", "ab") as log:  # something for the data faults to corrupt
         log.write(b"started\n" * 100)
     for number in range(1, workers + 1):
         if os.fork() == 0:

@@ -38,7 +38,7 @@ class Finding:
     shows: Callable[[Run], bool]
     """Whether a run has the symptom."""
     without: str = ""
-    """The kind of fault that the control leaves out; empty if there is no control.  `new-address` leaves its kill."""
+    """The fault type that the control leaves out; empty if there is no control.  `new-address` leaves its kill."""
     cure: str = ""
     """The options of `onethrone run` that cure it, such as `--set version=2.12.4`; empty if we cannot run a cure."""
 
@@ -50,7 +50,7 @@ def p4394(run: Run) -> bool:
 
 
 def backoff(run: Run) -> bool:
-    """No leader came within the bound, and connections were silent when the partition was over."""
+    """No leader came within the deadline, and connections were silent when the partition was over."""
     return "convergence" in run.verdict.violated and any("had backed off" in note for note in run.verdict.notes)
 
 
@@ -85,28 +85,28 @@ def counts_itself(run: Run) -> bool:
 
 
 def two_removals(run: Run) -> bool:
-    """Both sides of the cut acknowledged values, and those of one side were lost."""
+    """Both sides of the partition acknowledged values, and those of one side were lost."""
     return "durability" in run.verdict.violated
 
 
 def stuck_handover(run: Run) -> bool:
-    """No write succeeded within the bound, and a leader could not take office because of an earlier handover."""
+    """No write succeeded within the deadline, and a leader could not take office because of an earlier handover."""
     line = "failed to (wait for barrier|establish leadership).*leadership transfer in progress"
     return "availability" in run.verdict.violated and run.logged(line) > 0
 
 
 def duplicate_routes(run: Run) -> bool:
-    """No leader came within the bound, while the servers kept closing each other's routes."""
+    """No leader came within the deadline, while the servers kept closing each other's routes."""
     return "convergence" in run.verdict.violated and run.logged("closed: Duplicate Route") > 40
 
 
 def overlap(run: Run) -> bool:
-    """Two candidates acted at once, and no pause or clock explains it."""
+    """Two candidates worked as leader at once, and no pause or clock explains it."""
     return "mutual-exclusion" in run.verdict.violated
 
 
 def failover_timeout(run: Run) -> bool:
-    """Nobody acted in time, although a candidate could reach the store."""
+    """Nobody worked as leader in time, although a candidate could reach the lock service."""
     return "failover" in run.verdict.violated
 
 
@@ -116,7 +116,7 @@ def same_token(run: Run) -> bool:
 
 
 def revoked_lease(run: Run) -> bool:
-    """A candidate's lease was gone before the time that etcd had promised."""
+    """A candidate's lease expired earlier than the time that etcd had granted."""
     return any("my lease is gone" in error.signature for error in run.verdict.reported_errors)
 
 
@@ -162,7 +162,7 @@ def leaders_keep_falling(run: Run) -> bool:
 
 
 def votes_to_old_addresses(run: Run) -> bool:
-    """No leader came within the bound, and requests for votes went to addresses that nobody has."""
+    """No leader came within the deadline, and requests for votes went to addresses that nobody has."""
     return "convergence" in run.verdict.violated and run.logged("failed to make requestVote RPC.*no route to host") > 0
 
 

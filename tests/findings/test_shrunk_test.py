@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.experiments import pytest_file
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.written_schedule import complete
+from onethrone.harness.series.shrink_on_hosts import pytest_file
 from tests.support.paths import TESTS
 from tests.support.shrunk_tests import measured
 

@@ -3,7 +3,7 @@
 
     python -m tests.fuzz.commands --seed 1 --count 10000 [--only check,node] [--first 0]
 
-Each case is drawn from the seed and its number: a command, its files and options, with mutations
+Each case is generated from the seed and its number: a command, its files and options, with mutations
 (`tests.fuzz.mutations`).  `--first N --count 1` repeats case N.  The rules that every case is held to:
 
 1.  The exit code is 0, 1 or 2 if the input is still valid, and 254 if it is not; never 255.
@@ -121,7 +121,7 @@ def _peak_bytes() -> int:
 
 
 def run_case(name: str, box: Box) -> CaseResult:
-    """Draws the case and runs it."""
+    """Picks the case and runs it."""
     from onethrone.harness.cli import commands
 
     out, err = (io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True) for _ in range(2))
@@ -161,7 +161,7 @@ def run_case(name: str, box: Box) -> CaseResult:
 
 @contextlib.contextmanager
 def limits() -> Iterator[None]:
-    """A bound on memory, and alarms; what was set before is set again."""
+    """Sets a memory limit and alarms, and restores the previous settings afterwards."""
     old = signal.signal(signal.SIGPROF, _alarm), signal.signal(signal.SIGALRM, _alarm)
     memory = resource.getrlimit(resource.RLIMIT_AS)
     resource.setrlimit(resource.RLIMIT_AS, (ADDRESS_SPACE_BYTES, memory[1]))

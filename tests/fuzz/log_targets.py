@@ -46,7 +46,7 @@ _OPTIONS: dict[str, list[str] | None] = {
 @cache
 def _logs() -> list[list[str]]:
     paths = sorted(
-        path for folder in ("importer", "systems") for path in (ROOT / "tests/harness" / folder).rglob("*.log")
+        path for folder in ("incidents", "systems") for path in (ROOT / "tests/harness" / folder).rglob("*.log")
     )
     return [path.read_text(errors="replace").splitlines() for path in paths]
 

@@ -2,8 +2,8 @@
 """Mutations of text: by bytes, by tokens, by fields, by types, by size and by nesting.
 
 `mutated(rng, data, grammar)` returns a variant of `data`.  The grammar says which fields a mutation by fields sees:
-those of a JSON object a line ("jsonl"), of one JSON document ("json"), or none ("text", "bytes").  Everything is drawn
-from `rng`, so a seed and a number name one input.
+those of a JSON object a line ("jsonl"), of one JSON document ("json"), or none ("text", "bytes").  Everything is
+generated from `rng`, so a seed and a number name one input.
 """
 
 from __future__ import annotations

@@ -152,16 +152,16 @@ def _harmless(folder: Path) -> Iterator[None]:
         stack.enter_context(patch.object(subprocess.Popen, "__init__", forbidden))
         for name, replacement in (
             ("os.execv", forbidden),
-            ("onethrone.harness.common.files.temporary_folder", _unwatched_folder),
+            ("onethrone.harness.filesystem.files.temporary_folder", _unwatched_folder),
             ("click.shell_completion.BashComplete._check_version", lambda shell: None),
             ("onethrone.harness.systems.nats.release._installed", lambda version: None),
-            ("onethrone.harness.hosts.provision.images.Image.remove", started),
-            ("onethrone.harness.hosts.provision.images.Image.size_bytes", 0),
+            ("onethrone.harness.hosts.provision.images.HostImage.remove", started),
+            ("onethrone.harness.hosts.provision.images.HostImage.size_bytes", 0),
             ("onethrone.harness.hosts.provision.images.Recipe.folder", started),
             ("onethrone.harness.hosts.provision.lab.end", started),
             ("onethrone.harness.hosts.provision.lab.running", list),
             ("onethrone.harness.hosts.ssh.remote.Remote.__init__", started),
-            ("onethrone.harness.experiments.bisect.versions._output", started),
+            ("onethrone.harness.series.bisect.versions._output", started),
             ("onethrone.harness.systems.packages.conda._solver", started),
             ("onethrone.harness.systems.packages.pypi._pip", started),
             ("onethrone.harness.systems.packages.pypi.list_releases", lambda project: saved.RELEASES),
@@ -178,7 +178,7 @@ def _stopping() -> Iterator[None]:
     import onethrone.harness.cli.campaign
     import onethrone.harness.cli.hosts
     import onethrone.harness.cli.simulate
-    import onethrone.harness.common.pyz
+    import onethrone.harness.formats.pyz
     import onethrone.harness.hosts.provision.registry
     import onethrone.harness.runs.run
     import onethrone.harness.series.process
@@ -245,7 +245,7 @@ def _stopping() -> Iterator[None]:
             (onethrone.harness.campaign.controller.Controller, "run", unlocked),
             (onethrone.harness.serve.catalog, "RESCAN_S", 0),  # or pages show the files of an earlier case
             (onethrone.harness.serve.live, "LIVE_RUNS_MAX", 0),
-            (onethrone.harness.common.pyz, "build", cache(onethrone.harness.common.pyz.build)),
+            (onethrone.harness.formats.pyz, "build", cache(onethrone.harness.formats.pyz.build)),
             (onethrone.harness.campaign.planning.host_check, "check", started),
             (onethrone.harness.cli.campaign, "_check_again", lambda plan, log: None),
             (onethrone.harness.hosts.provision.registry, "hosts_for", hosts),

@@ -8,14 +8,14 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness.campaign.analysis import outcome_sum, results
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.experiments.bisect.bisection import Bisection, Release, ReleaseRun
-from onethrone.harness.experiments.failover import schedules
-from onethrone.harness.experiments.failover.measurement import FailoverPlan, MeasuredSystem, Measurement
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.series.bisect.bisection import BisectedRelease, Bisection, ReleaseRun
+from onethrone.harness.series.failover import schedules
+from onethrone.harness.series.failover.measurement import FailoverPlan, MeasuredSystem, Measurement
 from onethrone.harness.series.runner import Series
 from onethrone.harness.simulator.run import simulate
+from onethrone.harness.terminal.progress import Progress
 
 RELEASES = ("0.3.11", "0.3.12", "0.3.13")
 MEASURED = "runs/1-onethrone/20260101T000000Z"
@@ -61,7 +61,7 @@ def _bisection(folder: Path, run: Path) -> None:
         hosts="lab:3",
         runs_per_release=1,
         releases=[
-            Release(name, [ReleaseRun("violated" if name == RELEASES[0] else "held", f"runs/{name}", "Judged")])
+            BisectedRelease(name, [ReleaseRun("violated" if name == RELEASES[0] else "held", f"runs/{name}", "Judged")])
             for name in RELEASES
         ],
     )

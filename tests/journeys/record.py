@@ -3,7 +3,7 @@
     python -m tests.journeys.record [NAME ...]        or: make recordings
 
 Each recording is `recorded/NAME.tar.xz`: the folder of a run or a campaign, without its reports.  Every schedule is
-drawn from a seed.  Record again when a run's folder gains something that a command needs.
+generated from a seed.  Record again when a run's folder gains something that a command needs.
 """
 
 from __future__ import annotations
@@ -176,12 +176,12 @@ def lease() -> None:
 
 
 def primary() -> None:
-    """PostgreSQL with Patroni.  Its primary is cut off, and takes writes that are then lost."""
+    """PostgreSQL with Patroni.  Its primary is isolated, and takes writes that are then lost."""
     _run("--system patroni/stores=1 --max-lost-writes 0 --seed 1 --time-limit 180", 1)
 
 
 def sentinel() -> None:
-    """Redis with Sentinel.  Its primary is cut off, and takes writes that are then lost."""
+    """Redis with Sentinel.  Its primary is isolated, and takes writes that are then lost."""
     _run("--system redis-sentinel --max-lost-writes 0 --seed 1", 1)
 
 

@@ -1,6 +1,6 @@
-"""Failing runs whose schedules were drawn, and not written by hand, go through the commands that study a failure.
+"""Failing runs whose schedules were generated, and not written by hand, go through the commands that study a failure.
 
-Drawn schedules have what written ones lack: faults in parts, faults that overlap, faults that never end.
+Generated schedules have what written ones lack: faults in parts, faults that overlap, faults that never end.
 `make suite NAME=seeds` does this for ten bugs and many more seeds.
 """
 

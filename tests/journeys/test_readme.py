@@ -20,7 +20,7 @@ from tests.support.processes import ONETHRONE, wait_for_exit
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 RECIPES = [
-    [shlex.join(shlex.split(line, comments=True)[1:]) for line in block.splitlines()]
+    [shlex.join(shlex.split(line, comments=True)[1:]) for line in block.splitlines() if line.startswith("$ ")]
     for block in re.findall(r"^```console\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
     if "$ onethrone " in block
 ]
@@ -29,7 +29,7 @@ FAST_SERVER = "--set tick_ms=200 --set max_notification_interval_ms=500 --time-l
 SHORTER = {
     r"run --hosts \S+ --bug": FAST_SERVER,
     r"run .*pysyncobj": "--set connection_retry_s=1 --set leader_fallback_s=3",
-    r"run .*thing.toml": "--time-limit 25 --seed 1",  # some draws rightly convict a real system
+    r"run .*thing.toml": "--time-limit 25 --seed 1",  # some seeds rightly fail a real system
     r"simulate .*--seeds": "--seeds 0:2",
     r"shrink": "--runs 20",
     r"bisect": "--runs 1",
@@ -48,7 +48,7 @@ MARKERS = {
 """What a recipe needs, by a pattern in its lines."""
 
 FAILING = re.compile(r"--bug|pysyncobj@0.3.14|w=1")
-"""Lines that have to find a broken promise."""
+"""Lines that have to find a violated guarantee."""
 
 
 def type_in(line: str, folder: Path) -> None:

@@ -75,7 +75,7 @@ class Run(NamedTuple):
 
 
 def gives_the_verdict(result: CommandResult, run: Run) -> None:
-    """It may follow a story."""
+    """It may follow an explanation."""
     lines = result.expect(run.code).stdout.splitlines()
     word = ("PASSED", "FAILED", "INCONCLUSIVE")[run.code]
     if run.kind == "imported":  # its output describes the incident, and explains why there is no verdict

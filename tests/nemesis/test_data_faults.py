@@ -1,4 +1,4 @@
-"""The kinds that change a server's data: their parameters, and how storms draw them."""
+"""The fault types that change a server's data: their parameters, and how they are generated."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from onethrone.nemesis import generator, lease_generator
 from onethrone.nemesis.fault_types.data import copy_times
-from onethrone.nemesis.faults import BACKENDS, Fault, FaultError, check, describe_changes
+from onethrone.nemesis.faults import BACKENDS, FaultError, FaultSpec, check, describe_changes
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from tests.support.generated_schedules import generate
 
@@ -16,7 +16,7 @@ DATA = ("wipe", "restore", "truncate", "bitflip")
 CAPABILITIES = set(BACKENDS)
 
 
-def of_data(schedule: Schedule) -> list[Fault]:
+def of_data(schedule: Schedule) -> list[FaultSpec]:
     return [fault for fault in schedule.faults if fault.type in DATA]
 
 
@@ -33,7 +33,7 @@ def test_a_generated_schedule_changes_the_data_of_one_server_while_nothing_else_
 
 
 def test_later_random_faults_of_a_live_cluster_hit_the_server_of_the_first() -> None:
-    faults = [Fault("", "kill", 0, 1, "leader"), Fault("", "wipe", 2, 1, "leader")]
+    faults = [FaultSpec("", "kill", 0, 1, "leader"), FaultSpec("", "wipe", 2, 1, "leader")]
     assert [fault.targets for fault in generator.numbered(faults, "s2f", "s1f7")] == ["leader", "@s1f7"]
 
 
@@ -57,12 +57,12 @@ def test_with_a_lease_they_hit_one_server_of_a_store_that_can_spare_it() -> None
 )
 def test_wrong_parameters_are_named(fault_type: str, params: dict[str, Any]) -> None:
     with pytest.raises(FaultError) as error:
-        check(Fault("f1", fault_type, 5.0, 1.0, "leader", params=params))
+        check(FaultSpec("f1", fault_type, 5.0, 1.0, "leader", params=params))
     assert error.value.field == f"params.{next(iter(params))}"
 
 
 def test_the_time_of_a_copy_is_scaled_with_the_lease() -> None:
-    restore = Fault("f1", "restore", 5.0, 1.0, "store-leader", params={"copy_at_s": 4})
+    restore = FaultSpec("f1", "restore", 5.0, 1.0, "store-leader", params={"copy_at_s": 4})
     schedule = Schedule(
         seed=1,
         servers=5,

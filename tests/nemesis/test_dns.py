@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.faults import FAULT_TYPES, Fault, mistakes, resolve
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, mistakes, resolve
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import ClusterView
 
@@ -14,8 +14,8 @@ VIEW = ClusterView(("n1", "n2", "n3"), leader="n2")
 ADDRESSES = {host: [f"10.42.0.{host[1]}"] for host in VIEW.servers}
 
 
-def dns(targets: str = "leader", **params: Any) -> Fault:
-    return Fault("f2", "dns", 2.0, 1.0, targets, params={"answer": "nxdomain"} | params)
+def dns(targets: str = "leader", **params: Any) -> FaultSpec:
+    return FaultSpec("f2", "dns", 2.0, 1.0, targets, params={"answer": "nxdomain"} | params)
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ def dns(targets: str = "leader", **params: Any) -> Fault:
         (dns("n3"), ClusterView(VIEW.servers, candidates=("n2", "n3")), {"n3": ["n1"]}),
     ],
 )
-def test_its_effect_says_who_gets_wrong_answers_for_whom(fault: Fault, view: ClusterView, names: object) -> None:
+def test_its_effect_says_who_gets_wrong_answers_for_whom(fault: FaultSpec, view: ClusterView, names: object) -> None:
     value = resolve(fault, view, 1).value("start")
     assert (value["effects"], "grudge" in value) == ([{"names": names}], False)
 
@@ -60,7 +60,7 @@ def test_wrong_parameters_are_named(params: dict[str, Any], text: str) -> None:
 
 
 def test_its_names_are_checked_and_inherited_like_targets() -> None:
-    faults = (Fault("f1", "kill", 1.0, 1.0, "follower"), dns(names="@f1, n7"))
+    faults = (FaultSpec("f1", "kill", 1.0, 1.0, "follower"), dns(names="@f1, n7"))
     schedule = Schedule(
         seed=1, servers=3, warm_up_s=1, majority_at_s=4, full_recovery_at_s=5, duration_s=6, faults=faults
     )

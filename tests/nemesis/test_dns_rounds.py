@@ -1,4 +1,4 @@
-"""Storms draw faults of names with a partner."""
+"""DNS faults are generated together with a partner fault."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.nemesis import lease_generator
 from onethrone.nemesis.dns_rounds import DNS, DNS_FAULT_TYPES, MOVE, affordable
-from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, Fault, default_fault_types
+from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, FaultSpec, default_fault_types
 from onethrone.nemesis.schedule import Schedule, mistakes
 from tests.support.generated_schedules import generate
 
@@ -28,11 +28,11 @@ def for_a_lease(seed: int, **options: Any) -> Schedule:
     return lease_generator.generate(seed, roles, 4.0, lease_generator.default_s(4.0), **options)
 
 
-def dns_faults(schedule: Schedule) -> list[Fault]:
+def dns_faults(schedule: Schedule) -> list[FaultSpec]:
     return [fault for fault in schedule.faults if fault.type in DNS_FAULT_TYPES]
 
 
-def partners(schedule: Schedule, fault: Fault) -> Iterator[Fault]:
+def partners(schedule: Schedule, fault: FaultSpec) -> Iterator[FaultSpec]:
     for other in schedule.faults:
         overlaps = other.at_s < schedule.end_s(fault) and fault.at_s < schedule.end_s(other)
         if overlaps and other.type != fault.type and FAULT_TYPES[other.type].effect in ("down", "drops"):

@@ -12,8 +12,8 @@ from onethrone.nemesis.fault_types.interface import EFFECTS, by_sender
 from onethrone.nemesis.faults import (
     BACKENDS,
     FAULT_TYPES,
-    Fault,
     FaultError,
+    FaultSpec,
     ResolvedFault,
     check,
     check_actions,
@@ -28,7 +28,7 @@ ADDRESSES = {"n1": ["10.0.0.1"], "n2": ["10.0.0.2", "fd00::2"], "n3": ["10.0.0.3
 
 
 def fault(fault_type: str, targets: str = "leader", shape: str = "", **params: Any) -> ResolvedFault:
-    built = Fault(id="f1", type=fault_type, at_s=1.0, for_s=2.0, targets=targets, shape=shape, params=params)
+    built = FaultSpec(id="f1", type=fault_type, at_s=1.0, for_s=2.0, targets=targets, shape=shape, params=params)
     check(built)
     return resolve(built, VIEW, seed=7)
 
@@ -40,7 +40,7 @@ def test_a_partition_drops_exactly_its_grudge() -> None:
     assert resolved.targets == ("n2",)
 
 
-def test_a_one_way_partition_acts_only_where_packets_are_dropped() -> None:
+def test_a_one_way_partition_applies_only_where_packets_are_dropped() -> None:
     assert fault("partition", shape="deaf").hosts == ("n2",)
     assert fault("partition", shape="mute").hosts == ("n1", "n3")
 
@@ -94,7 +94,7 @@ def test_the_host_that_dies_is_isolated_before_its_server_is_killed() -> None:
     }
 
 
-def test_undo_goes_to_the_hosts_that_acted() -> None:
+def test_undo_goes_to_the_hosts_that_applied_the_fault() -> None:
     assert fault("delay", shape="deaf", delay_ms=50).undo(ADDRESSES) == {
         host: {"do": "undo", "fault": "f1"} for host in ("n1", "n3")
     }
@@ -140,14 +140,14 @@ def test_undo_goes_to_the_hosts_that_acted() -> None:
 )
 def test_a_fault_that_makes_no_sense_is_refused_with_its_field(wrong: dict[str, Any], field: str, says: str) -> None:
     with pytest.raises(FaultError) as raised:
-        check(Fault(**{"id": "f1", "at_s": 0.0, **wrong}))
+        check(FaultSpec(**{"id": "f1", "at_s": 0.0, **wrong}))
     assert raised.value.field == field
     assert says in str(raised.value)
 
 
 def test_a_fault_type_that_is_gone_is_refused_by_name() -> None:
     with pytest.raises(FaultError, match=r"disk-lying.*removed") as raised:
-        check(Fault("f1", "disk-lying", 1.0, 1.0, "leader"))
+        check(FaultSpec("f1", "disk-lying", 1.0, 1.0, "leader"))
     assert raised.value.field == "type"
 
 
@@ -200,7 +200,7 @@ def test_the_page_on_faults_says_what_each_capability_takes() -> None:
 
 
 def test_the_clients_of_a_store_are_its_candidates() -> None:
-    fault, hosts = Fault("f1", "isolate-clients", 0, 1, "n1"), ("n1", "n2", "n3")
+    fault, hosts = FaultSpec("f1", "isolate-clients", 0, 1, "n1"), ("n1", "n2", "n3")
     assert resolve(fault, ClusterView(hosts), seed=1).effects == []
     assert resolve(fault, ClusterView(hosts, candidates=hosts[1:]), seed=1).effects == [{"drops": {"n1": ["n2", "n3"]}}]
 
@@ -212,7 +212,7 @@ def test_the_clients_of_a_store_are_its_candidates() -> None:
 )
 def test_a_slow_store_is_made_at_the_servers_that_answer(targets: str, links: dict[str, list[str]]) -> None:
     hosts = ("n1", "n2", "n3", "n4")
-    resolved = resolve(Fault("f1", "slow-store", 0, 1, targets), ClusterView(hosts, candidates=hosts[2:]), seed=1)
+    resolved = resolve(FaultSpec("f1", "slow-store", 0, 1, targets), ClusterView(hosts, candidates=hosts[2:]), seed=1)
     requests = resolved.requests({host: [host] for host in hosts})
     assert {host: list(request["links"]) for host, request in requests.items()} == links
     assert (resolved.acting, by_sender(resolved.effects[0]["degraded"])) == (tuple(links), links)

@@ -71,7 +71,7 @@ def test_in_a_majorities_ring_everyone_receives_from_a_majority_and_no_two_the_s
 
 
 @given(SERVERS, SEEDS)
-def test_halves_differ_by_at_most_one_and_are_cut_both_ways(servers: list[str], seed: int) -> None:
+def test_halves_differ_by_at_most_one_and_are_partitioned_both_ways(servers: list[str], seed: int) -> None:
     graph = grudges.halves(servers, [], random.Random(seed))
     parts = list(nx.connected_components(connected_pairs(graph)))
     assert sorted(len(part) for part in parts) == sorted([len(servers) // 2, len(servers) - len(servers) // 2])

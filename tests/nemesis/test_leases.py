@@ -6,12 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from onethrone.nemesis import lease_generator
-from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, Fault, default_fault_types, resolve
+from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, FaultSpec, default_fault_types, resolve
 from onethrone.nemesis.lease_generator import Roles, default_s, generate
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, parse
+from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor
 from onethrone.nemesis.targets import CANDIDATE, STORE, ClusterView, pick, rng_of, role_of
-from onethrone.nemesis.timeline import WAIT, ScheduleCursor
 
 STORES, CANDIDATES = ("s1", "s2", "s3"), ("c1", "c2", "c3", "c4")
 VIEW = ClusterView(
@@ -22,7 +22,7 @@ VIEW = ClusterView(
     worked=("c3", "c1"),
     waiting=("c4", "c2"),
 )
-"""c1 has lost the lease to c3, and acts all the same."""
+"""c1 has lost the lease to c3, and works all the same."""
 USUAL = tuple(default_fault_types(DefaultUse.STORES))
 LEASE_S = 4.0
 
@@ -75,7 +75,7 @@ def test_a_protected_holder_is_not_replaced_by_another_candidate() -> None:
 
 def test_shapes_of_few_links_hit_those_to_the_store() -> None:
     def grudge(shape: str, seed: int = 1) -> dict[str, list[str]]:
-        return resolve(Fault("f1", "partition", 0, 1, "working", shape), VIEW, seed).grudge
+        return resolve(FaultSpec("f1", "partition", 0, 1, "working", shape), VIEW, seed).grudge
 
     assert grudge("from-store") == {"c3": list(STORES)} | {store: ["c3"] for store in STORES}
     assert len(grudge("isolate")["c3"]) == 6
@@ -87,8 +87,12 @@ def test_max_down_counts_each_role_by_itself() -> None:
     limits = Limits(max_down=1)
     partition = [{"drops": {"s1": ["c1"], "c1": ["s1"]}}]
     assert not limits.refuse(["s1", "c1"], partition, down={"s2"}, candidates=CANDIDATES), "the link counts against c1"
-    assert limits.refuse(["c1"], partition, down={"c2"}, candidates=CANDIDATES).startswith("c1 and c2 would be down")
-    faults = [Fault(f"f{n}", "kill", 1, 1, target) for n, target in enumerate(["working", "store-leader", "waiting"])]
+    refusal = limits.refuse(["c1"], partition, down={"c2"}, candidates=CANDIDATES)
+    assert refusal is not None
+    assert refusal.startswith("c1 and c2 would be down")
+    faults = [
+        FaultSpec(f"f{n}", "kill", 1, 1, target) for n, target in enumerate(["working", "store-leader", "waiting"])
+    ]
     _, refused = within(
         Schedule(
             seed=1, servers=7, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=tuple(faults)
@@ -109,7 +113,7 @@ def test_a_target_needs_the_role_that_it_names() -> None:
         warm_up_s=1,
         majority_at_s=5,
         full_recovery_at_s=7,
-        faults=tuple(Fault(f"f{n}", "kill", 1, 1, word) for n, word in enumerate(targets)),
+        faults=tuple(FaultSpec(f"f{n}", "kill", 1, 1, word) for n, word in enumerate(targets)),
     )
     assert schedule.missing_roles(1, 3) == []
     assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(4, 0)] == [
@@ -132,7 +136,7 @@ def test_a_host_need_not_support_a_fault_that_cannot_hit_it() -> None:
             warm_up_s=1,
             majority_at_s=5,
             full_recovery_at_s=7,
-            faults=(Fault("f1", "clock", 1, 1, target, params={"change": "freeze"}),),
+            faults=(FaultSpec("f1", "clock", 1, 1, target, params={"change": "freeze"}),),
         )
         assert (
             bool(schedule.refusals(capabilities, ClusterView(tuple(capabilities), candidates=("c1", "c2")))) == refused
@@ -148,8 +152,8 @@ def test_times_in_leases_are_scaled_once() -> None:
     assert replace(scaled, lease_time_s=0.0).for_lease(10).faults == scaled.faults
 
 
-def as_it_runs(schedule: Schedule) -> list[Fault]:
-    """The faults that get their turn if takeovers are slow, and the store needs 12 s to come back."""
+def as_it_runs(schedule: Schedule) -> list[FaultSpec]:
+    """The faults that get their turn if failovers are slow, and the lock service needs 12 s to come back."""
     cursor, previous = ScheduleCursor(schedule), ""
     while (entry := cursor.next) is not None:
         waited_s = 0.0
@@ -192,7 +196,8 @@ def test_a_long_run_has_every_fault_type_and_pairs_and_is_a_valid_file(stores: i
 
 
 @pytest.mark.parametrize(
-    "fault_type", [name for name, fault_type in FAULT_TYPES.items() if fault_type.templates and not fault_type.alone]
+    "fault_type",
+    [name for name, fault_type in FAULT_TYPES.items() if fault_type.templates and not fault_type.permanent_damage],
 )
 def test_each_fault_type_makes_a_schedule_by_itself(fault_type: str) -> None:
     schedule = generated(1, fault_types=(fault_type,), duration_s=300.0)
@@ -228,7 +233,7 @@ def test_basic_faults_that_slow_failovers_leave_no_time_for_are_named(seed: int)
         cursor = ScheduleCursor(generated(seed))
         while cursor.next is not None:
             cursor.advance(wait_s if cursor.next.step == WAIT else 0.0)
-        return lease_generator.untried(cursor.recorded(), stores=1)
+        return lease_generator.missing_basic_faults(cursor.recorded(), stores=1)
 
     assert untried(wait_s=0.5) == []
     assert "graceful stop of the lease holder" in untried(wait_s=60.0)
@@ -237,11 +242,11 @@ def test_basic_faults_that_slow_failovers_leave_no_time_for_are_named(seed: int)
 
 def test_basic_faults_that_were_never_generated_are_named_too() -> None:
     no_pause = generated(1, stores=3, fault_types=("partition", "refuse", "kill", "stop", "slow-store"))
-    assert lease_generator.untried(no_pause, 3) == [
+    assert lease_generator.missing_basic_faults(no_pause, 3) == [
         f"pause of the {who}" for who in ("lease holder", "lock service", "lock service's leader")
     ]
     assert {"kill of the lock service", "slow lock service for the lease holder"} <= {
-        *lease_generator.untried(generated(1, duration_s=32.0), 1)
+        *lease_generator.missing_basic_faults(generated(1, duration_s=32.0), 1)
     }
-    brief = replace(generated(1), faults=(Fault("f1", "kill", 3, LEASE_S / 2, "store"),))
-    assert "kill of the lock service" in lease_generator.untried(brief, 1)
+    brief = replace(generated(1), faults=(FaultSpec("f1", "kill", 3, LEASE_S / 2, "store"),))
+    assert "kill of the lock service" in lease_generator.missing_basic_faults(brief, 1)

@@ -7,19 +7,19 @@ import itertools
 import msgspec
 import pytest
 
-from onethrone.nemesis.faults import FAULT_TYPES, Fault, When, resolve
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, When, resolve
 from onethrone.nemesis.grudges import AIMED
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, within
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.schedule_cursor import START, STOP, TimelineEntry
 from onethrone.nemesis.scheduler import Dispatch, HostAnswer, NemesisScheduler, RecordOp
 from onethrone.nemesis.targets import ClusterView, pick, rng_of
-from onethrone.nemesis.timeline import START, STOP, TimelineEntry
 from tests.support.generated_schedules import generate
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 
 
-def schedule(*faults: Fault, servers: int = 5) -> Schedule:
+def schedule(*faults: FaultSpec, servers: int = 5) -> Schedule:
     return Schedule(
         seed=7,
         servers=servers,
@@ -64,7 +64,7 @@ def test_a_generated_schedule_hits_nobody_who_is_protected_and_no_more_than_may_
 
 
 def test_a_fault_goes_too_if_it_hits_more_servers_without_the_one_that_it_refers_to() -> None:
-    faults = Fault("f1", "kill", 4.0, 1.0, "followers"), Fault("f2", "kill", 6.0, 1.0, "all except @f1")
+    faults = FaultSpec("f1", "kill", 4.0, 1.0, "followers"), FaultSpec("f2", "kill", 6.0, 1.0, "all except @f1")
     assert within(schedule(*faults), Limits(max_down=1), FIVE)[1].keys() == {"f1", "f2"}
     assert within(schedule(*faults), Limits(max_down=4), FIVE)[1] == {}
 
@@ -84,7 +84,7 @@ def test_without_limits_nothing_is_left_out() -> None:
 
 
 def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_protected() -> None:
-    scheduler = NemesisScheduler(schedule(Fault("f1", "kill", 4.0, 2.0, "leader")), Limits(never=("n2",)))
+    scheduler = NemesisScheduler(schedule(FaultSpec("f1", "kill", 4.0, 2.0, "leader")), Limits(never=("n2",)))
     start = next(due for due in scheduler.timeline() if due.step == START)
     invoke, fail = scheduler.on_due(start, ClusterView(FIVE, leader="n2"))
     assert isinstance(fail, RecordOp)
@@ -94,7 +94,7 @@ def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_
 
 
 def test_a_second_fault_is_refused_while_another_server_is_down() -> None:
-    faults = (Fault("f1", "kill", 4.0, 20.0, "leader"), Fault("f2", "pause", 5.0, 2.0, "leader"))
+    faults = (FaultSpec("f1", "kill", 4.0, 20.0, "leader"), FaultSpec("f2", "pause", 5.0, 2.0, "leader"))
     scheduler = NemesisScheduler(schedule(*faults), Limits(max_down=1))
     first, second = (due for due in scheduler.timeline() if due.step == START)
     assert isinstance(scheduler.on_due(first, ClusterView(FIVE, leader="n1"))[1], Dispatch)
@@ -104,11 +104,11 @@ def test_a_second_fault_is_refused_while_another_server_is_down() -> None:
 
 
 YES, NO = HostAnswer(True, {}), HostAnswer(False, {}, "it does not start")
-FIRST, SECOND = Fault("f1", "kill", 4.0, 2.0, "leader"), Fault("f2", "kill", 8.0, 2.0, "leader")
+FIRST, SECOND = FaultSpec("f1", "kill", 4.0, 2.0, "leader"), FaultSpec("f2", "kill", 8.0, 2.0, "leader")
 
 
 def step(
-    scheduler: NemesisScheduler, step_name: str, fault: Fault, view: ClusterView, answer: HostAnswer = YES
+    scheduler: NemesisScheduler, step_name: str, fault: FaultSpec, view: ClusterView, answer: HostAnswer = YES
 ) -> str | None:
     """Starts or stops the fault, with this answer from its hosts.  Returns why it was not sent."""
     last = scheduler.on_due(TimelineEntry(0.0, step_name, fault=fault), view)[-1]
@@ -131,7 +131,7 @@ def test_a_server_that_does_not_serve_counts_as_down_whatever_the_cause(max_down
 
 
 def test_a_fault_that_waits_for_an_event_counts_the_servers_that_are_absent_when_the_event_comes() -> None:
-    fault = Fault("f1", "kill", 4.0, 2.0, "reporter", when=When("elected"))
+    fault = FaultSpec("f1", "kill", 4.0, 2.0, "reporter", when=When("elected"))
     for absent, expected in ((["n1"], RecordOp), ([], Dispatch)):
         scheduler = NemesisScheduler(schedule(fault), Limits(max_down=1))
         scheduler.on_due(TimelineEntry(4.0, START, fault=fault), led_by("n2"))
@@ -169,7 +169,7 @@ def test_no_fault_begins_while_another_cannot_be_undone_even_without_limits(last
 
 
 def test_a_host_that_refused_a_fault_has_nothing_to_undo() -> None:
-    fault = Fault("f1", "kill", 4.0, 2.0, "all")
+    fault = FaultSpec("f1", "kill", 4.0, 2.0, "all")
     scheduler = NemesisScheduler(schedule(fault))
     scheduler.on_due(TimelineEntry(4.0, START, fault=fault), led_by("n1"))
     for _ in (START, STOP):
@@ -179,11 +179,11 @@ def test_a_host_that_refused_a_fault_has_nothing_to_undo() -> None:
 
 def test_a_schedule_says_of_each_fault_why_it_cannot_keep_to_the_limits() -> None:
     faults = (
-        Fault("f1", "partition", 4.0, 2.0, "leader", "isolate"),
-        Fault("f2", "partition", 8.0, 2.0, "leader", "deaf"),
-        Fault("f3", "pause", 12.0, 2.0, "majority"),
-        Fault("f4", "kill", 16.0, 4.0, "leader"),
-        Fault("f5", "pause", 17.0, 1.0, "leader"),
+        FaultSpec("f1", "partition", 4.0, 2.0, "leader", "isolate"),
+        FaultSpec("f2", "partition", 8.0, 2.0, "leader", "deaf"),
+        FaultSpec("f3", "pause", 12.0, 2.0, "majority"),
+        FaultSpec("f4", "kill", 16.0, 4.0, "leader"),
+        FaultSpec("f5", "pause", 17.0, 1.0, "leader"),
     )
     assert within(schedule(*faults), Limits(never=("n4",)), FIVE)[1] == {"f1": "`never` protects n4 from faults"}
     assert within(schedule(*faults), Limits(max_down=1), FIVE)[1] == {
@@ -216,6 +216,6 @@ def test_a_host_that_may_never_be_hit_gets_no_order_and_one_that_gets_none_is_no
     """A slow link is made on the host that sends."""
     declaration = FAULT_TYPES[fault_type]
     params = {name: param.choices[0] if param.choices else param.low for name, param in declaration.params.items()}
-    fault = Fault("f1", fault_type, 1.0, 1.0, targets="leader", shape=shape, params=params)
+    fault = FaultSpec("f1", fault_type, 1.0, 1.0, targets="leader", shape=shape, params=params)
     resolved = resolve(fault, ClusterView(FIVE, leader="n2"), 7)
     assert set(resolved.acting) == set(resolved.requests({host: (f"10.42.0.{host[1:]}",) for host in FIVE}))

@@ -1,4 +1,4 @@
-"""Storms draw changes of membership that are possible, each with a fault beside it."""
+"""Generated membership changes are possible, and each comes with another fault."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from onethrone.nemesis.faults import Fault, resolve
-from onethrone.nemesis.member_rounds import ADD, MEMBERSHIP_FAULT_TYPES, PARTNERS, REMOVE, REPLACE, Changes
+from onethrone.nemesis.faults import FaultSpec, resolve
+from onethrone.nemesis.member_rounds import ADD, MEMBERSHIP_FAULT_TYPES, PARTNERS, REMOVE, REPLACE, MembershipOptions
 from onethrone.nemesis.membership_validation import impossible
 from onethrone.nemesis.schedule import Schedule, ScheduleError, mistakes
 from onethrone.nemesis.targets import ClusterView
@@ -24,13 +24,17 @@ def generated(
     return generate(seed, servers, 120.0, fault_types=fault_types, **options)
 
 
-def changes_of(schedule: Schedule) -> list[Fault]:
+def changes_of(schedule: Schedule) -> list[FaultSpec]:
     return [fault for fault in schedule.faults if fault.type in MEMBERSHIP_FAULT_TYPES]
 
 
 @pytest.mark.parametrize("servers", [3, 5])
-@pytest.mark.parametrize("changes", [Changes(), Changes(spares=0), Changes(spares=1, same_host=False)], ids=str)
-def test_generated_membership_changes_are_possible_and_leave_three_voters(servers: int, changes: Changes) -> None:
+@pytest.mark.parametrize(
+    "changes", [MembershipOptions(), MembershipOptions(spares=0), MembershipOptions(spares=1, same_host=False)], ids=str
+)
+def test_generated_membership_changes_are_possible_and_leave_three_voters(
+    servers: int, changes: MembershipOptions
+) -> None:
     for schedule in (generated(seed, servers, changes=changes) for seed in SEEDS):
         assert not list(mistakes(schedule))
         assert not impossible(schedule.faults, servers)
@@ -44,7 +48,9 @@ def test_generated_membership_changes_are_possible_and_leave_three_voters(server
 
 def test_a_fault_strikes_at_each_change_once_the_system_accepts_changes() -> None:
     victims = set()
-    for schedule in (generated(seed, changes=Changes(settle_s=5.0), chosen=["member-change"]) for seed in range(40)):
+    for schedule in (
+        generated(seed, changes=MembershipOptions(settle_s=5.0), chosen=["member-change"]) for seed in range(40)
+    ):
         assert {fault.type for fault in changes_of(schedule)} == set(MEMBERSHIP_FAULT_TYPES)
         for change in changes_of(schedule):
             [partner] = [f for f in schedule.faults if f is not change and -5 < f.at_s - change.at_s <= 1.5]
@@ -71,7 +77,9 @@ def test_an_even_number_of_voters_is_split_in_half() -> None:
 
 
 def test_a_leader_that_cannot_be_removed_is_not_picked() -> None:
-    assert "leader" not in {fault.targets for fault in changes_of(generated(1, changes=Changes(removes_leader=False)))}
+    assert "leader" not in {
+        fault.targets for fault in changes_of(generated(1, changes=MembershipOptions(removes_leader=False)))
+    }
     assert "leader" in {fault.targets for fault in changes_of(generated(1))}
 
 
@@ -82,8 +90,9 @@ def test_a_generated_removal_is_skipped_if_an_earlier_addition_has_failed() -> N
 
 
 @pytest.mark.parametrize(
-    ("fault_type", "changes"), [(REMOVE, Changes()), (ADD, Changes(0)), (REPLACE, Changes(0, False))]
+    ("fault_type", "changes"),
+    [(REMOVE, MembershipOptions()), (ADD, MembershipOptions(0)), (REPLACE, MembershipOptions(0, False))],
 )
-def test_a_fault_type_that_cannot_be_generated_is_refused(fault_type: str, changes: Changes) -> None:
+def test_a_fault_type_that_cannot_be_generated_is_refused(fault_type: str, changes: MembershipOptions) -> None:
     with pytest.raises(ScheduleError, match=f"cannot generate {fault_type} faults"):
         generated(1, fault_types=[fault_type, "kill"], changes=changes)

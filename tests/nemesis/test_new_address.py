@@ -12,23 +12,23 @@ from onethrone.harness.hosts.address_book import SPARES, AddressBook
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.toml_system.names import NameIndex
-from onethrone.nemesis.faults import Fault, When, resolve
+from onethrone.nemesis.faults import FaultSpec, When, resolve
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.schedule_cursor import TimelineEntry
 from onethrone.nemesis.scheduler import Arm, ChangeAfter, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp
 from onethrone.nemesis.targets import ClusterView
-from onethrone.nemesis.timeline import TimelineEntry
 
 VIEW = ClusterView(("n1", "n2", "n3"), leader="n2")
 HOMES = {host: f"10.42.0.{host[1]}" for host in VIEW.servers}
 MOVED = {"n2": HostAnswer(True, {"from": "10.42.0.2", "to": "10.42.0.51", "names": {"n2.lab.internal": "n2"}})}
 
 
-def move(for_s: float | None = 5.0, **params: Any) -> Fault:
-    return Fault("f1", "new-address", 1.0, for_s, "leader", params=params)
+def move(for_s: float | None = 5.0, **params: Any) -> FaultSpec:
+    return FaultSpec("f1", "new-address", 1.0, for_s, "leader", params=params)
 
 
-def scheduler_of(fault: Fault) -> NemesisScheduler:
+def scheduler_of(fault: FaultSpec) -> NemesisScheduler:
     return NemesisScheduler(Schedule.fault_phase_only([fault], servers=3, end_s=9.0))
 
 
@@ -113,7 +113,7 @@ def test_an_address_in_a_log_means_the_host_that_has_it_now() -> None:
 
 
 def test_a_simulated_server_is_not_reached_until_its_name_follows() -> None:
-    fault = Fault("f1", "new-address", 2.0, 8.0, "leader", params={"late_s": 7})
+    fault = FaultSpec("f1", "new-address", 2.0, 8.0, "leader", params={"late_s": 7})
     schedule = Schedule(
         seed=1, servers=3, faults=(fault,), warm_up_s=1, majority_at_s=11, full_recovery_at_s=25, duration_s=40
     )

@@ -1,4 +1,4 @@
-"""Targets, shapes, limits and storms where services run beside the members, and deciders replace a primary."""
+"""Targets, shapes, limits and fault phases for clusters with services, whose coordinators replace a primary."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from onethrone.nemesis import generator
 from onethrone.nemesis.dns_rounds import DNS_FAULT_TYPES
-from onethrone.nemesis.faults import FAULT_TYPES, Fault, default_fault_types, resolve
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, default_fault_types, resolve
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, parse
+from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor
 from onethrone.nemesis.script import SUPPORTING, Context, Primary
 from onethrone.nemesis.targets import ClusterView, hosts_of, pick, rng_of
-from onethrone.nemesis.timeline import WAIT, ScheduleCursor
 
 MEMBERS, STORE = ("db1", "db2"), ("s1", "s2", "s3")
 VIEW = ClusterView(MEMBERS, leader="db2", services=(*STORE, "proxy"), coordinators=STORE)
@@ -23,7 +23,7 @@ BESIDE = ClusterView(("db1", "db2", "db3"), leader="db2", coordinators=("db1", "
 
 
 def partitioned_from(host: str, shape: str, targets: str, view: ClusterView = VIEW, seed: int = 1) -> set[str]:
-    return set(resolve(Fault("f1", "partition", 0, 1, targets, shape), view, seed).grudge.get(host, ()))
+    return set(resolve(FaultSpec("f1", "partition", 0, 1, targets, shape), view, seed).grudge.get(host, ()))
 
 
 @pytest.mark.parametrize(
@@ -88,12 +88,14 @@ def test_halves_put_either_part_of_the_coordinators_on_the_side_of_the_primary()
     ],
 )
 def test_max_down_holds_for_members_and_services_separately(faults: list[tuple[str, str, str]], refused: bool) -> None:
-    lines = [Fault(f"f{n}", fault_type, 1, 1, targets, shape) for n, (fault_type, targets, shape) in enumerate(faults)]
+    lines = [
+        FaultSpec(f"f{n}", fault_type, 1, 1, targets, shape) for n, (fault_type, targets, shape) in enumerate(faults)
+    ]
     schedule = Schedule.fault_phase_only(lines, servers=2, end_s=3)
     assert bool(within(schedule, Limits(1), MEMBERS, services=VIEW.services, coordinators=STORE)[1]) == refused
 
 
-# ---- storms ----------------------------------------------------------------------------------------------------------
+# ---- fault phases ----------------------------------------------------------------------------------------------------
 
 USUAL = [fault_type for fault_type in default_fault_types() if fault_type not in DNS_FAULT_TYPES]
 PATRONI = Context(2, USUAL, SUPPORTING, ("elected",), detect_s=30.0, recovery_s=80.0, primary=Primary(3, agent="a"))
@@ -104,7 +106,7 @@ def scenarios_of(schedule: Schedule) -> list[str]:
 
 
 def test_a_default_schedule_has_time_for_a_held_failover_and_faults_of_the_coordinators() -> None:
-    cursor = ScheduleCursor(generator.generate(1, PATRONI, generator.primary_s(30.0)))
+    cursor = ScheduleCursor(generator.generate(1, PATRONI, generator.default_primary_limit_s(30.0)))
     while (entry := cursor.next) is not None:  # each wait takes about as long as a server needs to rejoin
         cursor.advance(15.0 if entry.step == WAIT else 0.0)
     ran = cursor.recorded()

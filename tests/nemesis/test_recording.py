@@ -1,4 +1,4 @@
-"""A recorded schedule tells the same story when other servers lead."""
+"""A recorded schedule repeats the same faults when other servers lead."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from collections.abc import Mapping
 import pytest
 from msgspec.structs import replace
 
-from onethrone.nemesis.faults import Fault, resolve
+from onethrone.nemesis.faults import FaultSpec, resolve
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import Schedule, parse
+from onethrone.nemesis.schedule_cursor import START, STOP, entries
 from onethrone.nemesis.targets import ClusterView
-from onethrone.nemesis.timeline import START, STOP, entries
 
 HOSTS = ("n1", "n2", "n3", "n4", "n5")
 EMPTY = Schedule.fault_phase_only(servers=5, seed=1)
@@ -30,7 +30,7 @@ def record(view: ClusterView, *steps: str, chosen: list[tuple[str, ...]] | None 
             recording.stop(argument, 1.0)
         else:
             count += 1
-            resolved = recording.resolve(Fault(f"f{count}", verb, 0.0, 1.0, argument), view)
+            resolved = recording.resolve(FaultSpec(f"f{count}", verb, 0.0, 1.0, argument), view)
             recording.start(resolved.fault, 1.0, resolved.targets)
             if chosen is not None:
                 chosen.append(resolved.targets)
@@ -72,7 +72,7 @@ def test_a_shape_that_picks_servers_treats_the_leader_alike_in_a_repeat(shape: s
         return len(grudge.get(leader, ())), sum(leader in others for others in grudge.values())
 
     for seed in range(15):
-        first = Recording(replace(EMPTY, seed=seed)).resolve(Fault("f1", "partition", 0.0, 1.0, shape=shape), LED)
+        first = Recording(replace(EMPTY, seed=seed)).resolve(FaultSpec("f1", "partition", 0.0, 1.0, shape=shape), LED)
         repeat = resolve(first.fault, replace(LED, leader="n4"), seed + 1)
         assert of_leader(repeat.grudge, "n4") == of_leader(first.grudge, "n1")
 
@@ -99,7 +99,7 @@ def test_membership_changes_and_hosts_outside_them_become_roles_and_references()
     after = ClusterView(("n2", "n3", "n4"), leader="n2", spares=("n5",), removed=("n1",))
     steps = [("replace-member", "n1", view), ("kill", "n1", after), ("kill", "n4", after), ("add-member", "n5", after)]
     for number, (fault_type, host, seen) in enumerate(steps, 1):
-        resolved = recording.resolve(Fault(f"f{number}", fault_type, 0.0, 1.0, host), seen)
+        resolved = recording.resolve(FaultSpec(f"f{number}", fault_type, 0.0, 1.0, host), seen)
         assert resolved.targets == (("n1", "n4") if number == 1 else (host,))
         recording.start(resolved.fault, 1.0, resolved.targets)
         recording.stop(resolved.fault.id, 1.0)

@@ -1,4 +1,4 @@
-"""Every scenario is a valid schedule on any cluster, and a storm gives each its turn."""
+"""Every scenario is a valid schedule on any cluster, and the fault phase gives each its turn."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from onethrone.nemesis import generator
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types
 from onethrone.nemesis.scenarios import LONG_PARTITION_S, SCENARIOS, Scenario, Sign, scenario
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from onethrone.nemesis.script import CRASH, ELECTED, LOOKING, PARTITION, SUPPORTING, Context, Primary, Script
-from onethrone.nemesis.timeline import WAIT, ScheduleCursor, entries, timed
+from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor, entries, timed
+from onethrone.nemesis.script import CRASH, ELECTED, LOOKING, PARTITION, SUPPORTING, Context, Primary, ScenarioScript
 from tests.support.generated_schedules import generate
 
 EVENTS = (LOOKING, ELECTED, "snapshot")
@@ -73,7 +73,7 @@ def test_no_overlap_spoils_the_basic_scenarios_or_a_wait_for_an_event(monkeypatc
 
 
 def test_servers_with_long_timeouts_can_still_shake_hands_when_they_restart() -> None:
-    faults = SCENARIOS["stale-voter"].generate(Script(random.Random(1), FULL._replace(detect_s=9.0)))
+    faults = SCENARIOS["stale-voter"].generate(ScenarioScript(random.Random(1), FULL._replace(detect_s=9.0)))
     assert [fault.params["delay_ms"] for fault in faults if fault.type == "delay"] == [200]
 
 
@@ -103,7 +103,7 @@ def test_a_scenario_is_one_function(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(SCENARIOS, "restart-of-all", SCENARIOS["failover"])  # so that it is removed afterwards
 
     @scenario(Sign.FAILOVER)
-    def restart_of_all(script: Script) -> None:
+    def restart_of_all(script: ScenarioScript) -> None:
         """All servers crash at once."""
         script.hit(CRASH, "all", 0.5)
 
@@ -123,7 +123,7 @@ def test_a_fault_phase_that_runs_out_of_time_ends_between_scenarios(limit_s: int
 
 
 def test_the_steps_after_an_event_wait_for_it_also_in_a_repeat_by_times() -> None:
-    script = Script(random.Random(1), FULL)
+    script = ScenarioScript(random.Random(1), FULL)
     old = script.start(PARTITION, "leader")
     script.on(ELECTED, CRASH)
     script.stop(old)
@@ -138,7 +138,7 @@ def test_the_steps_after_an_event_wait_for_it_also_in_a_repeat_by_times() -> Non
 
 
 def test_a_step_after_an_event_is_stretched_with_its_scenario() -> None:
-    script = Script(random.Random(1), FULL)
+    script = ScenarioScript(random.Random(1), FULL)
     script.on(ELECTED, CRASH, after=0.1)
     schedule = Schedule.fault_phase_only(script.finish(), servers=3, end_s=1.0)
     triggers = [schedule.stretched(scale).faults[0].when for scale in (0.5, 10, 100)]

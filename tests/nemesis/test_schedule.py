@@ -1,4 +1,4 @@
-"""Schedules: drawn from a seed, saved, read again, and refused with the file, the fault and the field."""
+"""Schedules: generated from a seed, saved, read again, and refused with the file, the fault and the field."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 from onethrone.nemesis import generator
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis.faults import FAULT_TYPES, Fault, FaultType, check
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, FaultType, check
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.script import Context
 from tests.support.generated_schedules import generate
@@ -184,8 +184,8 @@ def test_a_schedule_may_be_empty() -> None:
 
 
 def test_at_one_time_what_ends_comes_before_what_begins() -> None:
-    first = Fault(id="f1", type="kill", at_s=1.0, for_s=1.0, targets="leader")
-    second = Fault(id="f2", type="kill", at_s=2.0, for_s=1.0, targets="leader")
+    first = FaultSpec(id="f1", type="kill", at_s=1.0, for_s=1.0, targets="leader")
+    second = FaultSpec(id="f2", type="kill", at_s=2.0, for_s=1.0, targets="leader")
     both = Schedule(
         seed=1, servers=3, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=(first, second)
     )
@@ -210,7 +210,7 @@ def test_no_more_servers_break_permanently_than_are_tolerated(tolerated: int) ->
 
 
 def test_a_fault_of_several_parts_is_a_line_of_the_schedule_and_steps_of_each_part() -> None:
-    rolling = Fault("f1", "rolling-restart", 2.0, 6.0, "oldest")
+    rolling = FaultSpec("f1", "rolling-restart", 2.0, 6.0, "oldest")
     steps = Schedule(
         seed=1,
         servers=3,

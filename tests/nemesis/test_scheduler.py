@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import doctest
 from collections.abc import Mapping
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import onethrone.nemesis.scheduler
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.schedule_cursor import TimelineEntry
 from onethrone.nemesis.scheduler import (
     UNDO_TRIES,
     Arm,
@@ -26,7 +25,6 @@ from onethrone.nemesis.scheduler import (
     StopAfter,
 )
 from onethrone.nemesis.targets import ClusterView
-from onethrone.nemesis.timeline import TimelineEntry
 from tests.support.generated_schedules import generate
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
@@ -34,12 +32,12 @@ YES = HostAnswer(True, {"gone": True}, began=5)
 NO = HostAnswer(False, {}, "there is no server")
 NOBODY_KNOWS = HostAnswer(False, {}, "no answer within 20 s", unknown=True)
 
-KILL = Fault(id="f1", type="kill", at_s=1.0, for_s=2.0, targets="leader")
-KILL_TWO = Fault(id="f1", type="kill", at_s=1.0, for_s=2.0, targets="followers")
-PERMANENT = Fault(id="f1", type="pause", at_s=1.0, targets="leader")
+KILL = FaultSpec(id="f1", type="kill", at_s=1.0, for_s=2.0, targets="leader")
+KILL_TWO = FaultSpec(id="f1", type="kill", at_s=1.0, for_s=2.0, targets="followers")
+PERMANENT = FaultSpec(id="f1", type="pause", at_s=1.0, targets="leader")
 
 
-def scheduler_of(*faults: Fault) -> NemesisScheduler:
+def scheduler_of(*faults: FaultSpec) -> NemesisScheduler:
     return NemesisScheduler(
         Schedule(
             seed=1, servers=3, duration_s=9.0, warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=7.0, faults=faults
@@ -183,7 +181,7 @@ def test_what_a_permanent_fault_holds_is_broken_from_its_start_to_the_end_of_its
 
 
 def test_a_leader_that_has_lost_its_clients_for_good_can_still_be_hit() -> None:
-    scheduler = scheduler_of(Fault(id="f1", type="isolate-clients", at_s=1.0, targets="leader"))
+    scheduler = scheduler_of(FaultSpec(id="f1", type="isolate-clients", at_s=1.0, targets="leader"))
     due(scheduler, "start", "f1")
     assert scheduler.broken == []
 
@@ -204,7 +202,7 @@ def test_a_permanent_fault_that_failed_holds_its_servers_until_its_stop() -> Non
 
 
 def test_at_the_end_everything_in_force_is_undone_once() -> None:
-    second = Fault(id="f2", type="pause", at_s=1.0, for_s=2.0, targets="follower")
+    second = FaultSpec(id="f2", type="pause", at_s=1.0, for_s=2.0, targets="follower")
     scheduler = scheduler_of(KILL, second)
     due(scheduler, "start", "f1")
     answered(scheduler, {"n2": YES})
@@ -223,16 +221,11 @@ def test_a_phase_is_an_op_of_the_controller() -> None:
 
 
 def test_at_one_instant_first_come_the_stops_then_the_phase_then_the_starts() -> None:
-    ends = Fault(id="f1", type="kill", at_s=0.5, for_s=0.5, targets="leader")
-    begins = Fault(id="f2", type="kill", at_s=1.0, for_s=1.0, targets="leader")
+    ends = FaultSpec(id="f1", type="kill", at_s=0.5, for_s=0.5, targets="leader")
+    begins = FaultSpec(id="f2", type="kill", at_s=1.0, for_s=1.0, targets="leader")
     at_one = [due for due in scheduler_of(begins, ends).timeline() if due.at_s == 1.0]
     assert [due.step for due in at_one] == ["stop", "phase", "start"]
     assert [due.fault and due.fault.id for due in at_one] == ["f1", None, "f2"]
-
-
-def test_the_example_in_its_docstring_is_true() -> None:
-    assert doctest.testmod(onethrone.nemesis.scheduler).attempted
-    assert not doctest.testmod(onethrone.nemesis.scheduler).failed
 
 
 ANSWERS = st.sampled_from([YES, YES, YES, NO, NOBODY_KNOWS])

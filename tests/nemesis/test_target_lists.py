@@ -8,11 +8,11 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from onethrone.nemesis.faults import Fault, When, resolve
+from onethrone.nemesis.faults import FaultSpec, When, resolve
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor
 from onethrone.nemesis.targets import ClusterView, pick, rng_of
-from onethrone.nemesis.timeline import WAIT, ScheduleCursor
 
 HOSTS = ("n1", "n2", "n3", "db-4")
 VIEW = ClusterView(HOSTS, leader="n2", aimed={"f1": ("n3", "n1"), "f2": ("n2",)})
@@ -20,7 +20,7 @@ VIEW = ClusterView(HOSTS, leader="n2", aimed={"f1": ("n3", "n1"), "f2": ("n2",)}
 
 def kills(*targets: str) -> Schedule:
     """Faults f1, f2, ... that overlap."""
-    faults = tuple(Fault(f"f{number}", "kill", number, 10.0, text) for number, text in enumerate(targets, 1))
+    faults = tuple(FaultSpec(f"f{number}", "kill", number, 10.0, text) for number, text in enumerate(targets, 1))
     return Schedule(
         seed=1, servers=3, duration_s=40.0, warm_up_s=1.0, majority_at_s=20.0, full_recovery_at_s=30.0, faults=faults
     )
@@ -56,11 +56,11 @@ def test_a_name_reaches_a_permanently_broken_server_but_never_a_protected_one() 
 
 def test_a_list_of_two_names_both_ends_of_a_link() -> None:
     for seed in range(10):
-        assert resolve(Fault("f3", "partition", 0, 1, "n3, leader", "one-way"), VIEW, seed).grudge == {"n2": ["n3"]}
+        assert resolve(FaultSpec("f3", "partition", 0, 1, "n3, leader", "one-way"), VIEW, seed).grudge == {"n2": ["n3"]}
 
 
 def test_a_link_of_a_reference_to_nobody_is_not_picked_at_random() -> None:
-    assert resolve(Fault("f3", "partition", 0, 1, "@f9", "link"), VIEW, 1).hosts == ()
+    assert resolve(FaultSpec("f3", "partition", 0, 1, "@f9", "link"), VIEW, 1).hosts == ()
 
 
 @pytest.mark.parametrize(
@@ -85,11 +85,11 @@ def test_targets_that_mean_nothing_are_refused(targets: tuple[str, ...], error: 
 @pytest.mark.parametrize(
     ("first", "error"),
     [
-        (Fault("f1", "partition", 1, 1, shape="halves"), "f1 has no targets"),
-        (Fault("f1", "rolling-restart", 1, 1, "oldest"), "f1 is a sequence of faults"),
+        (FaultSpec("f1", "partition", 1, 1, shape="halves"), "f1 has no targets"),
+        (FaultSpec("f1", "rolling-restart", 1, 1, "oldest"), "f1 is a sequence of faults"),
     ],
 )
-def test_a_reference_needs_a_fault_with_one_set_of_targets(first: Fault, error: str) -> None:
+def test_a_reference_needs_a_fault_with_one_set_of_targets(first: FaultSpec, error: str) -> None:
     schedule = kills("leader", "@f1")
     with pytest.raises(ScheduleError, match=error):
         parse(replace(schedule, faults=(first, schedule.faults[1])).to_json())
@@ -136,16 +136,16 @@ def test_every_subset_of_a_schedule_with_references_is_valid() -> None:
         "@f4.2, @f2",
         "voter preferring @f5 except @f2",
     )
-    waiting = Fault("f7", "kill", 7, 1, "reporter", when=When("elected", "@f2", within_s=1))
-    faults = (*schedule.faults, waiting, Fault("f8", "pause", 9, 1, "@f7"))
+    waiting = FaultSpec("f7", "kill", 7, 1, "reporter", when=When("elected", "@f2", within_s=1))
+    faults = (*schedule.faults, waiting, FaultSpec("f8", "pause", 9, 1, "@f7"))
     for size in range(len(faults) + 1):
         for kept in itertools.combinations(faults, size):
             assert len(parse(replace(schedule, faults=faults).only(kept).to_json()).faults) == size
 
 
 def test_a_fault_phase_that_ends_early_leaves_no_reference_to_a_round_that_did_not_run() -> None:
-    rounds = [Fault(f"f{number}", "kill", 5.0 * number, 1, "leader", after="converged") for number in (1, 2)]
-    faults = (*rounds, Fault("f3", "pause", 15, None, "@f2"))
+    rounds = [FaultSpec(f"f{number}", "kill", 5.0 * number, 1, "leader", after="converged") for number in (1, 2)]
+    faults = (*rounds, FaultSpec("f3", "pause", 15, None, "@f2"))
     cursor = ScheduleCursor(
         Schedule(
             seed=1,

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.faults import Fault, FaultError, When, check
+from onethrone.nemesis.faults import FaultError, FaultSpec, When, check
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.triggers import Triggers
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
@@ -20,16 +20,16 @@ from onethrone.nemesis.targets import ClusterView
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2")
 ELECTED = When("elected", within_s=2.0)
-KILL = Fault("f1", "kill", 1.0, 1.5, "reporter", when=ELECTED)
-PARTITION = Fault("f1", "partition", 1.0, 1.5, "reporter", "isolate", when=ELECTED)
-KILL_LEADER = Fault("f1", "kill", 1.0, 1.5, "leader", when=ELECTED)
+KILL = FaultSpec("f1", "kill", 1.0, 1.5, "reporter", when=ELECTED)
+PARTITION = FaultSpec("f1", "partition", 1.0, 1.5, "reporter", "isolate", when=ELECTED)
+KILL_LEADER = FaultSpec("f1", "kill", 1.0, 1.5, "leader", when=ELECTED)
 
 BEGAN = HostAnswer(True, {"gone": True}, began=70_000_000, done=74_000_000, due=69_000_000)
 MISSED = HostAnswer(False, {}, "the event did not occur within 2 s")
 NOBODY_KNOWS = HostAnswer(False, {}, "no answer", unknown=True, began=50_000_000)
 
 
-def armed(fault: Fault) -> tuple[NemesisScheduler, Arm]:
+def armed(fault: FaultSpec) -> tuple[NemesisScheduler, Arm]:
     scheduler = NemesisScheduler(
         Schedule(
             seed=1, servers=3, duration_s=9.0, warm_up_s=1.0, majority_at_s=5.0, full_recovery_at_s=7.0, faults=(fault,)
@@ -95,7 +95,7 @@ def test_a_host_that_does_not_answer_may_have_begun_since_it_was_armed() -> None
     assert commands[1].value["effects"] == [{"down": ["n2"]}]
 
 
-def test_links_on_other_hosts_follow_once_the_reporter_has_cut_its_own() -> None:
+def test_links_on_other_hosts_follow_once_the_reporter_has_blocked_its_own() -> None:
     scheduler, _ = armed(PARTITION)
     commands = reported(scheduler, n1=MISSED, n2=MISSED, n3=BEGAN)
     assert notes(commands) == ["ok arm", "invoke start"]
@@ -151,13 +151,13 @@ def test_a_fault_that_begins_when_its_time_is_over_is_undone_at_once() -> None:
 )
 def test_a_trigger_that_makes_no_sense_is_refused_with_its_field(when: dict[str, Any], field: str) -> None:
     with pytest.raises(FaultError) as error:
-        check(Fault("f1", "kill", 1.0, 1.0, "reporter", when=When(**when)))
+        check(FaultSpec("f1", "kill", 1.0, 1.0, "reporter", when=When(**when)))
     assert error.value.field == field
 
 
 def test_there_is_no_reporter_without_an_event() -> None:
     with pytest.raises(FaultError, match="waits for an event"):
-        check(Fault("f1", "kill", 1.0, 1.0, "reporter"))
+        check(FaultSpec("f1", "kill", 1.0, 1.0, "reporter"))
 
 
 def test_a_schedule_with_a_trigger_is_read_as_it_was_written_and_one_without_has_no_word_of_it() -> None:
@@ -174,7 +174,7 @@ def test_a_schedule_with_a_trigger_is_read_as_it_was_written_and_one_without_has
             warm_up_s=1.0,
             majority_at_s=5.0,
             full_recovery_at_s=7.0,
-            faults=(Fault("f1", "kill", 1.0, 1.0, "leader"),),
+            faults=(FaultSpec("f1", "kill", 1.0, 1.0, "leader"),),
         ).to_json()
     )
 

@@ -1,6 +1,7 @@
-"""Seeded storms over a `SmallWorld`: crashes (also between two effects), cuts, resets, pauses, writes, then a heal.
+"""Seeded random faults in a `SmallWorld`: crashes (also between two effects), partitions, resets, pauses, writes, then
+a heal.
 
-A storm is a function of its seed and of the server's class.  It ends when every server has one and the same leader, a
+A run is a function of its seed and of the server's class.  It ends when every server has one and the same leader, a
 write has been committed after that, and every server has the same tree.
 """
 

@@ -1,4 +1,5 @@
-"""The promises that must hold in every run of `tests.node.world`, judged from the servers themselves after each step.
+"""The guarantees that must hold in every run of `tests.node.world`, checked from the servers themselves after each
+step.
 
 1.  *unique-leader*: one established leader for each epoch.
 2.  *epochs*: no epoch on a disk ever falls, and the current epoch is never above the accepted one.
@@ -19,7 +20,7 @@ from onethrone.node.wire.messages import Txn
 
 
 class Violated(AssertionError):
-    """A promise of the protocol does not hold."""
+    """A guarantee of the protocol does not hold."""
 
     def __init__(self, guarantee: str, text: str) -> None:
         super().__init__(f"{guarantee}: {text}")

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.node.config import OBSERVER, Config, Member
+from onethrone.node.config import OBSERVER, EnsembleMember, ServerConfig
 from onethrone.node.properties import ConfigError
 from onethrone.node.zoo_cfg import load
 from tests.support.addresses import network
@@ -27,9 +27,9 @@ def write(folder: Path, text: str = THREE, head: str = "initLimit=10\nsyncLimit=
 
 def test_a_usual_file_is_read_with_zookeepers_defaults(tmp_path: Path) -> None:
     config = load(str(write(tmp_path, THREE + "\n# a comment\n! another\n  clientPort = 2181  \n")))
-    assert config == Config(
+    assert config == ServerConfig(
         sid=1,
-        members=tuple(Member(sid, f"n{sid}", 2888, 3888) for sid in (1, 2, 3)),
+        members=tuple(EnsembleMember(sid, f"n{sid}", 2888, 3888) for sid in (1, 2, 3)),
         data_dir=str(tmp_path),
         client_address=("0.0.0.0", 2181),
     )
@@ -50,8 +50,8 @@ def test_ipv6_client_part_and_observer(tmp_path: Path) -> None:
     text = "server.1=[fd00::1]:2888:3888;[::1]:2181\nserver.2=[fd00::2]:2888:3888:OBSERVER;2182\n"
     config = load(str(write(tmp_path, "standaloneEnabled=false\n" + text)))
     assert config.members == (
-        Member(1, "fd00::1", 2888, 3888, client=("::1", 2181)),
-        Member(2, "fd00::2", 2888, 3888, OBSERVER, ("0.0.0.0", 2182)),
+        EnsembleMember(1, "fd00::1", 2888, 3888, client=("::1", 2181)),
+        EnsembleMember(2, "fd00::2", 2888, 3888, OBSERVER, ("0.0.0.0", 2182)),
     )
     assert config.client_address == ("::1", 2181)
     assert config.voters == {1}
@@ -228,7 +228,7 @@ def test_any_text_gives_a_config_or_a_config_error(tmp_path_factory: pytest.Temp
     try:
         assert load(str(path)).sid == 1
     except ConfigError as error:
-        assert error.remedy  # noqa: PT017 - both outcomes are right, and each is held to its promise
+        assert error.remedy  # noqa: PT017 - both outcomes are right, and each is held to its guarantee
 
 
 @pytest.mark.slow

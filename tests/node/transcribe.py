@@ -1,6 +1,6 @@
 """Transcripts: what one real server is told and what it asks for, in words, as a file that a reviewer can read.
 
-The model.  A transcript is a text.  A line that begins with `#` tells the story.  A line that begins with `>` is a
+The model.  A transcript is a text.  A line that begins with `#` is a comment.  A line that begins with `>` is a
 directive: it says what happens to the server.  What the server does comes below it, written by `transcribe`:
 
     > 200 ms                                                    the directive
@@ -198,7 +198,7 @@ def numbers(text: str) -> dict[str, Any]:
 
 
 def transcribe(text: str) -> str:
-    """The transcript with its story and its directives, and what the server does now below each of them."""
+    """The transcript with its comments and its directives, and what the server does now below each of them."""
     transcript = Transcript()
     for line in text.splitlines():
         if line.startswith(">"):

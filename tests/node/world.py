@@ -6,15 +6,15 @@
 
 Its network keeps a connection's messages in order; a cut link holds them back (as TCP does) and makes dials time out.
 A storage effect is on the disk when it is performed; a crash drops the effects that follow.  While it runs, the world
-asserts the promises of the protocol (`tests.node.guarantees`): it raises `Violated` with the name of the one that does
-not hold.
+asserts the guarantees of the protocol (`tests.node.guarantees`): it raises `Violated` with the name of the one that
+does not hold.
 
 Why it is not the simulator (`harness.simulator.world`):
 
 1.  It is a second, independent implementation of the rules of every world (`node/protocol/events.py`).  A mistake in
     the simulator's network cannot hide a mistake of the core from these tests.
-2.  Its referee looks into the servers after every step.  The simulator's judges read nothing but the history.
-3.  A test chooses the instant of a crash: after exactly N effects, for every N.  The simulator draws it from the seed.
+2.  Its referee looks into the servers after every step.  The simulator's checkers read nothing but the history.
+3.  A test chooses the instant of a crash: after exactly N effects, for every N.  The simulator picks it from the seed.
 4.  Tests of the core need no `harness`, so they say what is broken when `harness` is broken as well.
 """
 
@@ -28,7 +28,7 @@ from functools import partial
 from typing import Any
 
 from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk
-from onethrone.node.config import OBSERVER, PARTICIPANT, Config, Member
+from onethrone.node.config import OBSERVER, PARTICIPANT, EnsembleMember, ServerConfig
 from onethrone.node.protocol.core import BROADCAST, MS
 from onethrone.node.protocol.events import (
     Accepted,
@@ -57,14 +57,14 @@ SECOND = 1000 * MS
 EMPTY = Durable(0, 0, 0, b"", ())
 
 
-def configs(servers: int, observers: int = 0, **settings: Any) -> dict[int, Config]:
+def configs(servers: int, observers: int = 0, **settings: Any) -> dict[int, ServerConfig]:
     """Configurations of servers 1..n, the last ones observers; the addresses are names, for the world to look up."""
     members = tuple(
-        Member(sid, f"s{sid}", 2888, 3888, OBSERVER if sid > servers else PARTICIPANT)
+        EnsembleMember(sid, f"s{sid}", 2888, 3888, OBSERVER if sid > servers else PARTICIPANT)
         for sid in range(1, servers + observers + 1)
     )
     settings = {"tick_ms": 200, "init_limit": 10, "sync_limit": 5, **settings}
-    return {m.sid: Config(m.sid, members, **settings) for m in members}
+    return {m.sid: ServerConfig(m.sid, members, **settings) for m in members}
 
 
 @dataclass

@@ -3,12 +3,12 @@
 `pins.json` holds one digest a line, in sections.  Each test computes one section again and names the items that differ:
 
     histories   what simulated runs write to history.jsonl, byte for byte, in one item for each writer
-    verdicts    what results.json says of those runs and of `tests/histories`, in one item for each promise
+    verdicts    what results.json says of those runs and of `tests/histories`, in one item for each guarantee
     odd_verdicts  the same of the referee's random histories, in one item for 25 of them
     folders     the other files in the folder of a simulated run, the servers' journals among them
     reports     the data of a report, in one item for each part
 
-Items are small, so that an intended change (a promise is split, a phase gets another name) changes few of them.
+Items are small, so that an intended change (a guarantee is split, a phase gets another name) changes few of them.
 
 When a change is intended, rewrite the digests.  Do so only in a commit that says why they changed:
 
@@ -129,7 +129,7 @@ def of_history(run: SimulatedRun) -> Digests:
 
 
 def of_verdict(verdict: dict[str, Any], folder: Path | None = None) -> Digests:
-    """Each promise's result, their order, and the rest of what results.json holds."""
+    """Each guarantee's result, their order, and the rest of what results.json holds."""
     rest = {field: value for field, value in verdict.items() if field != "results"}
     digests = {guarantee: digest_of_value(result, folder) for guarantee, result in verdict["results"].items()}
     assert digests

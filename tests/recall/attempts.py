@@ -32,13 +32,13 @@ class Attempt(msgspec.Struct, omit_defaults=True):
     folder: str = ""
     """In the results folder."""
     took_s: float = 0.0
-    """Until the find was judged, or the search ended."""
+    """Until the find was checked, or the search ended."""
     runs: dict[str, int] = {}
     """The number of runs by verdict."""
     find: str = ""
     """The first run that showed the bug, in `folder`."""
     violations: list[str] = []
-    """Those of that run, each as "promise (code)", the earliest first."""
+    """Those of that run, each as "guarantee (code)", the earliest first."""
     controls: list[str] = []
     """The result of each run of the control on the find's schedule."""
     error: str = ""
@@ -71,7 +71,7 @@ def read(file: Path) -> list[Attempt]:
 
 
 def append(file: Path, attempt: Attempt) -> None:
-    with contextlib.closing(journal.Journal(file)) as record:
+    with contextlib.closing(journal.JournalWriter(file)) as record:
         record.append(attempt)
 
 

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from onethrone.checker import history
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.systems import finding_signatures, findings
+from onethrone.harness.timeline.timeline import Timeline
 from tests.findings import rows
 from tests.findings.rows import Run
 from tests.recall import libraries
@@ -48,7 +48,7 @@ def resembles(title: str) -> Symptom:
 
     def shows(run: Run) -> bool:
         assert finding.explains is not None
-        evidence = finding_signatures.Run(run.verdict, Timeline.of(history.read(run.folder)))
+        evidence = finding_signatures.SignatureEvidence(run.verdict, Timeline.of(history.read(run.folder)))
         return any(finding.explains(violation, evidence) for violation in run.verdict.violations)
 
     return shows

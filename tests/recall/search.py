@@ -2,10 +2,11 @@
 
 The rules:
 
-1.  A *find* is an invalid run with the bug's symptom.  An unknown run is none.  Neither is a fast run whose violation
+1.  A *find* is a failed run with the bug's symptom.  An inconclusive run is none.  Neither is a fast run whose
+   violation
     is unconfirmed: the campaign repeats that one at the user's settings, and the repeat may be a find.
 2.  A campaign is interrupted at its first find, or when the budget is spent, counted from the start of its journal.
-    It then judges the runs that it had to stop, and those may be finds too.
+    It then checks the runs that it had to stop, and those may be finds too.
 3.  The control repeats the find's plan and schedule without the bug.  It passes if it is no find, and not unknown.
     Only an unknown control gets another try.
 
@@ -25,7 +26,7 @@ from pathlib import Path
 
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.jobs import outcome as outcomes
-from onethrone.harness.common import exit_codes
+from onethrone.harness.process import exit_codes
 from onethrone.harness.results import verdict_file
 from tests.findings.rows import Run
 from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, Attempt
@@ -42,9 +43,9 @@ class SearchError(Exception):
 
 
 def control_result(bug: Bug, control: Run) -> str:
-    """Rule 3.  A real release may break a promise through another bug."""
+    """A real release may violate a guarantee through another bug."""
     return (
-        FAILED if bug.shows_in(control) else INCONCLUSIVE if control.verdict.valid_among_many == "unknown" else PASSED
+        FAILED if bug.shows_in(control) else INCONCLUSIVE if control.verdict.valid_in_campaign == "unknown" else PASSED
     )
 
 
@@ -68,7 +69,7 @@ class Search:
             self._attempt.error = str(error)
 
     def note_new_runs(self) -> None:
-        """Takes in the runs that the campaign has judged since the last call."""
+        """Takes in the runs that the campaign has checked since the last call."""
         for file in sorted(set(self._folder.glob(f"{CAMPAIGN}/*/*Z*/runs/*/{outcomes.FILE}")) - self._seen):
             self._seen.add(file)
             if outcome := outcomes.load(file.parent):

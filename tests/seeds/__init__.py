@@ -23,7 +23,7 @@ BUGS = (
     *("epoch-from-own-log", "forgets-epoch", "epoch-granted-again", "promise-after-answer", "votes-by-sid"),
     *("acks-before-logging", "half-quorum", "leader-silence-ignored", "votes-for-the-dead", "never-steps-down"),
 )
-"""They fail often, and together they break every promise."""
+"""They fail often, and together they violate every guarantee."""
 
 SEEDS_MAX = 2_000
 """Maximum number of seeds to search for a bug's failing ones."""

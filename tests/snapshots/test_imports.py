@@ -20,7 +20,7 @@ from tests.snapshots.transcript import (
     unpack,
 )
 
-LOGS = sorted([*TESTS.glob("logs/*.log"), *TESTS.glob("harness/importer/excerpts/*.log")])
+LOGS = sorted([*TESTS.glob("logs/*.log"), *TESTS.glob("harness/incidents/importer/excerpts/*.log")])
 CATALOG_LOGS = sorted(TESTS.glob("harness/systems/catalog_logs/*.log"))
 INCIDENTS = [ROOT / "examples/incident", *sorted(INPUTS.glob("incidents/*"))]
 

@@ -14,6 +14,7 @@ import pytest
 from playwright.sync_api import Browser, Dialog, Page, expect, sync_playwright
 
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.report import write_report
 from tests.support.report_histories import ReportHistoryBuilder
 
@@ -67,9 +68,9 @@ def open_report(chromium: Browser, tmp_path: Path) -> Iterator[Open]:
         dialog.dismiss()
 
     def open_page(source: ReportHistoryBuilder | Path, verdict: Verdict, **context: Any) -> Page:
-        """`source` is a story, or the folder of a run."""
+        """`source` is a history builder, or the folder of a run."""
         history = source if isinstance(source, Path) else source.write(tmp_path / "history.jsonl")
-        report = write_report(history, verdict, tmp_path / "report.html", RERUN)
+        report = write_report(history, verdict, tmp_path / "report.html", RERUN, incidents=INCIDENTS)
         contexts.append(chromium.new_context(**{"viewport": {"width": 1280, "height": 900}, **context}))
         page = contexts[-1].new_page()
         page.on("console", lambda message: errors.append(f"{message.type}: {message.text}"))

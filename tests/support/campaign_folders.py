@@ -13,7 +13,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.vocabulary import RAFT, ZAB
-from onethrone.harness.campaign.analysis.totals import TIME_UP, Case, FollowUp
+from onethrone.harness.campaign.analysis.totals import TIME_UP, FollowUp, ShrunkCase
 from onethrone.harness.campaign.jobs import host_run
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.coverage import Coverage
@@ -34,7 +34,7 @@ def make_failure(code: str, message: str, bug: str = "", seed: int = 7) -> Failu
 
 
 def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = PLAN_OF_ONE) -> Path:
-    """A campaign with these runs: a failure, a valid run with this coverage, or (None) a plain valid run."""
+    """A campaign with these runs: a failure, a passed run with this coverage, or (None) a plain passed run."""
     folder.mkdir(parents=True)
     (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
     journal = CampaignJournal(folder)
@@ -70,7 +70,7 @@ def make_job(number: int, **fields: Any) -> Job:
 
 
 def failing(*codes: str, system: str = "onethrone", seed: int = 7) -> JobOutcome:
-    """A run whose first violation has the first code.  Its damage is the titles of the codes, worst first."""
+    """A run whose first violation has the first code.  Its impact is the titles of the codes, worst first."""
     worst_first = [code for code in catalog.violation_types() if code in codes]
     impact = [f"{catalog.title_of(code).capitalize()}." for code in worst_first]
     outcome = JobOutcome(failed=1)
@@ -108,7 +108,7 @@ LOSES = (*FORGETS, "double-vote", "epoch-reused", "two-leaders", "lost-write")
 
 
 def run_of_target(target: str, *codes: str) -> tuple[str, JobOutcome]:
-    """A run of one of `WITH_FAST_VARIANTS` with 12 elections, in which most kinds of fault were drawn."""
+    """A run of one of `WITH_FAST_VARIANTS` with 12 elections, in which most fault types were generated."""
     system = target.removesuffix("-fast")
     outcome = failing(*codes, system=system) if codes else JobOutcome(passed=1)
     outcome.system = {"pysyncobj": "pysyncobj 0.3.14", "etcd": "etcd 3.4.23"}[system]
@@ -136,9 +136,9 @@ def campaign_with_fast_variants(folder: Path) -> Path:
     return folder
 
 
-def _case(campaign: Path, guarantee: str, faults: list[str], failures: int) -> Case:
+def _case(campaign: Path, guarantee: str, faults: list[str], failures: int) -> ShrunkCase:
     folder = f"failures/g1/small/cases/{guarantee}"
-    case = Case(
+    case = ShrunkCase(
         guarantee, "", [], faults, 3, 3, failures, folder, f"{folder}/run", f"{folder}/test_{guarantee}.py", ["kill"]
     )
     (campaign / case.run).mkdir(parents=True)
@@ -149,7 +149,7 @@ def _case(campaign: Path, guarantee: str, faults: list[str], failures: int) -> C
 
 
 def finish_run(state: CampaignState, job: Job, text: str = "", how: str = "complete", **printed: Any) -> JobOutcome:
-    """Judges and counts a run that left this history, and printed this."""
+    """Checks and counts a run that left this history, and printed this."""
     folder = state.folder / "runs" / job.id
     run = folder / job.id / "20261201T210000Z"
     run.mkdir(parents=True)

@@ -109,4 +109,4 @@ def kill_all(pids: list[int]) -> None:
 
 def children(campaign: Path) -> list[int]:
     """Processes that work for this campaign."""
-    return child.alive(campaign)
+    return child.worker_pids_in(campaign)

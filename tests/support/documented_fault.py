@@ -18,7 +18,7 @@ FAULT_TYPE_SOURCE, ACTION = re.findall(r"```python\n(.*?)```", PAGE.read_text(en
 
 @contextmanager
 def registered_fault_type(source: str = FAULT_TYPE_SOURCE) -> Iterator[str]:
-    """Register the kind of fault in this source for the duration of the block, and yield its name."""
+    """Register the fault type in this source for the duration of the block, and yield its name."""
     module, backends = ModuleType("written"), dict(BACKENDS)
     exec(compile(source, str(PAGE), "exec"), vars(module))
     [fault_type] = fault_types_in(module)

@@ -1,4 +1,4 @@
-"""Drawn schedules for tests that need no system."""
+"""Generated schedules for tests that need no system."""
 
 from __future__ import annotations
 
@@ -20,6 +20,6 @@ def generate(
     chosen: Sequence[str] = (),
     **context: Any,
 ) -> Schedule:
-    """A storm of these kinds, or of the default ones.  `context` has further fields of `Context`."""
+    """A schedule of these fault types, or of the default ones.  `context` has further fields of `Context`."""
     cluster = Context(servers, fault_types or default_fault_types(), **context)
     return generator.generate(seed, cluster, duration_s, chosen=chosen, chosen_fault_types=fault_types)

@@ -7,7 +7,7 @@ from tests.checker.many_groups import HOSTS, with_groups
 
 
 def together(**builders: HistoryBuilder) -> HistoryBuilder:
-    """One run with a group for each story.  All other ops are those of the first story."""
+    """One run with a group for each builder.  All other ops are those of the first builder."""
     declared = dict.fromkeys(builders, HOSTS)
     first, *others = (with_groups({name: HOSTS}, builder, declared) for name, builder in builders.items())
     first.entries += [entry for other in others for entry in other.entries if entry[2].f == "state"]

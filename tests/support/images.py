@@ -32,7 +32,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
 
-from onethrone.harness.common import files, user_dirs
+from onethrone.harness.filesystem import files, user_dirs
 from onethrone.harness.systems.images.unpacking import architecture_of
 from onethrone.harness.systems.pysyncobj import release as pysyncobj
 from onethrone.harness.systems.zookeeper.release import DEBIAN as ZOOKEEPER_JARS

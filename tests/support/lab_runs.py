@@ -29,7 +29,7 @@ def latest_run(results: Path) -> Path:
 
 
 def uncertain_reasons(verdict: Verdict) -> list[Reason]:
-    """Why a run is unknown, apart from a lack of CPU time, which any run on a busy machine may meet.
+    """Why a run is inconclusive, apart from a lack of CPU time, which can affect any run on a busy machine.
 
     If it is the controller that lacks the time, it reads the hosts' clocks too late to date their reports.
     """
@@ -37,7 +37,7 @@ def uncertain_reasons(verdict: Verdict) -> list[Reason]:
 
 
 def assert_passed_unless_starved(result: subprocess.CompletedProcess[str], results: Path) -> None:
-    """The latest run is valid.  On a busy machine it may be unknown, but then for that reason alone."""
+    """The latest run passed.  On a busy machine it may be inconclusive, but then for that reason alone."""
     output = result.stdout + result.stderr
     assert result.returncode in (0, 2), output
     verdict = check(latest_run(results))

@@ -52,7 +52,7 @@ class Script:
             self.add(at_s, host, "state", state | {"sid": sid, "epoch": epoch, "phase": "broadcast"})
 
     def works(self, host: str, since_s: float, until_s: float | None = None, token: int | None = None) -> Self:
-        """Five acts a second, folded as a host folds them; by default to the end."""
+        """Five work reports a second, folded as a host folds them; by default to the end."""
         recorded = recorded_work_reports(since_s, until_s or self.end_s)
         for at_s, folded in recorded:
             last = {"last": True} if until_s and at_s == recorded[-1][0] else {}
@@ -101,12 +101,12 @@ class Script:
 
 
 def overlap(stores: int = 1) -> Script:
-    """n2 is cut off at 20 s, n3 takes over at 30 s, and n2 acts until 55 s."""
+    """n2 is isolated at 20 s, n3 takes over at 30 s, and n2 works as leader until 55 s."""
     return Script(stores=stores).works("n2", 3, 55, 1).isolate("n2", 20, 50).works("n3", 30, token=2)
 
 
 def limit() -> Script:
-    """n2 is paused from 20 s to 50 s, and then acts for 4 s."""
+    """n2 is paused from 20 s to 50 s, and then works for 4 s."""
     return Script().works("n2", 3, 19.8).pause("n2", 20, 50).works("n3", 30).works("n2", 50.1, 54.1)
 
 
@@ -126,7 +126,7 @@ def failover_timeout() -> Script:
 
 
 def granted_twice() -> Script:
-    """n3's place in the queue expires while it is cut off.  When n2 is killed, n3 and n4 both begin."""
+    """n3's place in the queue expires while it is isolated.  When n2 is killed, n3 and n4 both begin."""
     script = Script().works("n2", 3, 50, 1).isolate("n3", 10, 25).pause("n4", 40, 41).kill("n2", 50.1, 55)
     return script.works("n4", 60, token=2).works("n3", 60.1, token=2)
 

@@ -46,7 +46,7 @@ def assert_pages_show(folder: Path, word: str, sentence: str, served: str) -> No
     page = (folder / "report.html").read_text(encoding="utf-8")
     assert f"<title>{word} " in page
     assert re.findall(r'<h1>\s*<svg class="mark (\w+)"', page) == [word]
-    # The first reason of an unknown run, or else the headline.
+    # The first reason of an inconclusive run, or else the headline.
     shown, *_ = texts('<span class="sentence">.*?</span>', page) or texts('<span id="verdict">.*?</h1>', page)
     assert letters(shown)
     assert letters(shown) in letters(sentence)

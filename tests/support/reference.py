@@ -27,7 +27,7 @@ from onethrone.harness.systems.lease import stores
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.nemesis import grudges, targets
 from onethrone.nemesis.fault_types.interface import PORT, Param, When
-from onethrone.nemesis.faults import FAULT_TYPES, WHEN_BOUNDS
+from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.scenarios import SCENARIOS, Among
 from tests.support.paths import ROOT
 
@@ -51,7 +51,7 @@ def tables() -> dict[str, list[Row]]:
     """The rows of each table, by its header."""
     return {
         "| command | purpose |": [(f"`{name}`", summary) for name, summary in commands._SUMMARIES.items()],
-        "| kind | what goes wrong | needs | parameters |": [
+        "| fault type | what goes wrong | needs | parameters |": [
             (f"`{fault_type.name}`", fault_type.doc, fault_type.needs, _params(fault_type.params))
             for _, fault_type in sorted(FAULT_TYPES.items())
         ],
@@ -64,7 +64,7 @@ def tables() -> dict[str, list[Row]]:
         "| scenario | what happens to a primary |": [
             (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS not in one.among
         ],
-        "| promise | statement | codes of its violations |": list(_guarantees()),
+        "| guarantee | statement | violation codes |": list(_guarantees()),
         "| system | oldest supported release | why |": [
             (system, f"{oldest.product} {oldest.version}", oldest.reason)
             for system, declared in oldest_releases_by_system().items()
@@ -105,7 +105,7 @@ def _param(name: str, param: Param) -> str:
 
 
 def _when_bounds(name: str) -> str:
-    low, high = WHEN_BOUNDS.get(name, (0, 0))
+    low, high = WHEN_RANGES.get(name, (0, 0))
     return f" ({low:g} to {high:g}; default {msgspec.structs.asdict(When(''))[name]:g})" if high else ""
 
 

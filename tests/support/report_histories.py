@@ -4,9 +4,9 @@ A `ReportHistoryBuilder` is a small world in which elections always go well, unl
 who runs, who leads and what everybody's epochs are, and writes the ops that real servers and a real nemesis would have
 reported, in the shapes of docs/history.md.
 
-    story = a_minute(seed=7)                  # faults of every kind, nothing broken
-    story = a_minute(seed=7, two_leaders=True)  # an epoch with had two leaders
-    story.write(path)
+    builder = a_minute(seed=7)                  # faults of every kind, nothing broken
+    builder = a_minute(seed=7, two_leaders=True)  # an epoch with two leaders
+    builder.write(path)
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ PHASES = {"election": "election", "discovery": "discovery", "synchronization": "
 
 
 class Server:
-    """The state of one server in a story."""
+    """The state of one server in a history."""
 
     def __init__(self, sid: int) -> None:
         self.sid = sid
@@ -307,7 +307,7 @@ class ReportHistoryBuilder:
 
 
 def a_minute(seed: int = 7, two_leaders: bool = False, hostile: str = "") -> ReportHistoryBuilder:
-    """A minute on five servers: warm-up, a storm of many kinds of fault, majority recovery and full recovery.
+    """A minute on five servers: warm-up, a fault phase with many fault types, majority recovery and full recovery.
 
     With `two_leaders`, n4 is established in the epoch that n5 holds already.  With `hostile`, that text stands where
     a host may put text: in reasons, in evidence and in errors.
@@ -320,7 +320,7 @@ def a_minute(seed: int = 7, two_leaders: bool = False, hostile: str = "") -> Rep
     builder.phase(6 * S, "storm")
     outages = [(0, 700 * MS)]
 
-    # The leader is cut off with one follower.
+    # The leader is isolated with one follower.
     builder.partition(8 * S, 13 * S, [["n5", "n1"], ["n2", "n3", "n4"]])
     for name in ("n2", "n3", "n4"):
         builder.look(9 * S + 100 * MS, name, "the leader was not heard for syncLimit")

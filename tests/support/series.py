@@ -12,14 +12,14 @@ from msgspec.structs import replace
 
 from onethrone.checker.results import Reason
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.standstill import RunningClock
+from onethrone.harness.process.standstill import RunningClock
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series import process, runner
 from onethrone.harness.series.child import ChildProcess
 
 
 def starved(verdict: Verdict) -> Verdict:
-    """The verdict of the same run on a machine that was too busy for one of its promises."""
+    """The verdict of the same run on a machine that was too busy for one of its guarantees."""
     return replace(verdict, inconclusive=[Reason("starved", "n1 was starved", guarantee="convergence")])
 
 

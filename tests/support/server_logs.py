@@ -1,4 +1,4 @@
-"""Logs for the servers of a story, in the layout of log4j, and in a time zone where midnight falls into the run."""
+"""Logs for the servers of a history, in the layout of log4j, and in a time zone where midnight falls into the run."""
 
 from __future__ import annotations
 

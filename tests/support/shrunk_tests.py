@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from onethrone.harness.results.shrink_file import Case
+from onethrone.harness.results.shrink_file import ShrunkCase
 
 
-def measured(guarantee: str, failures: int, runs: int) -> Case:
-    """A case that broke the promise this often."""
-    return Case(guarantee, runs=runs, failures=failures)
+def measured(guarantee: str, failures: int, runs: int) -> ShrunkCase:
+    """A case that violated the guarantee this often."""
+    return ShrunkCase(guarantee, runs=runs, failures=failures)

@@ -12,9 +12,9 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.topology import Pipe, SimulatedHost, SimulatedLink, SimulatedProcess
 from onethrone.harness.simulator.world import World
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
-from onethrone.node.config import Config, Member
+from onethrone.node.config import EnsembleMember, ServerConfig
 from onethrone.node.protocol.events import Event
 from onethrone.node.protocol.server import Server
 
@@ -28,8 +28,8 @@ class Ensemble:
         parameters: SimulationParameters = SimulationParameters(),  # noqa: B008 - it is frozen
         seed: int = 1,
     ) -> None:
-        members = tuple(Member(sid, f"10.0.0.{sid}", 2888, 3888) for sid in range(1, servers + 1))
-        configs = {f"n{m.sid}": Config(m.sid, members, tick_ms=500, init_limit=4, sync_limit=2) for m in members}
+        members = tuple(EnsembleMember(sid, f"10.0.0.{sid}", 2888, 3888) for sid in range(1, servers + 1))
+        configs = {f"n{m.sid}": ServerConfig(m.sid, members, tick_ms=500, init_limit=4, sync_limit=2) for m in members}
         self.stepped: list[tuple[int, str, Event]] = []
         self.delivered: list[tuple[int, str, str, Any]] = []
         """When, from whom, to whom, what."""
@@ -96,7 +96,7 @@ class Ensemble:
         assert leader is not None
         return leader
 
-    def run_faults(self, *faults: Fault, majority_at_s: float = 20.0, seed: int = 1) -> None:
+    def run_faults(self, *faults: FaultSpec, majority_at_s: float = 20.0, seed: int = 1) -> None:
         """Start a schedule of these faults: its time 0 is now."""
         schedule = Schedule(
             seed=seed,

@@ -9,15 +9,15 @@ import pytest
 from onethrone.harness.cli.commands import main
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recipe import RunRecipe
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
 KILL_AT_S = 4.0
 
 
-def killed_leader(*more: Fault) -> Schedule:
+def killed_leader(*more: FaultSpec) -> Schedule:
     """Ten seconds of three servers, in which the leader is killed."""
-    kill = Fault(id="f1", type="kill", at_s=KILL_AT_S, for_s=1.0, targets="leader")
+    kill = FaultSpec(id="f1", type="kill", at_s=KILL_AT_S, for_s=1.0, targets="leader")
     return Schedule(
         seed=7,
         servers=3,
@@ -34,7 +34,9 @@ RECIPE = RunRecipe(3, 3, killed_leader(), "forgets-epoch", parameters=Simulation
 
 
 def short_run(folder: Path) -> tuple[str, str]:
-    """Options for a run of `killed_leader`, which is saved in this folder.  A drawn run costs several times as much."""
+    """Options for a run of `killed_leader`, which is saved in this folder.  A generated run costs several times as
+    much.
+    """
     killed_leader().save(folder / "killed-leader.json")
     return "--schedule", str(folder / "killed-leader.json")
 

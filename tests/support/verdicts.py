@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from onethrone.checker.results import Result, Violation
+from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.verdict import Verdict
 
 
-def verdict_with(*violations: Violation, summary: str = "") -> Verdict:
+def verdict_with(*violations: ViolationRecord, summary: str = "") -> Verdict:
     """A verdict with these violations; a valid one if there are none."""
     results = [
         Result(guarantee, False, [violation for violation in violations if violation.guarantee == guarantee])

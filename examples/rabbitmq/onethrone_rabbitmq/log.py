@@ -91,7 +91,7 @@ class RabbitLog:
         self._errors = ErrorLimiter()
 
     def parse(self, line: str) -> Iterator[ServerReport]:
-        """Implements `LogParser`."""
+        """Yields the errors, process starts and state changes in one log line."""
         match = _LINE.match(line)
         if match is None:
             return
@@ -107,6 +107,7 @@ class RabbitLog:
             yield from self._parse_queue(at, *about_queue.groups())
 
     def _parse_queue(self, at: HostTime, name: str, text: str) -> Iterator[ServerReport]:
+        """Applies a message about the queue `name`, and yields the resulting reports."""
         if name not in self._queues:
             yield GroupCreated(name, self._members)
         queue = self._queues.setdefault(name, _Queue())
@@ -120,7 +121,7 @@ class RabbitLog:
             yield StateReport(at, queue.role, queue.leader, epoch, leads, None, extra, queue.granted, name)
 
     def _update(self, queue: _Queue, text: str) -> bool:
-        """Apply a line about a queue. Returns whether there is a new state to report."""
+        """Updates `queue` from a message about it. Returns True if there is a new state to report."""
         if becomes := _BECOMES.match(text):
             return self._transition(queue, becomes[1], becomes[2], int(becomes[3]))
         if detects := _DETECTS.match(text):
@@ -137,7 +138,7 @@ class RabbitLog:
         return True
 
     def _transition(self, queue: _Queue, old: str, new: str, term: int) -> bool:
-        """Apply a change of Ra's state. Returns whether there is a new state to report."""
+        """Updates `queue` for a change of Ra's state. Returns True if there is a new state to report."""
         queue.term = term
         if new == "candidate":
             queue.granted = GrantedEpoch(term, self._identity)

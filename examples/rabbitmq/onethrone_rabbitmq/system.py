@@ -95,6 +95,7 @@ class RabbitMQ:
         self._nodes = ensemble.nodes
 
     def profile(self) -> Profile:
+        """Returns the guarantees, timing and ports of RabbitMQ with these settings."""
         tick_s = self._settings.net_ticktime_s
         return Profile(
             "rabbitmq-queues",
@@ -119,6 +120,7 @@ class RabbitMQ:
         )
 
     def server(self, host: str) -> ServerSpec:
+        """Returns how to configure, start and observe the server on this host."""
         return ServerSpec(
             identity=self._identity(host),
             command=self._command(host),
@@ -131,9 +133,11 @@ class RabbitMQ:
         )
 
     def _identity(self, host: str) -> str:
+        """Returns the Erlang node name of the server on this host, as it appears in the logs."""
         return f"rabbit@{self._nodes[host].address}"
 
     def _config(self) -> bytes:
+        """Returns the content of rabbitmq.conf, which is the same for all servers."""
         nodes = [
             f"cluster_formation.classic_config.nodes.{node.sid} = {self._identity(name)}\n"
             for name, node in self._nodes.items()
@@ -150,12 +154,14 @@ cluster_formation.discovery_retry_interval = 100
         return conf.encode()
 
     def _command(self, host: str) -> Command:
+        """Returns the command that starts the server on this host."""
         directory = self._nodes[host].directory
         argv = ("sh", "-c", _START, f"{PROGRAMS}/rabbitmq-server")
         unicode = "-eval io:setopts(user,[{encoding,unicode}])"  # the default is Latin-1, but Onethrone reads UTF-8
         return Command(argv, directory, f"{directory}/{LOG}", self._environment(host) | {"ERL_AFLAGS": unicode})
 
     def _create_queues(self, host: str) -> Sequence[str]:
+        """Returns the command that waits for all servers to boot, and then creates the queues."""
         script = _CREATE_QUEUES.format(
             log=f"{self._nodes[host].directory}/{LOG}",
             programs=PROGRAMS,
@@ -167,7 +173,7 @@ cluster_formation.discovery_retry_interval = 100
         return ("env", *environment, "timeout", "600", "sh", "-c", script)
 
     def _environment(self, host: str) -> dict[str, str]:
-        """The environment variables for the server, and for the commands that query it."""
+        """Returns the environment variables for the server, and for the commands that query it."""
         directory = self._nodes[host].directory
         return {
             "HOME": directory,

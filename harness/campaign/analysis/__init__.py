@@ -1,1 +1,1 @@
-"""What a campaign's journal adds up to: its failures, what it did not test, and its verdict."""
+"""Computes a campaign's results from its journal: its failures, what it did not test, and its verdict."""

@@ -1,12 +1,12 @@
-"""A campaign's results by system: how each one fared, and its distinct failures.
+"""A campaign's results by system: each system's verdict, and its distinct failures.
 
-A *system* here is a target of the plan, since two targets may be two releases of one program, or two sets of its
-settings.  Its runs and those of its twin with faster timeouts are counted separately.
-They share their failures, which have a rate for each.
+A *system* here is a target of the plan, since two targets may be two releases of one program, or two configurations.
+The runs of a target and of its fast variant (with shortened timeouts) are counted separately. They share their
+failures, and each failure has a separate rate for each of them.
 
 A *failure* is one or more of the journal's groups (`related_groups`).
 
-A rate stands only beside what it counts.  "Lost 35 of 164 writes" is about one run, so it never gets one.
+A rate is shown only next to what it counts. "Lost 35 of 164 writes" describes one run, so it never gets a rate.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from typing import NamedTuple
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.insufficient_testing import NO_CHANGE
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
-from onethrone.checker.vacuity import NO_CHANGE
 from onethrone.harness.campaign.analysis.related_groups import failures_among, origin, split
 from onethrone.harness.campaign.analysis.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.campaign.jobs.outcome import Failure
@@ -60,12 +60,12 @@ class Rate(NamedTuple):
 
 
 def describe_rates(rates: Iterable[Rate]) -> str:
-    """Such as "2 of 3 runs and 9 of 80 runs with shortened timeouts". Rates of zero are left out."""
+    """Joins the nonzero rates into text, such as "2 of 3 runs and 9 of 80 runs with shortened timeouts"."""
     return join_with_and([rate.phrase for rate in rates if rate.failed])
 
 
 class ImpactRate(NamedTuple):
-    """How often a failure did one kind of damage."""
+    """How often a failure had one kind of impact."""
 
     guarantee: str
     code: str
@@ -82,26 +82,29 @@ class SystemFailure(NamedTuple):
     """One way in which a system failed."""
 
     targets: tuple[str, ...]
-    """A target, and then its faster twins."""
+    """The name of a target, followed by the names of its fast variants."""
     name: str
-    """What people call the system, as in `SystemResult`."""
+    """The system's display name, as in `SystemResult`."""
     expected: bool
     groups: tuple[FailureGroup, ...]
     rates: tuple[Rate, ...]
     impact: tuple[ImpactRate, ...]
     """The worst first."""
     first: Failure
+    """The first run with this failure."""
     worst: Failure
-    """The first run, and the first with the worst damage."""
+    """The first run with the worst impact."""
 
     @property
     def own_groups(self) -> list[FailureGroup]:
-        """Two releases may share a group.  Its id and its follow-ups belong to the one that failed first."""
+        """The groups that this system hit first. Two releases may share a group, but only the first owns its id and
+        shrink.
+        """
         return [group for group in self.groups if group.target in self.targets]
 
     @property
     def id(self) -> str:
-        """What commands call it, such as "g1"; empty if it has no group of its own."""
+        """The failure's name in commands, such as "g1". Empty if it has no group of its own."""
         return next((group.id for group in self.own_groups), "")
 
     @property
@@ -111,24 +114,27 @@ class SystemFailure(NamedTuple):
 
     @property
     def bug(self) -> str:
+        """The name of the planted bug in the failing runs, or an empty string if there is none."""
         return self.first.signature.bug
 
     @property
     def severity(self) -> Severity | None:
-        """None for a failure of a version without codes."""
+        """The severity of the worst violation, or None if the failure was saved without violation codes."""
         return catalog.severity_of(_worst_code(self.worst))
 
     @property
     def rate(self) -> str:
+        """How often the failure occurred, as text such as "2 of 30 runs"."""
         return describe_rates(self.rates)
 
     @property
     def runs(self) -> int:
+        """The number of runs with this failure, with normal and shortened timeouts together."""
         return sum(rate.failed for rate in self.rates)
 
 
 class SystemResult(NamedTuple):
-    """The runs of one target."""
+    """The verdict and run counts of one target."""
 
     target: str
     name: str
@@ -138,25 +144,25 @@ class SystemResult(NamedTuple):
     word: str
     """"passed", "failed", "inconclusive", or "expected": it failed, as the plan expects."""
     outcome: str
-    """How it failed, or why it is unknown, or that no promise was broken; in sentences."""
+    """Sentences that say how the system failed, why it is inconclusive, or that no guarantee was violated."""
     untestable: Untestable
     speedup: float
     """What its timeouts are divided by."""
     lacks_failover: bool = False
-    """Whether it is valid, but none of the system's runs judged a failover, at any speed."""
-    is_unearned: bool = False
-    """Whether it is unknown only because all those runs lack a failover, or a change of members, that was due."""
+    """True if the system passed, but none of its runs tested a failover, with any timeouts."""
+    tested_too_little: bool = False
+    """True if the system is inconclusive only because no run tested a required failover or membership change."""
 
     @property
     def rate(self) -> Rate:
-        """Fast runs whose violation came back at the user's own settings have failed, too."""
+        """How many of the runs failed. Runs whose violation was reproduced with normal timeouts count as failed too."""
         suspected = self.counts.suspected
         failed = self.counts.failed or (suspected.runs if suspected.came_back else 0)
         return Rate(failed, self.counts.completed, self.speedup)
 
     @property
     def checked(self) -> str:
-        """For a valid system, the promises that held; empty if that was not recorded."""
+        """A sentence that lists the guarantees that held. Empty unless the system passed and they were recorded."""
         runs, most = self.counts.checked, max(self.counts.checked.values(), default=0)
         if self.word != "passed" or not most:
             return ""
@@ -169,39 +175,39 @@ class SystemResult(NamedTuple):
 
     @property
     def facts(self) -> list[str]:
-        """Sentences that hold whatever its verdict: its remarks and its longest times."""
+        """Sentences that apply whatever the verdict is: findings that are not failures, and the longest times."""
         return [text for text in (self.counts.remarks, self.counts.longest.sentence) if text]
 
     @property
     def checked_lease(self) -> bool:
-        """Whether its valid runs had a lease."""
+        """True if the checked guarantees are those of a lease test."""
         return catalog.election_of(self.counts.checked) == THROUGH_LEASE
 
     @property
     def writes_unchecked(self) -> bool:
-        """Whether it is valid although no run looked for lost writes."""
+        """True if the system passed, although no run checked for lost writes."""
         looked_at = {*self.counts.checked, *self.counts.unenforced}
         is_checked = self.checked_lease or self.counts.failover_cost or "durability" in looked_at
         return bool(self.checked) and not is_checked
 
     @property
     def label(self) -> str:
-        """The name, and whether it was fast."""
+        """The system's name, followed by its speedup if it had shortened timeouts."""
         return label(self.name, self.speedup)
 
 
 def label(name: str, speedup: float) -> str:
-    """What a system's row is called."""
+    """Returns a system's name for a table row, such as "etcd" or "etcd (10x shorter timeouts)"."""
     return name if speedup == 1 else f"{name} ({speedup:g}x shorter timeouts)"
 
 
 def impact(failure: Failure) -> list[str]:
-    """What a run broke, in sentences, worst first.  Without any, the title of its first violation."""
+    """Returns sentences about a failed run's impact, worst first, or else the title of its first violation."""
     return failure.impact or [f"{_title(failure.signature.guarantee, failure.signature.code, failure)}."]
 
 
 def _title(guarantee: str, code: str, example: Failure) -> str:
-    """A type of violation, in the words of the system that had the `example`."""
+    """Returns the capitalized title of a violation type, in the terms of the system that had the `example` failure."""
     words = example.words
     owner = "your custom" if code.startswith(PREFIX) else "the"
     unknown = f"{owner} guarantee {guarantee} was violated"
@@ -212,21 +218,22 @@ def _title(guarantee: str, code: str, example: Failure) -> str:
 
 
 def speedups(plan: CampaignPlan) -> dict[str, float]:
-    """What each target's timeouts are divided by."""
+    """Maps each target's name to the factor by which its timeouts are divided."""
     return {target.name: target.speedup or 1 for target in plan.targets}
 
 
 def variant_groups(plan: CampaignPlan, totals: Totals) -> list[tuple[str, ...]]:
-    """All targets, each together with its faster twins, which follow it."""
+    """Returns one tuple of target names per system: the original target, followed by its fast variants."""
     originals = {target.name: target.original for target in plan.targets}
     same: dict[str, list[str]] = {}
     for name in dict.fromkeys([*(target for target, _ in totals.by_target), *originals]):
         same.setdefault(originals.get(name, name), []).append(name)
+    # False sorts before True, so the original target comes first.
     return [tuple(sorted(targets, key=original.__ne__)) for original, targets in same.items()]
 
 
 def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
-    """What people call each target's system.  Twins have the same name."""
+    """Maps each target's name to its system's display name. A target and its fast variants share that name."""
     planned = {
         each.name: system_label(each.system) if each.system.endswith(FILE) else each.system_name
         for each in plan.all_targets
@@ -244,8 +251,8 @@ def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
 
 
 def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
-    """All distinct failures: unexpected ones first, real before planted, then by severity, then the most frequent."""
-    labels, expected, distinct = names(plan, totals), expecting(plan), []
+    """Returns all distinct failures: unexpected first, then real before planted, then by severity and by frequency."""
+    labels, expected, distinct = names(plan, totals), targets_expecting_violation(plan), []
     completed = {
         target: Rate(0, runs.completed, speedups(plan).get(target, 1)) for target, runs in counts(plan, totals).items()
     }
@@ -266,7 +273,9 @@ _Seen = list[tuple[FailureGroup, Occurrences]]
 
 
 def _failed_runs(seen: _Seen) -> int:
-    """The parts of one group have the same runs."""
+    """Returns the number of failed runs in these groups. Groups that were split from one group share runs, so count
+    once.
+    """
     runs: Counter[str] = Counter()
     for group, each in seen:
         runs |= Counter({origin(group): each.runs})
@@ -274,6 +283,7 @@ def _failed_runs(seen: _Seen) -> int:
 
 
 def _impact_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[ImpactRate, ...]:
+    """Returns the rates of each kind of impact of a failure, the worst first. `rows` has an entry per target."""
     counted = [sum((_impact_counts(*each) for each in seen), Counter[tuple[str, str]]()) for _, seen in rows]
     kinds = sorted(dict.fromkeys(kind for runs in counted for kind in runs), key=lambda k: catalog.impact_rank(*k))
     return tuple(
@@ -287,7 +297,7 @@ def _impact_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[Impac
 
 
 def _impact_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str, str]]:
-    """The number of runs by promise and code."""
+    """Counts a target's runs in one failure group, by (guarantee, violation code)."""
     signature = group.failure.signature
     others = {(catalog.guarantee_of(code) or code.removeprefix(PREFIX), code): n for code, n in seen.impact.items()}
     if origin(group) != group.id:  # its runs need not all have its signature's code
@@ -299,12 +309,14 @@ def _impact_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str,
 def results(
     plan: CampaignPlan, totals: Totals, distinct: Collection[SystemFailure], canary_missed: bool
 ) -> list[SystemResult]:
-    """A result for each target: the failed ones first, in the order of `distinct`, and twins together."""
+    """Returns the verdict of each target. Failed systems come first, in the order of `distinct`, next to their
+    variants.
+    """
     labels, factors = names(plan, totals), speedups(plan)
     ours = {target.name for target in plan.targets if target.system_name == plan.canary.system}
     rows = []
     for target, runs in counts(plan, totals).items():
-        bug, expected = totals.planted.get(target, ""), target in expecting(plan)
+        bug, expected = totals.planted.get(target, ""), target in targets_expecting_violation(plan)
         speedup = factors.get(target, 1)
         if runs.failed:
             its_failures = [failure for failure in distinct if target in failure.targets]
@@ -323,16 +335,20 @@ def results(
             outcome += f" The servers logged errors in {quantity(runs.with_errors, 'run')}."
         untestable = totals.untestable.get(target, Untestable())
         rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup))
-    rows = [_earned(plan, row, rows) for row in rows]
+    rows = [_require_enough_testing(plan, row, rows) for row in rows]
     return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
 
 
-def _earned(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:
-    """A system earns its verdict over all its runs.  Only faults that the user chose need not cause a failover."""
+def _require_enough_testing(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:
+    """Returns `row`, but makes a passed system inconclusive if none of its runs tested a failover or membership change.
+
+    The runs of all its variants in `rows` count. A membership change is required only if runs requested one. If the
+    user chose the fault types, they need not cause a failover, so a missing failover may only add a remark.
+    """
     variants = [other.counts for other in rows if other.name == row.name]
     if row.word == "passed" and row.counts.without_change and not any(runs.with_change for runs in variants):
         return row._replace(
-            word="inconclusive", outcome=f"In every run of {row.name}, {NO_CHANGE.message}.", is_unearned=True
+            word="inconclusive", outcome=f"In every run of {row.name}, {NO_CHANGE.message}.", tested_too_little=True
         )
     if row.word != "passed" or not row.counts.passed or any(runs.passed > runs.without_failover for runs in variants):
         return row
@@ -343,30 +359,35 @@ def _earned(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> 
             outcome = f"In every run of {row.name}, {why}."
         else:
             outcome = f"No run of {row.name} tested a failover, so the campaign needs more time."
-        return row._replace(word="inconclusive", outcome=outcome, is_unearned=True)
+        return row._replace(word="inconclusive", outcome=outcome, tested_too_little=True)
     return row._replace(outcome=f"{row.outcome} No failover was tested.", lacks_failover=True)
 
 
 def _in_order(rows: list[SystemResult], order: list[str]) -> list[SystemResult]:
+    """Sorts the results by each system's worst verdict, then by the names in `order`, and then by speedup."""
+
     def worst_of_variants(row: SystemResult) -> int:
         return min(_WORDS.index(other.word) for other in rows if other.name == row.name)
 
     return sorted(rows, key=lambda row: (worst_of_variants(row), order.index(row.name), row.speedup))
 
 
-def expecting(plan: CampaignPlan) -> frozenset[str]:
-    """The targets that expect a violation."""
+def targets_expecting_violation(plan: CampaignPlan) -> frozenset[str]:
+    """Returns the names of the targets that expect a violation."""
     return frozenset(target.name for target in plan.all_targets if target.expect == VIOLATION)
 
 
 def counts(plan: CampaignPlan, totals: Totals) -> dict[str, RunCounts]:
-    """By target.  A target without any run is there too."""
+    """Maps each target's name to the summed counts of its runs, including targets without any run."""
     targets = [*(name for name, _ in totals.by_target), *(target.name for target in plan.targets)]
     return {name: totals.of(name) for name in dict.fromkeys(targets)}
 
 
 def worst_impact(of_system: Sequence[SystemFailure], speedup: float | None = None) -> tuple[str, int]:
-    """The title of the worst damage, and its runs in all these failures; at one speed, or at all."""
+    """Returns the title of the worst impact of these sorted failures, and the number of runs that had that impact.
+
+    If `speedup` is given, only runs with that speedup count.
+    """
     rates = [
         (each, rate.failed)
         for failure in of_system
@@ -379,8 +400,8 @@ def worst_impact(of_system: Sequence[SystemFailure], speedup: float | None = Non
 
 
 def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
-    """The worst damage among the runs of one row, and how often they had it."""
-    here = [failure for failure in its_failures if any(_is_of(rate, row) for rate in failure.rates)]
+    """Describes the worst impact in one target's runs, how often it occurred, and the number of other failures."""
+    here = [failure for failure in its_failures if any(_failed_at_same_speed(rate, row) for rate in failure.rates)]
     if not here:  # there are more groups than `GROUPS_MAX`
         return "A guarantee was violated."
     title, runs = worst_impact(here, row.speedup)
@@ -389,12 +410,13 @@ def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
     return f"{title}{often}.{others}"
 
 
-def _is_of(rate: Rate, row: Rate) -> bool:
+def _failed_at_same_speed(rate: Rate, row: Rate) -> bool:
+    """Returns True if `rate` has failed runs with the same speedup as `row`."""
     return bool(rate.failed) and rate.speedup == row.speedup
 
 
-def _why_inconclusive(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str:
-    """Why a system that broke no promise is not valid; empty if it is."""
+def _why_inconclusive(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str | None:
+    """Returns why a system without a violation is inconclusive, or None if it passed."""
     if not runs.completed:
         return "No run completed."
     if runs.inconclusive:
@@ -404,18 +426,20 @@ def _why_inconclusive(runs: RunCounts, should_fail: bool, canary_missed: bool) -
         return "A run with shortened timeouts found a violation, and has not been rerun with your normal timeouts yet."
     if should_fail:
         return "A violation was expected, but none was found."
-    return "No violations were found, but the self-test also missed its planted bug." if canary_missed else ""
+    return "No violations were found, but the self-test also missed its planted bug." if canary_missed else None
 
 
 def _notable(group: FailureGroup, targets: Collection[str]) -> list[Failure]:
+    """Returns the group's example failures (`RunCounts.notable`) for these targets."""
     return [failure for name, seen in group.occurrences.items() if name in targets for failure in seen.notable]
 
 
 def _worst_code(failure: Failure) -> str:
+    """Returns the code of a failed run's worst violation, or of its first violation if no impact was recorded."""
     return failure.codes[0] if failure.codes else failure.signature.code
 
 
 def badness(failure: Failure) -> tuple[int, int]:
-    """A sort key: the worst first."""
+    """Returns a sort key that puts the failure with the worst impact first."""
     code = _worst_code(failure)
     return catalog.impact_rank(catalog.guarantee_of(code) or failure.signature.guarantee, code)

@@ -1,8 +1,8 @@
-"""What the outputs say about a failure, beyond the journal: its smallest cases, one run of it, and what to do next.
+"""Collects what the outputs say about a failure beyond the journal: its smallest cases, an example, and next steps.
 
-Rates are about all runs of a failure.  Damage with numbers, a cause and a story are about one run, so all three come
-from the same one, the *example*: a run of the smallest case, or else the worst run.
-The commands are those of that run's own report (`harness.report.next_steps`).
+Rates describe all runs of a failure. The impact with its numbers, the cause and the explanation describe one run, so
+all three come from the same run, the *example*: a run of the smallest case, or else the worst run.
+The commands are the same as in that run's own report (`harness.report.next_steps`).
 """
 
 from __future__ import annotations
@@ -21,26 +21,26 @@ from onethrone.checker.plural import plural
 from onethrone.checker.schema import InvalidValue
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import ImpactRate, Rate, SystemFailure
-from onethrone.harness.campaign.analysis.totals import Case, FailureGroup, FollowUp, Totals
+from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp, ShrunkCase, Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
-from onethrone.harness.common import files
-from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.experiments.pytest_file import runs_needed
+from onethrone.harness.filesystem import files
 from onethrone.harness.report import next_steps as steps
 from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_of
 from onethrone.harness.report.next_steps import KnownFinding, NextStep
 from onethrone.harness.results.folder import FAILURES, resolve
+from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.results.verdict_file import recheck
+from onethrone.harness.series.shrink_on_hosts.pytest_file import runs_needed
+from onethrone.harness.timeline.timeline import Timeline
 
 READ_MAX = 12
 """Maximum number of failures whose runs are read again.  The others get one command."""
 
 
 class SmallestCase(NamedTuple):
-    """The smallest known schedule that breaks a promise."""
+    """The smallest known schedule that violates a guarantee."""
 
-    case: Case
+    case: ShrunkCase
     """Its paths are empty if they are not in the campaign's folder."""
     rate: Rate
     group: str
@@ -49,16 +49,18 @@ class SmallestCase(NamedTuple):
 
     @property
     def size(self) -> int:
+        """The number of faults in the case."""
         return len(self.case.faults)
 
     @property
     def extent(self) -> str:
+        """The size of the case as text, such as "1 fault on 3 servers"."""
         servers = plural(self.case.servers, "server" if self.on_hosts else "simulated server")
         return f"{plural(self.size, 'fault')} on {servers}"
 
     @property
     def test_runs(self) -> int:
-        """How many runs its test needs in order to pass."""
+        """How many runs the case's regression test needs in order to pass."""
         has_rate = self.on_hosts and 0 < self.rate.failed <= self.rate.runs
         return runs_needed(self.rate.failed, self.rate.runs) if has_rate else 1
 
@@ -69,16 +71,16 @@ class SmallestCase(NamedTuple):
 
 
 class ViolatedGuarantee(NamedTuple):
-    """One promise that a failure broke."""
+    """One guarantee that a failure violated, with its impact and its smallest case."""
 
     name: str
     impact: list[ImpactRate]
-    """Empty if only the runs of a search broke it."""
+    """Empty if the guarantee was violated only in runs during shrinking."""
     smallest: SmallestCase | None
 
 
 class Example(NamedTuple):
-    """The one run of a failure that its card shows."""
+    """The run that the report shows as the example of a failure."""
 
     title: str
     """Which run it is."""
@@ -93,7 +95,7 @@ class Example(NamedTuple):
 
 
 class FailureDetails(NamedTuple):
-    """A failure, for a reader.  Folders are relative to the campaign, and empty if the run was not kept."""
+    """Everything that reports show about a failure. Folders are relative to the campaign, and empty if not kept."""
 
     failure: SystemFailure
     guarantees: list[ViolatedGuarantee]
@@ -104,23 +106,24 @@ class FailureDetails(NamedTuple):
     """The folder of the worst run, unless that is the first."""
     others: list[str]
     replay: str
-    """What became of the replay, as a sentence; empty if there is none."""
+    """A sentence about the result of the replay. Empty if there was no replay."""
     shrink: str
-    """What became of running it again and shrinking it, in sentences."""
+    """Sentences about the result of reproducing and shrinking the failure."""
     finding: KnownFinding | None
     steps: list[NextStep]
 
     @property
     def cases(self) -> list[SmallestCase]:
+        """The smallest case of each violated guarantee that has one."""
         return [guarantee.smallest for guarantee in self.guarantees if guarantee.smallest]
 
     @property
     def fewest(self) -> SmallestCase | None:
-        """The smallest of its cases."""
+        """The case with the fewest faults, or None if the failure has no shrunk case."""
         return min(self.cases, key=_smallness, default=None)
 
     def lines(self, campaign: Path) -> list[str]:
-        """The card of the morning page as text, without its heading and its commands."""
+        """Returns the failure's section of the campaign report as lines of text, without its heading and commands."""
         cases = [
             f"{each} Regression test: {resolve(campaign) / each.case.test}" if each.case.test else str(each)
             for each in self.cases
@@ -130,8 +133,8 @@ class FailureDetails(NamedTuple):
         return list(filter(None, [*map(str, self.failure.impact), *cases, follow_up, str(self.example), known]))
 
 
-class _Reading(NamedTuple):
-    """What a run's own history says."""
+class _RecheckedRun(NamedTuple):
+    """The results of rechecking one run's history."""
 
     explanation: Explanation = NO_EXPLANATION
     impact: tuple[str, ...] = ()
@@ -142,7 +145,7 @@ class _Reading(NamedTuple):
 
 
 def details(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> list[FailureDetails]:
-    """The details of each of the verdict's failures."""
+    """Returns the details of each failure in the verdict. Reads the histories of the first `READ_MAX` failures."""
     speedups = {system.target: system.speedup for system in verdict.systems}
     return [
         _details(resolve(campaign), totals, failure, speedups, n < READ_MAX)
@@ -153,21 +156,26 @@ def details(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> list[Fa
 def _details(
     campaign: Path, totals: Totals, failure: SystemFailure, speedups: Mapping[str, float], read_runs: bool
 ) -> FailureDetails:
+    """Collects one failure's smallest cases, example run and next steps. Reads histories only with `read_runs`."""
     groups = failure.own_groups
     guarantees = _guarantees(failure, [case for g in groups for case in _cases(campaign, g, speedups.get(g.target, 1))])
     cases = [guarantee.smallest for guarantee in guarantees if guarantee.smallest]
-    shown = min(cases, key=lambda each: (not each.case.is_confirmed, each.size), default=None)  # as `failure_names`
+    # `failure_names` must pick the same case, so that a name such as "g1" refers to the run that is shown.
+    shown = min(cases, key=lambda each: (not each.case.is_confirmed, each.size), default=None)
     shrinks = {group.id: group.follow_ups["shrink"] for group in groups if "shrink" in group.follow_ups}
     best = min(shrinks.values(), key=lambda each: (not each["ok"], each.get("status") == "covered"), default={})
     shrink = shrinks[shown.group] if shown else best
     first, worst = kept(campaign, failure.first.folder), kept(campaign, failure.worst.folder)
     name = campaign / FAILURES / failure.id if groups and (shown or worst == first) else None
     is_split = any(group != totals.group(group.id) for group in failure.groups)
-    of_worst = _read(campaign, worst, read_runs, None if shown else name)
-    if is_split and not of_worst.violated <= {each.name for each in guarantees}:  # it may resemble another card's bug
+    of_worst = _recheck_run(campaign, worst, read_runs, None if shown else name)
+    if is_split and not of_worst.violated <= {each.name for each in guarantees}:
+        # The run also belongs to another failure, and the known bug that it resembles may be that failure's.
         of_worst = of_worst._replace(finding=None, fix="")
-    of_case = _read(campaign, shown.case.run, read_runs, name, shown.case.guarantee) if shown else _Reading()
-    commands = [*_tests(campaign, cases, of_case.fix or of_worst.fix, failure.first.signature.system)]
+    of_case = (
+        _recheck_run(campaign, shown.case.run, read_runs, name, shown.case.guarantee) if shown else _RecheckedRun()
+    )
+    commands = [*_test_commands(campaign, cases, of_case.fix or of_worst.fix, failure.first.signature.system)]
     if shown and shrink.get("complete") is False:
         resume = ["onethrone", "campaign", "--resume", str(campaign), "--for", "1h"]
         commands.append(NextStep("Continue testing and shrinking", shlex.join(resume)))
@@ -177,7 +185,7 @@ def _details(
     return FailureDetails(
         failure,
         guarantees,
-        _of_case(shown.case, of_case) if shown else _of_worst(failure, worst, of_worst),
+        _example_from_case(shown.case, of_case) if shown else _example_from_worst_run(failure, worst, of_worst),
         first,
         worst if worst != first else "",
         [folder for folder in saved if folder not in ("", first, worst)],
@@ -189,6 +197,7 @@ def _details(
 
 
 def _cases(campaign: Path, group: FailureGroup, speedup: float) -> Iterator[SmallestCase]:
+    """Yields the smallest cases that shrinking found for a group. Paths that no longer exist are cleared."""
     result = msgspec.convert(group.follow_ups.get("shrink", {"ok": False}), FollowUp)
     for case in result.cases:
         test = case.test if kept(campaign, str(Path(case.test).parent)) and _is_test(campaign / case.test) else ""
@@ -203,14 +212,17 @@ def _cases(campaign: Path, group: FailureGroup, speedup: float) -> Iterator[Smal
 
 
 def _is_test(path: Path) -> bool:
+    """Returns True if the path is an existing Python file."""
     return path.suffix == ".py" and os.path.isfile(path)
 
 
 def _smallness(each: SmallestCase) -> tuple[int, int, int]:
+    """Returns a sort key for cases: fewest faults first, then fewest servers, then fewest test runs."""
     return each.size, each.case.servers, each.test_runs
 
 
 def _guarantees(failure: SystemFailure, cases: list[SmallestCase]) -> list[ViolatedGuarantee]:
+    """Returns each guarantee that the failure or its shrunk cases violated, with its impact and its smallest case."""
     names = [impact.guarantee for impact in failure.impact] + sorted(
         {c.case.guarantee for c in cases}, key=catalog.rank
     )
@@ -224,7 +236,8 @@ def _guarantees(failure: SystemFailure, cases: list[SmallestCase]) -> list[Viola
     ]
 
 
-def _of_case(case: Case, reading: _Reading) -> Example:
+def _example_from_case(case: ShrunkCase, reading: _RecheckedRun) -> Example:
+    """Builds the example from a run of the smallest case. Falls back on the saved text if the run was not read."""
     why, *explanation = case.explanation or [""]
     if reading.explanation.lines:
         why, explanation = reading.explanation.why, [line.text for line in reading.explanation.lines]
@@ -234,14 +247,15 @@ def _of_case(case: Case, reading: _Reading) -> Example:
     )
 
 
-def _of_worst(failure: SystemFailure, folder: str, reading: _Reading) -> Example:
+def _example_from_worst_run(failure: SystemFailure, folder: str, reading: _RecheckedRun) -> Example:
+    """Builds the example from the failure's worst run, which is saved in `folder`."""
     title = f"{'Failing run' if failure.runs == 1 else 'Worst run'} (seed {failure.worst.seed})"
     explanation = " ".join(line.text for line in reading.explanation.lines)
     return Example(title, folder, by_system.impact(failure.worst), reading.explanation.why, explanation)
 
 
-def _tests(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> Iterator[NextStep]:
-    """The commands for the test that needs the fewest runs: with the release that has the fix, and as it is."""
+def _test_commands(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> Iterator[NextStep]:
+    """Yields the pytest commands for the quickest regression test: first on the release `fix`, if given, then as is."""
     quickest = min((each for each in cases if each.case.test), key=lambda each: each.test_runs, default=None)
     if quickest is None:
         return
@@ -256,30 +270,42 @@ def _tests(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> 
 
 
 def known_findings(campaign: Path, runs: Mapping[str, str]) -> dict[str, KnownFinding]:
-    """By target: the known bug that one of its runs resembles.  `runs` has the target of each run's folder."""
+    """Maps each target to a known bug that one of its runs resembles. `runs` maps run folders to their targets."""
     findings: dict[str, KnownFinding] = {}
     for run, target in [(run, target) for run, target in runs.items() if kept(campaign, run)][:READ_MAX]:
-        if target not in findings and (finding := _read(campaign, run, read_run=True).finding):
+        if target not in findings and (finding := _recheck_run(campaign, run, read_run=True).finding):
             findings[target] = finding
     return findings
 
 
 def kept(campaign: Path, folder: str) -> str:
-    """`folder` if it is in the campaign's folder, or else "": it may be gone, and a journal may come from anybody."""
-    return folder if files.below(campaign, folder) else ""
+    """Returns `folder` if it exists inside the campaign's folder, or else "". It may be deleted, or from an untrusted
+    journal.
+    """
+    return folder if files.subfolder(campaign, folder) else ""
 
 
-def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None, guarantee: str = "") -> _Reading:
-    """`name` is what commands may call the run, and `guarantee` the one whose damage and story to tell."""
+def _recheck_run(
+    campaign: Path, folder: str, read_run: bool, name: Path | None = None, guarantee: str = ""
+) -> _RecheckedRun:
+    """Rechecks the run in `folder`, and returns its explanation, impact, known bug and next steps.
+
+    The result is empty if the run is missing or unreadable.
+
+    Args:
+        read_run: If False, the history is not read, and the result has only the command that repeats the run.
+        name: A shorter path by which commands may refer to the run.
+        guarantee: The guarantee whose impact and explanation to return.
+    """
     run = campaign / folder
     if not (folder and read_run):
-        return _Reading(steps=(NextStep("Repeat the run", rerun_command(run)),) if folder else ())
+        return _RecheckedRun(steps=(NextStep("Repeat the run", rerun_command(run)),) if folder else ())
     try:
         verdict, timeline = recheck(run), Timeline.of(read(run))
         explanation = explanation_of(read(run), verdict, guarantee or None, steps.is_shrunk(run)) or NO_EXPLANATION
     except (HistoryError, InvalidValue):
-        return _Reading()
-    return _Reading(
+        return _RecheckedRun()
+    return _RecheckedRun(
         explanation,
         tuple(each.text for each in verdict.impact if verdict.worst_first[each.violation - 1].guarantee == guarantee),
         steps.known_finding(verdict, timeline),
@@ -290,6 +316,7 @@ def _read(campaign: Path, folder: str, read_run: bool, name: Path | None = None,
 
 
 def _describe_replay(groups: list[FailureGroup]) -> str:
+    """Returns a sentence about the first replay of these groups, or "" if none was replayed."""
     replay = next((group.follow_ups["replay"] for group in groups if "replay" in group.follow_ups), None)
     if replay is None:
         return ""
@@ -297,6 +324,7 @@ def _describe_replay(groups: list[FailureGroup]) -> str:
 
 
 def _describe_pending(groups: list[FailureGroup], totals: Totals) -> str:
+    """Returns a sentence about an unfinished shrink job of these groups, or "" if there is no such job."""
     ids = {group.id for group in groups}
     jobs = [job for job in totals.pending.values() if job.job.kind == "shrink" and job.job.group in ids]
     if not jobs:
@@ -309,14 +337,15 @@ def _describe_pending(groups: list[FailureGroup], totals: Totals) -> str:
 
 
 def _describe_search(shrink: dict[str, Any], cases: list[SmallestCase]) -> str:
-    """Its figures are those of one promise, which need not have the smallest case."""
-    guarantee = "" if [each.case.guarantee for each in cases] == [shrink.get("guarantee")] else shrink.get("guarantee")
-    if guarantee:
+    """Describes a shrink's result, and names the guarantee that its numbers refer to if the cases have other ones."""
+    guarantee = shrink.get("guarantee")
+    if guarantee and [each.case.guarantee for each in cases] != [guarantee]:
         return f"Shrinking focused on the {guarantee} violation. {_describe_shrink(shrink)}"
     return _describe_shrink(shrink)
 
 
 def _describe_shrink(shrink: dict[str, Any]) -> str:
+    """Describes a shrink result from the journal in sentences. An empty result means that nothing was shrunk."""
     if not shrink:
         return "The campaign did not shrink this failure."
     if shrink.get("status"):  # on hosts
@@ -328,4 +357,5 @@ def _describe_shrink(shrink: dict[str, Any]) -> str:
 
 
 def _sentence(text: str) -> str:
+    """Returns the text capitalized and with one final period, or "" if it is empty."""
     return f"{text[:1].upper()}{text[1:].rstrip('.')}." if text else ""

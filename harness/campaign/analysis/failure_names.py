@@ -1,11 +1,11 @@
-"""The run that the name of a campaign's failure stands for, in every command that takes a run.
+"""Resolves the name of a campaign's failure to a run, for every command that takes a run.
 
     results/latest/failures/g1     that failure of that campaign, whether or not this folder exists
     g1                             that failure of the latest campaign
     results/latest                 a campaign's only failure
 
-A failure stands for a failing run of its smallest case, a confirmed one if there is any.  If nothing was shrunk, it
-stands for its first failing run.
+A failure resolves to a failing run of its smallest case, preferably a confirmed case. If nothing was shrunk, it
+resolves to its first failing run.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.by_system import SystemFailure
 from onethrone.harness.campaign.analysis.totals import FollowUp
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.results.folder import FAILURES, is_campaign
 
 LISTED_MAX = 20
 
 
 def run_of(path: Path, all_results: Path) -> Path:
-    """The run of a campaign's folder, or of the name of a failure.  Raises UsageError."""
+    """Returns the run folder for a failure's name, or for a campaign with exactly one failure. Raises UsageError."""
     if is_campaign(path):
         campaign, name = path, ""
     elif path.parent.name == FAILURES:
@@ -48,7 +48,10 @@ def run_of(path: Path, all_results: Path) -> Path:
 
 
 def _latest_campaign(all_results: Path, name: str) -> Path:
-    """Raises UsageError.  `results/latest` may lead to a single run that came after it."""
+    """Returns the `latest` link of the most recent campaign, or raises UsageError about the failure `name`.
+
+    Also searches the links in subfolders, because `results/latest` may point to a single run that came later.
+    """
     links = [link for link in (all_results / "latest", *all_results.glob("*/latest")) if is_campaign(link)]
     if not links:
         remedy = f"Include the campaign's folder in the path, as in CAMPAIGN/{FAILURES}/{name}."
@@ -57,6 +60,7 @@ def _latest_campaign(all_results: Path, name: str) -> Path:
 
 
 def _run(campaign: Path, failure: SystemFailure) -> Path | None:
+    """Returns the best run of the failure that is still on disk, preferring the smallest case, or else None."""
     groups = failure.own_groups
     shrinks = [msgspec.convert(group.follow_ups.get("shrink", {"ok": False}), FollowUp) for group in groups]
     cases = [case for shrink in shrinks for case in shrink.cases]
@@ -64,10 +68,11 @@ def _run(campaign: Path, failure: SystemFailure) -> Path | None:
     of_earlier_versions = [shrink.run or shrink.folder for shrink in shrinks if shrink.ok]
     saved = [failure.first.folder, failure.worst.folder, *(folder for group in groups for folder in group.folders)]
     names = [*(case.run for case in cases), *of_earlier_versions, *saved]
-    return next(filter(None, (files.below(campaign, name) for name in names)), None)
+    return next(filter(None, (files.subfolder(campaign, name) for name in names)), None)
 
 
 def _no_single_failure(campaign: Path, name: str, failures: Sequence[SystemFailure]) -> UsageError:
+    """Builds the error for a name that does not select exactly one failure. It lists the failures to choose from."""
     if not failures:
         remedy = f"Its runs are in {campaign / 'runs'}."
         return UsageError(

@@ -1,7 +1,7 @@
-"""What only the jobs' outcomes know, added up: coverage, reported errors, problems, and a row for each run on hosts.
+"""Adds up the data that only the jobs' outcome files have: coverage, logged errors, problems, and a row per run.
 
-Outcomes are expensive to read.  So each is added once, and the sum is cached in `.report/aggregate.json`.  A cache that
-cannot be read is rebuilt.  Every list has a limit, so the sum of a long night is no larger than that of a short one.
+Outcomes are expensive to read. So each is added once, and the sum is cached in `.report/aggregate.json`. A cache that
+cannot be read is rebuilt. Every list has a size limit, so the sum does not grow with the length of the campaign.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from typing import Annotated
 
 import msgspec
 
-from onethrone.checker.reported_errors import ReportedError, describe_count
+from onethrone.checker.reported_errors import LoggedError, describe_count
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.campaign.analysis.totals import CountedJob, RunCounts, Totals, read_totals
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.coverage import Coverage, add_counts
 from onethrone.harness.campaign.jobs.outcome import JobProblem
 from onethrone.harness.campaign.journal import Amount, Job, Measure, UnixTime
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.report.formatting import truncate
 
 CACHE = ".report/aggregate.json"
@@ -36,12 +36,12 @@ VERDICTS = ("failed", "inconclusive", "unconfirmed", "passed", "aborted")
 
 
 class HostRunRow(msgspec.Struct):
-    """A run on hosts."""
+    """One run in the report's list of runs."""
 
     job: Job
     at: UnixTime
     word: str
-    """passed, failed, inconclusive or aborted; or repeated: it was lost, and its repeat counts."""
+    """The run's verdict (`Tally.word`), or "repeated" if the run was discarded and its rerun counts instead."""
     seconds: Measure
     epochs: Amount
     faults: Amount
@@ -49,11 +49,11 @@ class HostRunRow(msgspec.Struct):
     folder: str
     harness: str
     reported_errors: Amount = 0
-    """Errors that its servers themselves reported."""
+    """Number of errors that the run's servers logged."""
 
 
 class RunProblem(msgspec.Struct):
-    """Why a run is unknown, or what failed in the harness."""
+    """Why a run is inconclusive, or what failed in the harness."""
 
     id: str
     target: str
@@ -65,9 +65,9 @@ class RunProblem(msgspec.Struct):
 
 
 class ReportedErrorStats(msgspec.Struct):
-    """One kind of error that servers themselves reported."""
+    """How often a target's servers logged one kind of error."""
 
-    first: ReportedError
+    first: LoggedError
     """Its first occurrence."""
     target: str
     run: str
@@ -77,6 +77,7 @@ class ReportedErrorStats(msgspec.Struct):
 
     @property
     def description(self) -> str:
+        """The error's signature and its count, as text for the user."""
         return describe_count(self.count, self.first.signature)
 
 
@@ -85,10 +86,10 @@ class SystemSum(msgspec.Struct):
 
     target: str
     system: str = ""
-    """With its version."""
+    """The name of the system, with its version."""
     words: Vocabulary = ZAB
     coverage: Coverage = msgspec.field(default_factory=Coverage)
-    """Of the runs without a planted bug."""
+    """The coverage of the runs without a planted bug."""
     longest: dict[str, tuple[Measure, str]] = {}
     """For each field of `LongestTimes`, that time and the folder of the first run on hosts that had it."""
     period_s: Annotated[float, msgspec.Meta(ge=1, le=1e11)] = 1.0
@@ -96,7 +97,9 @@ class SystemSum(msgspec.Struct):
     """Number of a period since 1970 -> verdict -> number of runs that were counted then."""
 
     def add_verdicts(self, at: float, counts: RunCounts) -> None:
-        """Periods become twice as long whenever there are too many."""
+        """Counts verdicts in the period that contains the Unix time `at`. Merges periods in pairs if there are too
+        many.
+        """
         verdicts = {word: runs for word in VERDICTS if (runs := getattr(counts, word))}
         add_counts(self.periods.setdefault(int(at / self.period_s), {}), verdicts)
         while len(self.periods) > PERIODS_MAX:
@@ -115,12 +118,12 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
     rows_left_out: Amount = 0
     inconclusive_runs: list[RunProblem] = []
     harness: list[RunProblem] = []
-    """The first ones, without those that their repeat has replaced."""
+    """The first harness failures, except in runs that a rerun has replaced."""
     reported_errors: dict[str, ReportedErrorStats] = {}
     """By target and signature."""
 
     def of(self, target: str) -> SystemSum:
-        """The sum of a target.  An empty one is added if there is none."""
+        """Returns the sum for a target, and first adds an empty sum if the target has none."""
         for system in self.by_system:
             if system.target == target:
                 return system
@@ -128,7 +131,7 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
         return self.by_system[-1]
 
     def coverage(self) -> Coverage:
-        """Of all targets."""
+        """Returns the combined coverage of all targets."""
         total = Coverage()
         for system in self.by_system:
             total.add(system.coverage)
@@ -136,7 +139,7 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def read(campaign: Path) -> tuple[Totals, OutcomeSum]:
-    """The sums of a campaign's journal, and of the outcomes of the jobs that it has counted.  Raises UsageError."""
+    """Returns a campaign's journal totals and the sum of its outcomes, and updates the cache. Raises UsageError."""
     aggregate = files.read_record(campaign / CACHE, OutcomeSum) or OutcomeSum()
     cached, numbers = aggregate.jobs, itertools.count(1)
 
@@ -153,7 +156,7 @@ def read(campaign: Path) -> tuple[Totals, OutcomeSum]:
 
 
 def _forget_removed_folders(aggregate: OutcomeSum, campaign: Path) -> None:
-    """Retention removes runs, and the report must not link to them."""
+    """Clears the paths of runs that have been deleted, so that the report does not link to them."""
 
     def if_kept(path: str) -> str:
         return path if os.path.exists(campaign / path) else ""
@@ -167,6 +170,7 @@ def _forget_removed_folders(aggregate: OutcomeSum, campaign: Path) -> None:
 
 
 def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at: float) -> None:
+    """Reads the outcome file of a counted job, and adds it to `aggregate`."""
     outcome = outcomes.load(campaign / "runs" / job.id) or outcomes.JobOutcome()
     _add_problems(aggregate, job, counts, outcome, at)
     if not (job.canary or counts.repeat):
@@ -179,6 +183,7 @@ def _add(aggregate: OutcomeSum, campaign: Path, job: Job, counts: RunCounts, at:
 
 
 def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
+    """Adds a run's inconclusive reasons and harness failures to the lists in `aggregate`, up to `PROBLEMS_MAX` each."""
     inconclusive_runs = [] if job.canary else outcome.inconclusive_runs
     failures = outcome.harness
     if counts.harness and not failures:
@@ -195,6 +200,7 @@ def _add_problems(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: o
 
 
 def _add_to_system(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome) -> None:
+    """Adds a run's coverage to its target's sum, unless it has a planted bug, and updates the system's name."""
     total = aggregate.of(job.target)
     total.system = max(outcome.system, total.system, key=len)
     if outcome.words != ZAB:
@@ -204,6 +210,7 @@ def _add_to_system(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome
 
 
 def _add_times(total: SystemSum, counts: RunCounts, folder: str, at: float) -> None:
+    """Adds a run's verdict to the target's chart over time, and records any new longest time with the run's folder."""
     total.add_verdicts(at, counts)
     for name, time_s in msgspec.structs.asdict(counts.longest).items():
         if time_s and time_s > total.longest.get(name, (0, ""))[0]:
@@ -211,6 +218,7 @@ def _add_times(total: SystemSum, counts: RunCounts, folder: str, at: float) -> N
 
 
 def _add_reported_errors(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobOutcome) -> None:
+    """Counts the errors that a run's servers logged, up to `REPORTED_ERRORS_MAX` distinct errors."""
     for error in outcome.reported_errors:
         key = f"{job.target} {error.signature}"
         if key in aggregate.reported_errors or len(aggregate.reported_errors) < REPORTED_ERRORS_MAX:
@@ -220,7 +228,7 @@ def _add_reported_errors(aggregate: OutcomeSum, job: Job, outcome: outcomes.JobO
 
 
 def _withdraw(aggregate: OutcomeSum, name: str) -> None:
-    """Remove a run that was repeated from the lists of problems."""
+    """Removes a run that was rerun from the lists of problems, and marks its row as "repeated"."""
     aggregate.inconclusive_runs = [problem for problem in aggregate.inconclusive_runs if problem.id != name]
     aggregate.harness = [problem for problem in aggregate.harness if problem.id != name]
     for row in aggregate.rows:
@@ -229,6 +237,7 @@ def _withdraw(aggregate: OutcomeSum, name: str) -> None:
 
 
 def _add_row(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcomes.JobOutcome, at: float) -> None:
+    """Adds a run to the report's list of runs, and drops an older row if the list exceeds `ROWS_MAX`."""
     row = HostRunRow(
         job,
         at,
@@ -242,14 +251,16 @@ def _add_row(aggregate: OutcomeSum, job: Job, counts: RunCounts, outcome: outcom
         sum(error.count for error in outcome.reported_errors),
     )
     aggregate.rows.append(row)
-    if len(aggregate.rows) > ROWS_MAX:  # the oldest of the most common sort goes, so that a rare one stays
+    if len(aggregate.rows) > ROWS_MAX:
+        # Drop the oldest row with the most common target and verdict, so that rare results stay.
         sorts = [(row.job.target, row.word) for row in aggregate.rows]
         del aggregate.rows[sorts.index(Counter(sorts).most_common(1)[0][0])]
         aggregate.rows_left_out += 1
 
 
 def _save(aggregate: OutcomeSum, campaign: Path) -> None:
+    """Writes `aggregate` to the campaign's cache file, unless the cache folder is a symbolic link. Raises OSError."""
     path = campaign / CACHE
-    if not path.parent.is_symlink():  # the folder may come from anybody
+    if not path.parent.is_symlink():  # the campaign's folder may be untrusted
         path.parent.mkdir(exist_ok=True)
         files.write_atomically(path, msgspec.json.encode(aggregate))

@@ -1,11 +1,12 @@
-"""The campaign before this one on the same system, and which failures are new, gone, or still there.
+"""Finds the previous campaign on the same system, and which failures are new, gone, or still there.
 
-1.  Campaigns are the folders `RESULTS/NAME/TIME`, in the order of their times.  A copy elsewhere has no predecessor.
-2.  The predecessor is the latest earlier one that has ended, can be read, and judged a run of one of the same systems.
-    It is only read, never written to.
-3.  A failure is known by two codes: its most frequent first violation, and its worst damage.  It is new unless both
-    occurred in the predecessor.  Expected failures do not count.
-4.  An earlier failure is gone if neither occurred now, although its system ran at a speed at which it had failed.
+1.  Campaigns are the folders `RESULTS/NAME/TIME`, ordered by time. A copy elsewhere has no predecessor.
+2.  The predecessor is the latest earlier campaign that has ended, can be read, and has a passed or failed run of one of
+    the same systems. It is only read, never written to.
+3.  A failure is identified by two codes: its most frequent first violation, and its worst impact. It is new unless both
+    occurred in the predecessor. Expected failures do not count.
+4.  An earlier failure is gone if neither code occurred now, although its system ran with the same kind of timeouts
+    (normal or shortened) with which it had failed.
 """
 
 from __future__ import annotations
@@ -30,11 +31,11 @@ TRIED_MAX = 200
 NAMED_MAX = 3
 
 Program = tuple[str, str]
-"""A system and its planted bug, in any release.  A system file counts by its name, wherever it is."""
+"""A system and its planted bug, in any release. A system file is identified by its file name, not its path."""
 
 
 class SavedCampaign(NamedTuple):
-    """A campaign, as far as its plan and its journal go."""
+    """A campaign's folder, plan and journal totals."""
 
     folder: Path
     plan: plans.CampaignPlan
@@ -42,70 +43,73 @@ class SavedCampaign(NamedTuple):
 
     @property
     def checked_targets(self) -> list[plans.Target]:
-        """The targets that had a run with a verdict."""
+        """The targets that had at least one passed or failed run."""
         counts = ((target, self.totals.of(target.name)) for target in self.plan.all_targets)
         return [target for target, runs in counts if runs.passed or runs.failed]
 
 
 class Changes(NamedTuple):
-    """The failures of the systems that a campaign and its predecessor both tested."""
+    """How the failures changed since the previous campaign, for the systems that both campaigns tested."""
 
     earlier: SavedCampaign
     new: list[SystemFailure]
     still_there: list[SystemFailure]
     gone: list[SystemFailure]
+    """Failures of the previous campaign that were retested, and did not occur again."""
     not_run: list[SystemFailure]
-    """The last two are failures of the predecessor."""
+    """Failures of the previous campaign that were not retested."""
 
     def __str__(self) -> str:
         parts = [
-            _count(self.new, "new", [failure.id for failure in self.new]) or "no new failures",
-            _count(self.still_there, "still failing", [failure.id for failure in self.still_there]),
-            _count(self.gone, "no longer seen", [failure.impact[0].code for failure in self.gone]),
-            _count(self.not_run, "not retested", []),
+            _describe_count(self.new, "new", [failure.id for failure in self.new]) or "no new failures",
+            _describe_count(self.still_there, "still failing", [failure.id for failure in self.still_there]),
+            _describe_count(self.gone, "no longer seen", [failure.impact[0].code for failure in self.gone]),
+            _describe_count(self.not_run, "not retested", []),
         ]
         started = datetime.fromtimestamp(self.earlier.totals.started_at, UTC)
         return f"Since the campaign of {started:%Y-%m-%d %H:%M} UTC: {', '.join(filter(None, parts))}."
 
 
-def _count(failures: list[SystemFailure], change: str, names: list[str]) -> str:
+def _describe_count(failures: list[SystemFailure], change: str, names: list[str]) -> str:
+    """Formats a number of failures, such as "2 still failing (g1, g2)". Returns "" if there are none."""
     count = quantity(len(failures), "new failure") if change == "new" else f"{len(failures)} {change}"
     listed = f" ({', '.join(names)})" if names and all(names) and len(names) <= NAMED_MAX else ""
     return count + listed if failures else ""
 
 
 def program_of(target: plans.Target) -> Program:
+    """Returns the target's system name and planted bug, which identify it across campaigns."""
     return PurePath(target.system_name).name, target.ensemble.bug
 
 
 def read(folder: Path) -> SavedCampaign:
-    """Raises UsageError."""
+    """Reads the plan and the journal totals of the campaign in this folder. Raises UsageError."""
     return SavedCampaign(folder, plans.read(folder / plans.PLAN), read_totals(folder))
 
 
 def latest(results: Path) -> SavedCampaign | None:
-    """The latest campaign in `results` that has ended, can be read, and judged a run."""
-    return next(_ended(_folders(results)), None)
+    """Returns the latest campaign in `results` that has ended, is readable, and has a passed or failed run, or None."""
+    return next(_ended_campaigns(_folders(results)), None)
 
 
 def predecessor(campaign: SavedCampaign) -> SavedCampaign | None:
-    """See rule 2."""
+    """Returns the latest earlier campaign that has ended and tested one of the same systems, or None."""
     folder = campaign.folder.resolve()
     folders = _folders(folder.parent.parent) if folder.match(_STAMP) else []
     earlier = [other for other in folders if other.name < folder.name]
-    return next(_ended(earlier, {program_of(target) for target in campaign.plan.targets}), None)
+    return next(_ended_campaigns(earlier, {program_of(target) for target in campaign.plan.targets}), None)
 
 
 def _folders(results: Path) -> list[Path]:
-    """The latest first."""
+    """Returns the campaign folders in a results folder, the latest first."""
     with contextlib.suppress(OSError):
         folders = (file.parent for file in results.glob(f"*/{_STAMP}/{journal.FILE}"))
         return sorted(folders, key=lambda folder: folder.name, reverse=True)
     return []
 
 
-def _ended(folders: list[Path], programs: Collection[Program] = ()) -> Iterator[SavedCampaign]:
-    """Those that judged a run of one of the `programs`, or of any if none is given."""
+def _ended_campaigns(folders: list[Path], programs: Collection[Program] = ()) -> Iterator[SavedCampaign]:
+    """Yields the readable campaigns that have ended and tested one of `programs`, or any system if that is empty."""
 
     def has_wanted(targets: Collection[plans.Target]) -> bool:
         return any(not programs or program_of(target) in programs for target in targets)
@@ -121,7 +125,7 @@ def _ended(folders: list[Path], programs: Collection[Program] = ()) -> Iterator[
 
 
 def changes(campaign: SavedCampaign) -> Changes | None:
-    """What changed since the predecessor; None if there is none, or if no system had a verdict in both."""
+    """Compares the failures with those of the previous campaign. Returns None if no earlier campaign is comparable."""
     if (earlier := predecessor(campaign)) is None:
         return None
     uses = (Counter(program_of(t) for t in each.plan.all_targets if not t.is_fast) for each in (earlier, campaign))
@@ -132,17 +136,26 @@ def changes(campaign: SavedCampaign) -> Changes | None:
         (_, old), (speeds, current) = before[system], now[system]
         old_codes, current_codes = ({impact.code for each in side for impact in each.impact} for side in (old, current))
         for failure in current:
-            (result.still_there if _known_by(failure) <= old_codes else result.new).append(failure)
-        for failure in (failure for failure in old if not _known_by(failure) & current_codes):
+            if _identifying_codes(failure) <= old_codes:
+                result.still_there.append(failure)
+            else:
+                result.new.append(failure)
+        for failure in (failure for failure in old if not _identifying_codes(failure) & current_codes):
             ran_again = any(rate.failed and (rate.speedup > 1) in speeds for rate in failure.rates)
-            (result.gone if ran_again else result.not_run).append(failure)
+            if ran_again:
+                result.gone.append(failure)
+            else:
+                result.not_run.append(failure)
     return result if shared else None
 
 
 def _by_system(
     campaign: SavedCampaign, ambiguous: Collection[Program]
 ) -> dict[tuple[Program, str], tuple[set[bool], list[SystemFailure]]]:
-    """Whether each system's runs were fast, and its failures.  Names tell apart the targets of one program."""
+    """Maps each tested system to the `is_fast` values of its tested targets, and its unexpected failures.
+
+    The key includes the target's name if the program is `ambiguous`, which means that several targets use it.
+    """
     failures = [failure for failure in by_system.failures(campaign.plan, campaign.totals) if not failure.expected]
     systems: dict[tuple[Program, str], tuple[set[bool], list[SystemFailure]]] = {}
     for target in campaign.checked_targets:
@@ -152,5 +165,6 @@ def _by_system(
     return systems
 
 
-def _known_by(failure: SystemFailure) -> set[str]:
+def _identifying_codes(failure: SystemFailure) -> set[str]:
+    """Returns the codes that identify a failure: its most frequent first violation, and its worst impact."""
     return {max(failure.groups, key=lambda group: group.runs).failure.signature.code, failure.impact[0].code}

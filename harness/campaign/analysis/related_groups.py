@@ -1,14 +1,16 @@
-"""Which groups of failing runs are one failure.
+"""Decides which groups of failed runs are the same failure.
 
-The journal groups runs by their first violation.  One bug often breaks several promises, in an order that varies, and
-two bugs may meet in one run.  The rules:
+The journal groups runs by their first violation. But one bug often violates several guarantees, in varying order, and
+two bugs may occur in one run. The rules:
 
 1.  Two groups are *related* if the rarer of their first violations comes with the other in at least half of its runs.
-2.  They are not, if two different promises were shrunk to the end, and each needs a fault with an effect that the
-    other does not need.  Kinds say less: the smallest cases of one bug often restart a server in different ways.
-    By the same rule, a later violation leaves its group, and forms one of its own, such as "g1b".
-3.  A failure is one group and those that are related to it, not a chain of them: two bugs may have the same symptom.
-    The group whose violation most often comes before the others goes first, since it is the closest to a cause.
+2.  They are not related if two different guarantees were shrunk completely, and each needs a fault with an effect that
+    the other does not need. Effects are compared instead of fault types, because the smallest cases of one bug often
+    restart a server in different ways. By the same rule, a later violation leaves its group, and forms a group of its
+    own, such as "g1b".
+3.  A failure is one group plus the groups that are directly related to it. Chains do not count, because two bugs may
+    have the same symptom. The group whose violation most often comes first is picked first, as it is closest to a
+    cause.
 
     g1  double-vote, then lost-write       one failure
     g2  lost-write
@@ -32,18 +34,23 @@ from onethrone.nemesis.faults import FAULT_TYPES
 
 
 def failures_among(groups: Iterable[FailureGroup], targets: Collection[str]) -> Iterator[tuple[FailureGroup, ...]]:
-    """The groups of each distinct failure in the runs of these targets, in their order."""
+    """Yields one tuple of related groups for each distinct failure in the runs of these targets."""
     own = [group for group in groups if not group.occurrences.keys().isdisjoint(targets)]
     codes = {group.id: _runs_by_code(group, targets) for group in own}
     overall = sum(codes.values(), Counter[str]())
 
     def lead(group: FailureGroup) -> int:
+        """Returns the number of runs in which the group's violation came first, minus those in which it came later."""
         return 2 * codes[group.id][_code(group)] - overall[_code(group)]
 
     def is_related(one: FailureGroup, other: FailureGroup) -> bool:
         together = sum(min(runs[_code(one)], runs[_code(other)]) for runs in codes.values())
         is_usual = 2 * together >= min(overall[_code(one)], overall[_code(other)])
-        return is_usual and one.failure.signature.bug == other.failure.signature.bug and not _differ(one, other)
+        return (
+            is_usual
+            and one.failure.signature.bug == other.failure.signature.bug
+            and not _need_different_faults(one, other)
+        )
 
     remaining = sorted(own, key=lead, reverse=True)
     while remaining:
@@ -53,7 +60,10 @@ def failures_among(groups: Iterable[FailureGroup], targets: Collection[str]) -> 
 
 
 def split(groups: Collection[FailureGroup]) -> list[FailureGroup]:
-    """The groups without the later violations that need other faults, and then the groups that those form."""
+    """Moves later violations that need different faults out of their groups, into new groups such as "g1b".
+
+    Returns the reduced original groups, followed by the new groups. The arguments are not modified.
+    """
     rests: list[FailureGroup] = []
     parts: list[FailureGroup] = []
     for group in groups:
@@ -62,58 +72,72 @@ def split(groups: Collection[FailureGroup]) -> list[FailureGroup]:
         violated = {catalog.guarantee_of(code) for seen in group.occurrences.values() for code in seen.impact}
         apart: dict[frozenset[str], set[str]] = {}
         for guarantee in sorted(filter(None, violated)):
-            if _are_apart(own, effects := _needed_effects(guarantee, searches)):
-                alike = next((each for each in apart if not _are_apart(each, effects)), effects)
+            if _neither_is_subset(own, effects := _needed_effects(guarantee, searches)):
+                alike = next((each for each in apart if not _neither_is_subset(each, effects)), effects)
                 apart.setdefault(alike, set()).add(guarantee)
-        rests.append(_only(group, {None, *catalog.guarantees()}.difference(*apart.values())) if apart else group)
-        parts += filter(None, map(partial(_part, group), apart.values(), ascii_lowercase[1:]))
+        rests.append(
+            _restricted_to(group, {None, *catalog.guarantees()}.difference(*apart.values())) if apart else group
+        )
+        parts += filter(None, map(partial(_split_off, group), apart.values(), ascii_lowercase[1:]))
     return [*rests, *parts]
 
 
 def origin(group: FailureGroup) -> str:
-    """The id of the journal's group that has its runs: "g1" for "g1b"."""
+    """Returns the id of the journal's group from which this group was split, such as "g1" for "g1b" and for "g1"."""
     return group.id.rstrip(ascii_lowercase)
 
 
 def companions(group: FailureGroup, groups: Iterable[FailureGroup]) -> list[FailureGroup]:
-    """The other groups of the failure to which this one belongs."""
+    """Returns the other groups that belong to the same failure as `group`."""
     failure = next((each for each in failures_among(groups, group.occurrences) if group in each), ())
     return [other for other in failure if other is not group]
 
 
 def _code(group: FailureGroup) -> str:
+    """Returns the code of the first violation in the group's runs."""
     return group.failure.signature.code
 
 
 def _runs_by_code(group: FailureGroup, targets: Collection[str]) -> Counter[str]:
+    """Counts how many of the group's runs on these targets had each violation code."""
     own = (seen for target, seen in group.occurrences.items() if target in targets)
     return sum((Counter(seen.impact | {_code(group): seen.runs}) for seen in own), Counter[str]())
 
 
-def _differ(one: FailureGroup, other: FailureGroup) -> bool:
+def _need_different_faults(one: FailureGroup, other: FailureGroup) -> bool:
+    """Returns True if two groups violate different guarantees, and their smallest cases need different faults."""
     first, second = one.failure.signature.guarantee, other.failure.signature.guarantee
-    return first != second and _are_apart(_needed_effects(first, [one, other]), _needed_effects(second, [other, one]))
+    return first != second and _neither_is_subset(
+        _needed_effects(first, [one, other]), _needed_effects(second, [other, one])
+    )
 
 
-def _are_apart(one: frozenset[str], other: frozenset[str]) -> bool:
+def _neither_is_subset(one: frozenset[str], other: frozenset[str]) -> bool:
+    """Returns True if each of two sets of fault effects has an effect that the other set does not have."""
     return bool(one - other and other - one)
 
 
 def _needed_effects(guarantee: str, groups: Iterable[FailureGroup]) -> frozenset[str]:
-    """The effects in the smallest case of a promise, from the first of these groups whose search has one."""
+    """Returns the fault effects in the smallest case for a guarantee, or an empty set if there is no such case.
+
+    The case comes from the first of `groups` that has one from a finished search.
+    """
     for searched in groups:
         search = msgspec.convert(searched.follow_ups.get("shrink", {"ok": False}), FollowUp)
-        for case in search.cases if search.complete or not search.status else ():
+        if search.status and not search.complete:  # a search on hosts that did not finish may have needless faults
+            continue
+        for case in search.cases:
             if case.guarantee == guarantee:
                 effects = (
                     FAULT_TYPES[fault_type].effect for fault_type in case.fault_types if fault_type in FAULT_TYPES
                 )
-                return frozenset("drops" if each == "degraded" else each for each in effects)  # either can cut a link
+                # Both effects can break a link, so they count as the same.
+                return frozenset("drops" if effect == "degraded" else effect for effect in effects)
     return frozenset()
 
 
-def _only(group: FailureGroup, guarantees: Collection[str | None]) -> FailureGroup:
-    """A copy that has only the damage and the smallest cases of these promises.  None stands for custom ones."""
+def _restricted_to(group: FailureGroup, guarantees: Collection[str | None]) -> FailureGroup:
+    """Copies the group with only the impact and cases of these guarantees. None selects custom guarantees."""
 
     def reduced(failure: Failure) -> Failure:
         kept = [
@@ -139,9 +163,12 @@ def _only(group: FailureGroup, guarantees: Collection[str | None]) -> FailureGro
     return replace(group, failure=reduced(group.failure), occurrences=occurrences, follow_ups=follow_ups)
 
 
-def _part(group: FailureGroup, guarantees: Collection[str], letter: str) -> FailureGroup | None:
-    """The group that the violations of these promises form; None if no run of theirs was noted."""
-    part, occurrences = _only(group, guarantees), {}
+def _split_off(group: FailureGroup, guarantees: Collection[str], letter: str) -> FailureGroup | None:
+    """Builds a new group from the violations of these guarantees, with `letter` appended to the id.
+
+    Returns None if no notable run of the group has such a violation.
+    """
+    part, occurrences = _restricted_to(group, guarantees), {}
     codes = sum((Counter(seen.impact) for seen in part.occurrences.values()), Counter[str]())
     code = codes.most_common(1)[0][0]
     signature = replace(group.failure.signature, guarantee=catalog.guarantee_of(code), code=code)

@@ -1,4 +1,4 @@
-"""A campaign's results: one pass over its journal, of which every output is a view.
+"""A campaign's results, computed in one pass over its journal. Every output is a view of them.
 
     campaign.jsonl --> totals --> verdict --> failures      terminal, markdown, webhook, junit,
                    `-> outcomes --> untested                summary_file, report, compare
@@ -6,8 +6,8 @@
     results = read(folder)
     print(results.verdict.sentence)
 
-The failing runs are expensive to read, so they are read when a view first asks for them.  A view only words and
-arranges: it reads no journal, and counts no runs.
+The failing runs are expensive to read, so they are read when a view first asks for them.  A view only formats the
+results: it reads no journal, and counts no runs.
 """
 
 from __future__ import annotations
@@ -38,10 +38,11 @@ class CampaignResults:
 
     @cached_property
     def verdict(self) -> CampaignVerdict:
+        """The campaign's verdict so far, with the results of each system."""
         return decide(self.plan, self.totals)
 
     @cached_property
-    def gaps(self) -> list[untested.Gap]:
+    def gaps(self) -> list[untested.CoverageGap]:
         """What no run tested, and why."""
         return untested.gaps(self.plan, self.totals, self.outcomes, self.verdict)
 
@@ -52,14 +53,16 @@ class CampaignResults:
 
     @cached_property
     def reached(self) -> dict[str, Coverage]:
-        """By name, the coverage of each system that has scenarios or snapshots.  Twins count together."""
+        """The coverage of each system that has scenarios or snapshots, by name. Fast variants count with their
+        original.
+        """
         covered: dict[str, Coverage] = {}
         for system in self.verdict.systems:
             covered.setdefault(system.name, Coverage()).add(self.outcomes.of(system.target).coverage)
         return {name: each for name, each in covered.items() if each.sentence}
 
     def elections(self, system: SystemResult) -> int:
-        """The number of leaderships that were established in a system's runs without a planted bug."""
+        """Returns the number of leaderships that were established in a system's runs without a planted bug."""
         return self.outcomes.of(system.target).coverage.epochs
 
     @cached_property
@@ -69,7 +72,7 @@ class CampaignResults:
 
     @cached_property
     def known_errors(self) -> dict[str, KnownFinding]:
-        """By target: the known bug that its servers' errors resemble.  Only for targets that broke no promise."""
+        """For each target without failed runs, the known bug that its servers' logged errors resemble, if any."""
         targets = {each.target for each in self.verdict.systems if each.counts.with_errors and not each.counts.failed}
         errors = self.outcomes.reported_errors.values() if targets else ()
         runs = {error.run: error.target for error in errors if error.target in targets}
@@ -77,7 +80,7 @@ class CampaignResults:
 
     @property
     def names(self) -> dict[str, str]:
-        """What people call each target's system."""
+        """The display name of each target's system, by target name."""
         return {each.target: by_system.label(each.name, each.speedup) for each in self.verdict.systems}
 
 

@@ -1,9 +1,9 @@
-"""The journal, added up: what ran, what failed, and what is still pending.
+"""Adds up a campaign's journal: what ran, what failed, and what is still pending.
 
-The canary's runs are not counted as runs, and its violations are not failures. `harness.campaign.analysis.verdict`
-turns the totals into a verdict.
+Self-test runs (the *canary*) are not counted as runs, and their violations are not failures.
+`harness.campaign.analysis.verdict` turns the totals into a verdict.
 
-A lost run counts as unknown until its repeat is counted in its place.  A seed gets `ATTEMPTS_MAX` runs.
+A discarded run counts as inconclusive until its rerun is counted in its place. A seed gets up to `ATTEMPTS_MAX` runs.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from onethrone.harness.campaign.jobs.fast_findings import Confirmations
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Tally
 from onethrone.harness.campaign.journal import Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.planning.swarm import Swarm
-from onethrone.harness.results.shrink_file import Case as Case  # noqa: PLC0414 - a part of `FollowUp`
+from onethrone.harness.results.shrink_file import ShrunkCase as ShrunkCase  # noqa: PLC0414 - a part of `FollowUp`
 from onethrone.harness.systems import registry
 
 GROUPS_MAX = 200
@@ -47,20 +47,22 @@ class RunCounts(Tally):
     saved: dict[str, list[str]] = msgspec.field(default_factory=dict, name="kept")
     """Group -> folders of its saved runs."""
     repeat: str = ""
-    """Why the run was lost, if it is to be repeated."""
+    """Why the run was discarded, if it is to be rerun."""
     given_up: str = ""
-    """Why it was lost, if that was its seed's last attempt."""
+    """Why the run was discarded, if it was the last attempt for its seed."""
     notable: list[Failure] = msgspec.field(default_factory=list)
     """Failures that showed something new for their group and target: the first, or one with another code."""
     system: str = ""
-    """Of a run on hosts, with its version."""
+    """The name of the run's system, with its version."""
     reached: list[str] = msgspec.field(default_factory=list)
+    """The job's scenarios that hit their target situation."""
     skipped: list[str] = msgspec.field(default_factory=list)
-    """Those of its job's scenarios that the run has reached, and those for which it had no time."""
+    """The job's scenarios for which the run had no time."""
     codes: list[str] = msgspec.field(default_factory=list)
-    """Of a run that confirms a fast one: the codes of its violations."""
+    """The codes of the run's violations, if it is a confirmation with normal timeouts."""
 
     def add(self, other: Self) -> None:
+        """Merges the counts of other runs into these counts."""
         self.harness += other.harness
         self.with_errors += other.with_errors
         super().add(other)
@@ -75,7 +77,7 @@ class CountedJob(NamedTuple):
 
 
 Shelf = tuple[str, ...]
-"""Runs that compete for room on the disk (`harness.campaign.retention`)."""
+"""The key of a category of runs that share one retention limit (`harness.campaign.retention`)."""
 PASSING: Shelf = ()
 
 
@@ -88,10 +90,17 @@ class KeptRun(NamedTuple):
 
 
 def shelf_of(job: Job, runs: RunCounts) -> Shelf:
-    """The shelf of a run on hosts."""
+    """Returns the retention category of a run: one for all passing runs, and otherwise one per target and cause."""
     if runs.passed and not job.canary:
         return PASSING
-    cause = "canary" if job.canary else "lost" if runs.repeat else "harness" if runs.harness else runs.word
+    if job.canary:
+        cause = "canary"
+    elif runs.repeat:
+        cause = "lost"
+    elif runs.harness:
+        cause = "harness"
+    else:
+        cause = runs.word
     return job.target, cause, *runs.groups
 
 
@@ -106,11 +115,11 @@ class Occurrences(msgspec.Struct):
 
 
 class FailureGroup(msgspec.Struct):
-    """Failures of one signature."""
+    """The failed runs that have the same signature."""
 
     id: str
     failure: Failure
-    """The first."""
+    """The group's first failure."""
     target: str
     servers: int
     fault_set: str
@@ -136,17 +145,18 @@ class PendingJob(msgspec.Struct):
     code: int = 0
     why: str = ""
     losses: int = 0
-    """How often another machine took it, and sent no result."""
+    """How many times a remote machine took the job and returned no result."""
 
 
 class RepeatedRun(msgspec.Struct):
-    """A run that was lost, and what became of its repeat."""
+    """A discarded run, and the result of its rerun."""
 
     job: Job
     first: RunCounts
     by: str = ""
+    """The id of the rerun. Empty until the rerun is counted."""
     word: str = ""
-    """The id and the verdict of the repeat; empty until it is counted."""
+    """The verdict of the rerun. Empty until the rerun is counted."""
 
     def __str__(self) -> str:
         result = f"rerun as {self.by}: {shown_verdict(self.word)}" if self.word else "its rerun has not finished"
@@ -158,18 +168,19 @@ def shown_verdict(word: str) -> str:
     return "discarded" if word in ("lost", "repeated") else word
 
 
-class LostRuns:
-    """The sum of all lost runs, whether they were repeated or not."""
+class DiscardedRuns:
+    """Statistics of all discarded runs, whether they were rerun or not."""
 
     def __init__(self) -> None:
         self.causes: Counter[str] = Counter()
         self.occasions = 0
-        """How often runs were lost.  Those that ran side by side count once: one suspension loses them all."""
+        """How often runs were discarded. Parallel runs count once, because one suspension discards them all."""
         self.given_up: list[tuple[Job, str]] = []
-        """The last attempt of each seed that was lost every time, and its cause."""
+        """The last attempt of each seed that was discarded every time, and its cause."""
         self._bystanders: set[str] = set()
 
     def add(self, job: Job, runs: RunCounts, pending: Iterable[PendingJob]) -> None:
+        """Counts a discarded run. The `pending` jobs that are running now will not count as another occasion."""
         self.causes[runs.repeat or runs.given_up] += 1
         if runs.given_up:
             self.given_up.append((job, runs.given_up))
@@ -179,24 +190,26 @@ class LostRuns:
 
 
 class CanaryStats(msgspec.Struct):
-    """The canary's results."""
+    """The results of the self-test runs, which look for a planted bug."""
 
     runs: int = 0
     detected: int = 0
     harness: int = 0
     """Runs in which the harness failed; they are not among `runs`."""
     failing: int = 0
-    """Those of `harness` since the canary was last detected."""
+    """Runs in which the harness failed since the planted bug was last found."""
     since: int = 0
-    """Ordinary runs since the canary was last detected."""
+    """Ordinary runs since the planted bug was last found."""
 
     def add(self, runs: RunCounts) -> None:
-        """Count a job of the canary."""
+        """Counts a self-test run. A failed run means that the planted bug was found."""
         self.harness += runs.harness
         self.runs += runs.completed - runs.harness
         self.detected += runs.failed
-        self.failing = 0 if runs.failed else self.failing + runs.harness
-        self.since = 0 if runs.failed else self.since
+        if runs.failed:
+            self.failing = self.since = 0
+        else:
+            self.failing += runs.harness
 
 
 class WorkerStats(msgspec.Struct):
@@ -224,11 +237,12 @@ class FollowUp(msgspec.Struct):
     status: Status | None = None
     guarantee: str = ""
     reruns: Amount = 0
+    """Number of reruns of the original failing schedule."""
     reproduced: Amount = 0
-    """Runs of the failing schedule, and those of them that broke the promise again."""
+    """Number of those reruns that violated the guarantee again."""
     case_runs: Amount = 0
     case_failures: Amount = 0
-    """The same for the smallest case."""
+    """How many of the `case_runs` runs of the smallest case violated the guarantee."""
     run: str = ""
     """The folder of a failing run of the smallest case."""
     source: journal.RelativePath = ""
@@ -241,9 +255,9 @@ class FollowUp(msgspec.Struct):
     runs: Amount = 0
     took_s: Measure = 0.0
     bytes: Amount = 0
-    """These four are sums over all attempts."""
-    cases: list[Case] = []
-    """The smallest case of each broken promise, the worst promise first.  Their paths start at the campaign.
+    """Disk space used. Like `attempts`, `runs` and `took_s`, it covers all attempts."""
+    cases: list[ShrunkCase] = []
+    """The smallest case for each violated guarantee, the worst first. Their paths are relative to the campaign.
 
     A simulated shrink has one.
     """
@@ -264,20 +278,20 @@ class _EntryFields(msgspec.Struct):
     result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
-class JournalError(ValueError):
-    """An entry that cannot follow those before it; the message says why."""
+class InconsistentEntryError(ValueError):
+    """Raised when a journal entry contradicts the entries before it. The message says why."""
 
 
 class Totals:
     """The sums of a journal.  Feed it every entry, in order."""
 
     no_room = ""
-    """Why no job starts at present, if the disk has no room."""
+    """Why jobs are waiting for disk space. Empty if there is enough space."""
     no_room_s = 0.0
-    """Total time that sessions waited for room.  It is not part of `active_s`."""
+    """Total seconds that sessions waited for disk space. They are not part of `active_s`."""
 
     def __init__(self, on_count: Callable[[CountedJob], None] = lambda _: None) -> None:
-        """`on_count` receives each run, for a reader that needs more than their sums."""
+        """Starts with empty totals. `on_count` is called with each counted run, for readers that need details."""
         self._on_count = on_count
         self.by_target: dict[tuple[str, str], RunCounts] = {}
         """By target and fault set.  Every other sum of runs is made of these (`of`)."""
@@ -290,14 +304,14 @@ class Totals:
         self.swarms: defaultdict[str, Swarm] = defaultdict(Swarm)
         """By target."""
         self.fault_types: dict[str, list[str]] = {}
-        """Target -> the kinds of fault that its runs on hosts draw from."""
+        """Target -> the fault types that its runs pick from."""
         self.canary = CanaryStats()
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
         self.pending: dict[str, PendingJob] = {}
         self.repeats: dict[str, RepeatedRun] = {}
-        """By the id of the run that needed one."""
-        self.lost = LostRuns()
+        """The reruns, by the id of the discarded run."""
+        self.lost = DiscardedRuns()
         self.confirmations = Confirmations()
         self.aborted: dict[str, Job] = {}
         """By id, the aborted runs on hosts that have not been planned again."""
@@ -312,7 +326,7 @@ class Totals:
         self.kept_bytes = 0
         """Size of everything that is still on disk."""
         self.largest_bytes = 0
-        """The most that one run left."""
+        """Size of the largest run's folder."""
         self.active_s = 0.0
         """Total length of all sessions."""
         self.started_at = 0.0
@@ -321,12 +335,12 @@ class Totals:
         """Why the last session ended; None if it is running, or was killed."""
         self.sessions = 0
         self.announced = False
-        """The webhook was called for the first failure, or tried to be."""
+        """True if the webhook call for the first failure has been attempted."""
         self.rss_mb = 0.0
         """The controller's peak memory."""
 
     def feed(self, entry: dict[str, Any]) -> None:
-        """Add one entry.  Raises JournalError."""
+        """Adds one journal entry to the totals. Raises InconsistentEntryError if it contradicts earlier entries."""
         at, kind = float(entry["at"]), entry["what"]
         if kind == "session":
             self.sessions += 1
@@ -351,6 +365,9 @@ class Totals:
             self._feed_job(kind, entry, at)
 
     def _feed_job(self, kind: str, entry: dict[str, Any], at: float) -> None:
+        """Applies a journal entry about a job: it was planned, started, lost, ended or counted, or its folder was
+        deleted.
+        """
         if kind == "plan":
             self._plan(job_of(entry))
         elif kind == "begin":
@@ -376,21 +393,24 @@ class Totals:
             self._remove(entry["id"], entry["bytes"])
 
     def _remove(self, name: str, freed_bytes: int) -> None:
-        """Forget the folder of a run.  Raises JournalError."""
+        """Records that the folder of the run `name` was deleted. Raises InconsistentEntryError if that run was not
+        kept.
+        """
         if name not in self.kept:
-            raise JournalError(f"it removes run {name}, but no earlier entry saved that run")
+            raise InconsistentEntryError(f"it removes run {name}, but no earlier entry saved that run")
         for group in filter(None, map(self.groups.get, self.kept.pop(name).shelf)):
             group.folders = [folder for folder in group.folders if not folder.startswith(f"runs/{name}/")]
         self.kept_bytes -= freed_bytes
 
     def _pending_job(self, entry: dict[str, Any]) -> PendingJob:
-        """The job that an entry is about.  Raises JournalError."""
+        """Returns the pending job that an entry refers to. Raises InconsistentEntryError if there is no such job."""
         name = entry["id"]
         if name not in self.pending:
-            raise JournalError(f"job {name} was never planned, or has already been counted")
+            raise InconsistentEntryError(f"job {name} was never planned, or has already been counted")
         return self.pending[name]
 
     def _plan(self, job: Job) -> None:
+        """Adds a planned job to the pending jobs. An ordinary run also advances its worker's rotation."""
         self.pending[job.id] = PendingJob(job)
         if job.is_run:
             self.planned += 1
@@ -400,6 +420,7 @@ class Totals:
                 self.swarms[job.target].plan(job)
 
     def _count(self, job: Job, runs: RunCounts, at: float) -> None:
+        """Adds a finished run to all totals. A self-test adds only to the disk, worker and self-test statistics."""
         self.largest_bytes = max(self.largest_bytes, runs.bytes)
         self.kept_bytes += runs.bytes
         if runs.bytes:
@@ -425,11 +446,16 @@ class Totals:
         self._count_suspected(job, runs)
 
     def _count_old_batch(self, job: Job, runs: RunCounts, at: float) -> None:
-        """Its verdicts count, so that no failure is lost.  Its times and its canary say nothing about hosts."""
+        """Counts a batch of simulated runs from version 0.4.
+
+        Its verdicts count, so that no failure is lost. Its timings and self-tests are ignored, as they say nothing
+        about hosts.
+        """
         if not job.canary:
             self._count(job, msgspec.structs.replace(runs, seconds=0.0, longest=LongestTimes()), at)
 
     def _count_repeats(self, job: Job, runs: RunCounts) -> None:
+        """Records a discarded or aborted run as needing a rerun, and lets a finished rerun replace its original."""
         if runs.repeat or runs.given_up:
             self.lost.add(job, runs, self.pending.values())
         if runs.repeat:
@@ -440,6 +466,7 @@ class Totals:
             self.aborted[job.id] = job
 
     def _count_suspected(self, job: Job, runs: RunCounts) -> None:
+        """Records a run's unconfirmed violations, and the result of the confirmation if the run is one."""
         self.confirmations.note(job, runs.suspected)
         if job.confirms in self.confirmations.open and not (runs.aborted or runs.repeat):
             fast, result = self.confirmations.settle(job.confirms, runs.codes)
@@ -447,6 +474,9 @@ class Totals:
                 self.by_target[fast.target, fast.fault_set].suspected += result
 
     def _count_failures(self, job: Job, runs: RunCounts, at: float) -> None:
+        """Creates groups for a run's new failures, and adds the run to each of its groups. Raises
+        InconsistentEntryError.
+        """
         for failure in runs.new:
             if len(self.groups) < GROUPS_MAX:
                 self.groups[failure.signature.key] = FailureGroup(
@@ -462,17 +492,20 @@ class Totals:
                 add_counts(seen.impact, runs.impact.get(key, {}))
                 seen.notable += [failure for failure in runs.notable if failure.signature.key == key]
                 if not seen.notable:
-                    raise JournalError(f"run {job.id} refers to a failure that no entry describes")
+                    raise InconsistentEntryError(f"run {job.id} refers to a failure that no entry describes")
 
     def record_of(self, job: Job, outcome: JobOutcome) -> RunCounts:
-        """What the journal has to record of a job that is counted next."""
+        """Builds the journal's `count` record from a job's outcome. It must be the next run that is counted."""
         runs = RunCounts(**{name: getattr(outcome, name) for name in Tally.__struct_fields__})
         runs.harness, runs.with_errors = len(outcome.harness), int(bool(outcome.reported_errors))
         if job.canary:
             return runs
         if outcome.lost:
             cause = [*outcome.harness, *outcome.inconclusive_runs][0].why
-            runs.repeat, runs.given_up = (cause, "") if job.attempt < ATTEMPTS_MAX else ("", cause)
+            if job.attempt < ATTEMPTS_MAX:
+                runs.repeat = cause
+            else:
+                runs.given_up = cause
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
         runs.reached = [name for name in job.scenarios if outcome.coverage.scenarios.get(name, Reach()).reached]
         runs.skipped = [name for name in job.scenarios[1:] if outcome.coverage.scenarios.get(name) == Reach()]
@@ -486,7 +519,11 @@ class Totals:
         return runs
 
     def _notable(self, job: Job, failures: Iterable[Failure]) -> list[Failure]:
-        """Those failures of a job that belong in `RunCounts.notable`.  An unsaved one must not hide a saved one."""
+        """Returns the failures that are the first of their group and target, or have a violation code that is new
+        there.
+
+        Saved and unsaved runs are tracked separately, so that an unsaved run does not hide a saved one.
+        """
         known = {
             (key, code, bool(failure.folder))
             for key, group in self.groups.items()
@@ -502,10 +539,12 @@ class Totals:
         return notable
 
     def _replace(self, job: Job, runs: RunCounts) -> None:
-        """Count a repeat instead of the run that it repeats.  Raises JournalError."""
+        """Records a rerun's verdict, and removes the discarded original from the inconclusive runs. Raises
+        InconsistentEntryError.
+        """
         repeat = self.repeats.get(job.repeats)
         if repeat is None or repeat.word:
-            raise JournalError(f"a rerun of {job.repeats} was never requested, or has already been counted")
+            raise InconsistentEntryError(f"a rerun of {job.repeats} was never requested, or has already been counted")
         repeat.by, repeat.word = job.id, "lost" if runs.repeat or runs.given_up else runs.word
         counts = self.by_target[repeat.job.target, repeat.job.fault_set]
         counts.inconclusive -= repeat.first.inconclusive
@@ -517,7 +556,7 @@ class Totals:
         return self.of()
 
     def of(self, target: str | None = None) -> RunCounts:
-        """The sum of the runs of this target.  None stands for all."""
+        """Returns the summed counts of this target's runs, or of all runs if `target` is None."""
         total = RunCounts()
         for (its_target, _), runs in self.by_target.items():
             if target in (None, its_target):
@@ -525,10 +564,11 @@ class Totals:
         return total
 
     def has_pending(self, group: FailureGroup) -> bool:
-        """Whether a follow-up of this group is waiting or in progress."""
+        """Returns True if a replay or shrink of this group is waiting or in progress."""
         return any(pending.job.group == group.id for pending in self.pending.values())
 
     def group(self, name: str) -> FailureGroup | None:
+        """Returns the failure group with this id, such as "g1", or None if there is none."""
         return next((group for group in self.groups.values() if group.id == name), None)
 
 
@@ -536,7 +576,7 @@ TIME_UP = "the time is up"
 
 
 def quantity(count: int, one: str, many: str = "") -> str:
-    """1 run, 2,800 runs."""
+    """Formats a count with its singular or plural noun, such as "1 run" or "2,800 runs"."""
     noun = one if count == 1 else many or f"{one}s"
     return f"{count:,} {noun}"
 
@@ -555,12 +595,13 @@ def read_totals(folder: Path, on_count: Callable[[CountedJob], None] = lambda _:
                 )
             totals.feed(entry)
     except (KeyError, ValueError, TypeError, OverflowError) as error:
-        what = f"invalid journal entry: {_why(error)}"
+        what = f"invalid journal entry: {_explain_invalid_entry(error)}"
         raise UsageError(what, where=f"{folder / journal.FILE}:{line}", remedy=journal.REMEDY) from None
     return totals
 
 
-def _why(error: Exception) -> str:
+def _explain_invalid_entry(error: Exception) -> str:
+    """Explains to the user why a journal entry is invalid, given the exception that it caused."""
     if isinstance(error, KeyError):
         return f"the field {error.args[0]!r} is missing"
-    return str(error) if isinstance(error, JournalError) else "one of its fields has the wrong type"
+    return str(error) if isinstance(error, InconsistentEntryError) else "one of its fields has the wrong type"

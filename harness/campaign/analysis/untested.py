@@ -1,14 +1,14 @@
-"""What a campaign did not test, and why.  A green night is worth only what is not on this list.
+"""Lists what a campaign did not test, and why. A passed campaign says nothing about these gaps.
 
-    faults      that the hosts or the system cannot do; that no run drew; that never took effect; that the plan lacks
-    promises    that cannot be judged; that no run put to the test
-    scenarios   that are impossible; that no run drew; that no try reached
-    runs        sizes, fault sets and timeouts that got no run
+    faults      unsupported by the hosts or the system; never picked; never effective; not in the plan
+    guarantees  impossible to check; not exercised by any run
+    scenarios   impossible; never picked; never hit their target situation
+    runs        cluster sizes, fault sets and timeouts that got no run
 
-A target and its faster twin count together.  The most important gap comes first, and what holds for every
-system is said once:
+A target and its fast variant count together. The most important gap comes first, and a gap that applies to every
+system is listed once:
 
-    etcd 3.4.23    the promises votes and stored: etcd does not log the data that it needs
+    etcd 3.4.23    the guarantees votes and stored: etcd does not log the data that it needs
     All systems    the faults wipe and restore: not in the plan's fault sets
 """
 
@@ -35,33 +35,34 @@ _OLD_REASONS = {"the hosts cannot do it": plans.HOSTS_CANNOT}
 """The current wording of reasons that earlier releases saved in the journal."""
 _UNTRIED, _NO_EFFECT, _NOT_GENERATED = "not exercised by any run", "never took effect", "not selected in any run"
 _IMPORTANT = ("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_GENERATED, _NO_RUN, "scenario")
-"""Subjects and reasons, the most important first.  Other gaps are the plan's choice, or the system's nature."""
+"""The important subjects and reasons, the most important first. Other gaps follow from the plan or the system."""
 NAMED_MAX = 3
 
 Subject = Literal["fault", "guarantee", "scenario", "size", "fault set", "timeouts", "everything"]
 
 
-class Gap(NamedTuple):
-    """Things of one sort that were not tested, for one reason."""
+class CoverageGap(NamedTuple):
+    """Things of one kind, such as fault types, that were not tested for the same reason."""
 
     system: str
-    """Its label, or `ALL`."""
+    """The system's display name, or `ALL`."""
     subject: Subject
     names: tuple[str, ...]
     why: str
 
     @property
     def rank(self) -> int:
-        """A sort key: the most important first."""
+        """The gap's position in the order of importance, where 0 is the most important."""
         return next((n for n, each in enumerate(_IMPORTANT) if each in (self.subject, self.why)), len(_IMPORTANT))
 
     @property
     def is_important(self) -> bool:
+        """True if the gap is worth showing in the short result. Other gaps follow from the plan or the system."""
         return self.rank < len(_IMPORTANT)
 
     @property
     def what(self) -> str:
-        """Such as "the faults delay and reorder"."""
+        """A phrase for what was not tested, such as "the faults delay and reorder"."""
         names = join_with_and(list(self.names))
         own = {"size": f"clusters of {names} servers", "timeouts": f"{names} timeouts", "everything": "everything"}
         noun = f"{self.subject}s" if len(self.names) > 1 else self.subject
@@ -69,7 +70,7 @@ class Gap(NamedTuple):
 
     @property
     def brief(self) -> str:
-        """`what`, or only a number if it has many names."""
+        """The same as `what`, but only a count, such as "5 fault types", if there are many names."""
         nouns = {"fault": "fault types", "scenario": "fault scenarios"}.get(self.subject, f"{self.subject}s")
         return f"{len(self.names)} {nouns}" if len(self.names) > NAMED_MAX else self.what
 
@@ -77,15 +78,15 @@ class Gap(NamedTuple):
         return f"{self.what}: {self.why}"
 
 
-def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: CampaignVerdict) -> list[Gap]:
-    """All gaps, the most important first."""
+def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: CampaignVerdict) -> list[CoverageGap]:
+    """Returns everything that the campaign did not test, the most important gap first."""
     targets = {target.name: target for target in plan.targets}
     variants: dict[str, list[SystemResult]] = {}
     for row in verdict.systems:
         if row.target in targets and not row.bug:  # the faults of a run with a planted bug are not counted
             variants.setdefault(row.name, []).append(row)
     untested = {
-        system: list(_of_system(plan, targets[rows[0].target], rows, totals, outcomes, verdict))
+        system: list(_untested_items(plan, targets[rows[0].target], rows, totals, outcomes, verdict))
         for system, rows in variants.items()
     }
     first = next(iter(untested.values()), [])
@@ -98,14 +99,15 @@ _Item = tuple[Subject, str, str]
 """The subject, its name, and why it was not tested."""
 
 
-def _grouped(system: str, items: Iterable[_Item]) -> list[Gap]:
+def _grouped(system: str, items: Iterable[_Item]) -> list[CoverageGap]:
+    """Merges a system's untested items that have the same subject and reason into gaps."""
     names: dict[tuple[Subject, str], list[str]] = {}
     for subject, name, why in items:
         names.setdefault((subject, why), []).append(name)
-    return [Gap(system, subject, tuple(filter(None, same)), why) for (subject, why), same in names.items()]
+    return [CoverageGap(system, subject, tuple(filter(None, same)), why) for (subject, why), same in names.items()]
 
 
-def _of_system(
+def _untested_items(
     plan: CampaignPlan,
     target: Target,
     rows: Sequence[SystemResult],
@@ -113,25 +115,29 @@ def _of_system(
     outcomes: OutcomeSum,
     verdict: CampaignVerdict,
 ) -> Iterator[_Item]:
+    """Yields everything that was not tested for one system. `rows` has the results of all its variants."""
     untestable, covered = rows[0].untestable, Coverage()
     for row in rows:
         covered.add(outcomes.of(row.target).coverage)
     has_runs = any(row.counts.completed for row in rows)
     if has_runs:
-        yield from _runs(plan, target, rows, totals)
+        yield from _untested_setups(plan, target, rows, totals)
     else:
         yield "everything", "", _NO_RUN
     yield from (("fault", name, _OLD_REASONS.get(why, why)) for name, why in untestable.faults.items())
     fault_sets = [plan.fault_sets[name] or default_fault_types() for name in plans.fault_sets_of(plan, target)]
     planned = totals.fault_types.get(target.name) or set().union(*fault_sets)
-    yield from (item for item in _faults(planned, covered) if has_runs and item[1] not in untestable.faults)
+    yield from (item for item in _untested_faults(planned, covered) if has_runs and item[1] not in untestable.faults)
     yield from (("scenario", name, why) for name, why in scenarios.unreached(covered.scenarios).items())
     yield from (("guarantee", name, why) for name, why in untestable.declarable.items())
     untried = dict.fromkeys(name for row in rows for name in row.counts.untried)
-    yield from (("guarantee", name, _UNTRIED) for name in untried if name not in _tested(rows, verdict))
+    yield from (("guarantee", name, _UNTRIED) for name in untried if name not in _tested_guarantees(rows, verdict))
 
 
-def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], totals: Totals) -> Iterator[_Item]:
+def _untested_setups(
+    plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], totals: Totals
+) -> Iterator[_Item]:
+    """Yields the timeouts, cluster sizes and fault sets for which a system completed no run."""
     yield from (
         ("timeouts", "your normal" if row.speedup == 1 else "shortened", _NO_RUN)
         for row in rows
@@ -149,7 +155,10 @@ def _runs(plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], tota
             yield "fault set", name, _NO_RUN
 
 
-def _faults(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
+def _untested_faults(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
+    """Yields each fault type that was never verified, with the reason: it had no effect, was not picked, or not
+    planned.
+    """
     missing = [
         fault_type
         for fault_type in FAULT_TYPES
@@ -163,8 +172,8 @@ def _faults(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
     )
 
 
-def _tested(rows: Sequence[SystemResult], verdict: CampaignVerdict) -> set[str]:
-    """The promises that held or broke in some run."""
+def _tested_guarantees(rows: Sequence[SystemResult], verdict: CampaignVerdict) -> set[str]:
+    """Returns the guarantees that held or were violated in some run of this system."""
     held = {name for row in rows for name in row.counts.checked}
     failures = [failure for failure in verdict.failures if rows[0].target in failure.targets]
     return held | {impact.guarantee for failure in failures for impact in failure.impact}

@@ -1,20 +1,20 @@
 """The verdict on a campaign, which the exit code, the terminal and every output file show.
 
-Invalid beats unknown beats valid.
+The first of these that applies is the verdict:
 
-*   *Invalid*: a run broke a promise, in a target that expects no violation. With `fail_on_reported_errors`, also a run
-    whose servers reported errors.
-*   *Unknown*: nothing ran; a run is unknown; many runs were lost; a worker or a target completed no run; the
-    canary was not detected; a target that plants a bug, or expects a violation, showed
-    none; the harness has failed in the canary's runs since it was last detected; or the campaign stopped early.
-    So is a campaign with the default faults in which no run of some system judged a failover.
-*   *Valid*: none of these.
+*   FAILED: a run violated a guarantee, in a target that expects no violation. With `fail_on_reported_errors`, a run
+    whose servers logged errors also fails the campaign.
+*   INCONCLUSIVE: nothing ran; a run is inconclusive; many runs were discarded; a worker or a target completed no run;
+    the self-test did not find its planted bug; a target that has a planted bug, or expects a violation, showed none;
+    the harness has failed in self-test runs since the bug was last found; the campaign stopped early; or, with the
+    default faults, no run of some system tested a failover.
+*   PASSED: none of the above.
 
 A target with `expect = "violation"` is meant to fail (a planted bug, a release with a known bug). Its violations do not
-make the campaign invalid, and their absence makes it unknown.
+fail the campaign, and their absence makes the campaign inconclusive.
 
-Aborted runs do not affect the verdict, unless they broke a promise. A lost run counts as unknown until its repeat
-replaces it.
+Aborted runs do not affect the verdict, unless they violated a guarantee. A discarded run counts as inconclusive until
+its rerun replaces it.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult
 from onethrone.harness.campaign.analysis.totals import TIME_UP, FailureGroup, Totals, WorkerStats, quantity
 from onethrone.harness.campaign.planning.plan import CampaignPlan
-from onethrone.harness.common import exit_codes
+from onethrone.harness.process import exit_codes
 
 _ERRORS_FAIL = "The plan treats logged errors as failures (fail_on_reported_errors)."
 NAMED_MAX = 4
 """Maximum number of systems that a sentence names."""
 LOST_SHARE_MAX, LOST_OCCASIONS_MAX = 0.2, 2
-"""Beyond both, losses are no longer bad luck.  They may have a cause in the system, and hide what it would show."""
+"""Above both limits, discarded runs are no longer bad luck. The system may be causing them, and hiding a failure."""
 
 
 @dataclass(frozen=True)
@@ -49,11 +49,11 @@ class CampaignVerdict:
     """The verdict and what happened. The summary's headline adds the cost of failovers."""
     summary: Summary
     inconclusive: tuple[str, ...]
-    """Why the verdict is unknown, or would be if nothing were broken."""
+    """Why the campaign is inconclusive, or would be if no run had failed."""
     canary_missed: bool
-    """Whether the canary was not detected, so that real bugs may be missed."""
+    """True if the self-test did not find its planted bug, so that real bugs may be missed too."""
     harness_failed: int
-    """Runs that failed in the harness, the canary's among them."""
+    """Number of runs in which the harness failed, including self-test runs."""
     groups: tuple[FailureGroup, ...]
     """Groups of failing runs: unexpected ones first, then violations of safety, then the most frequent."""
     systems: tuple[SystemResult, ...]
@@ -72,21 +72,27 @@ class CampaignVerdict:
 
     @property
     def word(self) -> str:
+        """The verdict as "passed", "failed" or "inconclusive"."""
         return {True: "passed", False: "failed", "unknown": "inconclusive"}[self.valid]
 
     @property
     def exit_code(self) -> int:
-        return exit_codes.of(self.valid)
+        """The command's exit code for this verdict."""
+        return exit_codes.for_verdict(self.valid)
 
 
 def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
-    """The verdict on the journal so far."""
-    expected = by_system.expecting(plan)
+    """Computes the campaign's verdict from the runs that have been counted so far."""
+    expected = by_system.targets_expecting_violation(plan)
     canary_missed = _canary_missed(plan, totals)
     failures = by_system.failures(plan, totals)
     systems = by_system.results(plan, totals, failures, canary_missed)
     inconclusive = tuple(_inconclusive_reasons(plan, totals, systems, canary_missed))
-    valid: Valid = False if any(system.word == "failed" for system in systems) else "unknown" if inconclusive else True
+    valid: Valid = True
+    if any(system.word == "failed" for system in systems):
+        valid = False
+    elif inconclusive:
+        valid = "unknown"
     groups = sorted(
         totals.groups.values(),
         key=lambda group: (
@@ -124,6 +130,7 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
 
 
 def _canary_missed(plan: CampaignPlan, totals: Totals) -> bool:
+    """Returns True if the plan calls for a self-test, and no self-test run has found the planted bug."""
     has_canary = any(target.system_name == plan.canary.system for target in plan.targets)
     return has_canary and not totals.canary.detected
 
@@ -131,10 +138,11 @@ def _canary_missed(plan: CampaignPlan, totals: Totals) -> bool:
 def _inconclusive_reasons(
     plan: CampaignPlan, totals: Totals, systems: Sequence[SystemResult], canary_missed: bool
 ) -> Iterator[str]:
-    stopped = (
-        [] if totals.stop_reason in (None, "", TIME_UP) else [f"the campaign stopped early ({totals.stop_reason})"]
-    )
-    if stopped and totals.no_room:  # the other doubts follow from it
+    """Yields every reason why the campaign is inconclusive. The first one goes into the headline."""
+    stopped = []
+    if totals.stop_reason not in (None, "", TIME_UP):
+        stopped.append(f"the campaign stopped early ({totals.stop_reason})")
+    if stopped and totals.no_room:  # a full disk causes the other reasons, so it goes first
         yield stopped.pop()
     yield from _discarded_run_reasons(totals)
     if not totals.overall.runs:
@@ -148,14 +156,15 @@ def _inconclusive_reasons(
             yield f"{_runs_of(system, count)} {'was' if count == 1 else 'were'} inconclusive{harness}"
     for name in totals.confirmations.open:
         yield f"run {name} found a violation with shortened timeouts, and has not been rerun with normal timeouts yet"
-    unearned = (system.outcome for system in systems if system.is_unearned)
+    unearned = (system.outcome for system in systems if system.tested_too_little)
     yield from (_lower(outcome).removesuffix(".") for outcome in dict.fromkeys(unearned))
     yield from _canary_reasons(plan, totals, canary_missed)
-    yield from _target_reasons(plan, totals, by_system.expecting(plan))
+    yield from _target_reasons(plan, totals, by_system.targets_expecting_violation(plan))
     yield from stopped
 
 
 def _discarded_run_reasons(totals: Totals) -> Iterator[str]:
+    """Yields at most one reason: too many runs were discarded, a seed was given up, or a rerun is outstanding."""
     lost, repeats = totals.lost, totals.repeats.values()
     count, started = lost.causes.total(), totals.overall.completed + sum(bool(each.by) for each in repeats)
     if lost.occasions > LOST_OCCASIONS_MAX and count > LOST_SHARE_MAX * started:
@@ -170,6 +179,7 @@ def _discarded_run_reasons(totals: Totals) -> Iterator[str]:
 
 
 def _worker_reasons(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
+    """Yields a reason for each ensemble on which no run completed."""
     for worker in plan.hosts.ensembles:
         stats = totals.workers.get(worker, WorkerStats())
         if not stats.runs_with_verdict:
@@ -180,6 +190,7 @@ def _worker_reasons(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
 
 
 def _target_reasons(plan: CampaignPlan, totals: Totals, expected: frozenset[str]) -> Iterator[str]:
+    """Yields a reason for each target that completed no run, or did not show its planted bug or expected violation."""
     any_runs = totals.overall.runs
     for target in plan.targets:
         counts = totals.of(target=target.name)
@@ -195,10 +206,11 @@ def _target_reasons(plan: CampaignPlan, totals: Totals, expected: frozenset[str]
 
 
 def _canary_reasons(plan: CampaignPlan, totals: Totals, canary_missed: bool) -> Iterator[str]:
+    """Yields a reason if the self-test missed its planted bug, or has had harness failures since it last found it."""
     if canary_missed:
         runs = quantity(totals.canary.runs, "run")
         yield f"the self-test did not find the planted bug {plan.canary.bug} in {runs}, so real bugs may be missed too"
-    elif totals.canary.failing:  # a canary that is due is retried, so no other run shows that hosts died
+    elif totals.canary.failing:  # a due self-test keeps being retried, so no other run shows that hosts died
         runs = quantity(totals.canary.failing, "run")
         yield f"Onethrone or its hosts failed in {runs} of the self-test since it last found its planted bug"
 
@@ -210,13 +222,17 @@ def _summary(
     errors_fail: bool,
     expected: frozenset[str],
 ) -> tuple[str, Summary]:
-    """The result and the summary.  The headline is about the worst system, and the details name the others."""
-    held = _list([_runs_of(system, system.counts.completed) for system in systems if system.word == "passed"])
-    as_expected = _list([_runs_of(system, system.rate.failed) for system in systems if system.word == "expected"])
+    """Returns the verdict's headline and the full summary. The headline is about the worst system, the details about
+    others.
+    """
+    held = _join_systems([_runs_of(system, system.counts.completed) for system in systems if system.word == "passed"])
+    as_expected = _join_systems(
+        [_runs_of(system, system.rate.failed) for system in systems if system.word == "expected"]
+    )
     with_errors = [system for system in systems if system.counts.with_errors and system.target not in expected]
-    errors = _list([_runs_of(system, system.counts.with_errors) for system in with_errors])
-    unchecked = _list([system.label for system in systems if system.writes_unchecked])
-    failed = list(_failed(systems, failures))
+    errors = _join_systems([_runs_of(system, system.counts.with_errors) for system in with_errors])
+    unchecked = _join_systems([system.label for system in systems if system.writes_unchecked])
+    failed = list(_describe_failed_systems(systems, failures))
     details = {
         "failed": " ".join(failed[1:NAMED_MAX]),
         "more": f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
@@ -238,7 +254,7 @@ def _summary(
         caveats = []
         if limited:
             caveats.append(f"{quantity(limited, 'run')} hit a known limit")
-        if untested := _list(list(dict.fromkeys(system.name for system in systems if system.lacks_failover))):
+        if untested := _join_systems(list(dict.fromkeys(system.name for system in systems if system.lacks_failover))):
             caveats.append(f"no failover was tested for {untested}")
         headline = f"PASSED: {_lower(details.pop('held') or details.pop('expected'))}"
         if caveats:
@@ -248,16 +264,17 @@ def _summary(
 
 
 def costs(systems: Sequence[SystemResult], describe: Callable[[FailoverCost], str] = FailoverCost.describe) -> str:
-    """What the failovers of each primary cost, over all its runs."""
+    """Describes the failover cost, such as lost writes, over all runs of each system that has one."""
     texts = [(system.label, describe(cost)) for system in systems if (cost := system.counts.failover_cost)]
     return " ".join(f"{label}: {text}" if len(systems) > 1 else text for label, text in texts[:NAMED_MAX] if text)
 
 
 def _lower(sentence: str) -> str:
+    """Returns the sentence with its first letter in lowercase."""
     return sentence[:1].lower() + sentence[1:]
 
 
-def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:
+def _describe_failed_systems(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:
     """Describes each system that violated a guarantee: the worst thing that happened, and in how many runs."""
     violated = [system for system in systems if system.word == "failed" and system.counts.failed]
     for name in dict.fromkeys(system.name for system in violated):
@@ -274,9 +291,11 @@ def _failed(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) 
 
 
 def _runs_of(system: SystemResult, count: int) -> str:
+    """Formats a number of a system's runs, such as "3 runs of etcd with shortened timeouts"."""
     return f"{quantity(count, 'run')} of {system.name}{system.rate.qualifier}"
 
 
-def _list(parts: Sequence[str]) -> str:
+def _join_systems(parts: Sequence[str]) -> str:
+    """Joins phrases about systems with commas and "and". Beyond `NAMED_MAX`, it gives only the number of the rest."""
     more = [f"the runs of {quantity(len(parts) - NAMED_MAX, 'more system')}"] if len(parts) > NAMED_MAX else []
     return join_with_and([*parts[:NAMED_MAX], *more])

@@ -1,1 +1,1 @@
-"""One job of a campaign: how its children start, and what they leave to be counted."""
+"""One job of a campaign: how its child processes are started, and the outcome that they leave for the controller."""

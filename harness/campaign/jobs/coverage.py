@@ -1,20 +1,20 @@
-"""What a run covered, counted from its history in one pass.
+"""Measures what a run covered, in one pass over its history.
 
-The history is read in order of time, into its timeline and the checker's account of time. These are counted:
+The history is read in order of time, into a timeline and the checker's time breakdown. These are counted:
 
-*   `faults`      kind -> its target ("leader", "follower", ...) -> how often it was verified;
-*   `refused`     kind -> how often it did not take effect, met nothing, or was not verified.
+*   `faults`      fault type -> its target ("leader", "follower", ...) -> how often it was verified;
+*   `refused`     fault type -> how often it failed, had no effect, or was not verified.
 
-An *election* is an interval in which there was a healthy majority and no leader, by the account of time
-(`checker.account`). It is attributed to the last action of the nemesis before it: "kill" (the fault started),
+An *election* is an interval in which there was a healthy majority but no leader, according to the time breakdown
+(`checker.run_stats`). It is attributed to the last action of the nemesis before it: "kill" (the fault started),
 "kill over" (it ended), or "start". Durations go into 20 bins per decade, so a whole campaign needs a few hundred
 numbers, and quantiles are accurate to 6 %.
 
-In a run with many groups, elections are those of the last group that was created before the faults.
+In a run with many groups, only the elections of the last group that was created before the faults are counted.
 
-Where candidates compete for a lease, an election is a takeover by another candidate. It lasts from the fault that cost
-the old holder its lease to the first act of the new one, as in `failover`, so a takeover that no fault explains has no
-length.
+Where candidates compete for a lease, an election is a failover to another candidate. It lasts from the fault that cost
+the old holder its lease until the new holder first works as leader, as in `onethrone failover`. So a failover that no
+fault explains has no duration.
 
 Example: `read_history(path)` of a run in which the leader was killed once:
 
@@ -33,24 +33,24 @@ from typing import Annotated, Any
 
 import msgspec
 
-from onethrone.checker import account, scenarios
+from onethrone.checker import run_stats, scenarios
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.facts.intervals import FOREVER
-from onethrone.checker.facts.loading import load_readable
 from onethrone.checker.history import Op, ordered, read
+from onethrone.checker.loading import load_readable
 from onethrone.checker.plural import plural
 from onethrone.checker.scenarios import Reach
 from onethrone.harness.campaign.journal import Amount, Measure
-from onethrone.harness.common.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.harness.report.changes.lease_failovers import lease_failovers_of
 from onethrone.harness.results.groups import of_measured_group
+from onethrone.harness.timeline.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.nemesis.targets import TARGETS
 
 BINS_PER_DECADE = 20
 SLOWEST = 10
 
 LINKS, SUBSTITUTE = "links", "a substitute"
-"""Stand-ins for a target: the shape needs none; no server matched the target, so another was hit."""
+"""Placeholders for a fault's target: the fault aims at no server; or no server matched, so another one was hit."""
 
 Counts = dict[str, Amount]
 Table = dict[str, Counts]
@@ -80,6 +80,7 @@ class Histogram(msgspec.Struct):
             raise ValueError("the bins do not add up to the count")
 
     def record(self, ms: float) -> None:
+        """Adds one duration, in milliseconds."""
         index = math.floor(BINS_PER_DECADE * math.log10(max(ms, 1.0)))
         self.count += 1
         self.total_ms += ms
@@ -87,13 +88,14 @@ class Histogram(msgspec.Struct):
         self.bins[index] = self.bins.get(index, 0) + 1
 
     def add(self, other: Histogram) -> None:
+        """Merges another histogram into this one."""
         self.count += other.count
         self.total_ms += other.total_ms
         self.max_ms = max(self.max_ms, other.max_ms)
         add_counts(self.bins, other.bins)
 
     def quantile(self, share: float) -> float:
-        """In milliseconds, accurate to 6 %; 0 for an empty histogram."""
+        """Returns a quantile (0.5 for the median) in milliseconds, accurate to 6 %, or 0 if the histogram is empty."""
         remaining = share * self.count
         for index in sorted(self.bins):
             remaining -= self.bins[index]
@@ -114,8 +116,9 @@ class Coverage(msgspec.Struct):
     lease: bool = False
     """Whether candidates competed for a lease."""
     scenarios: dict[str, Reach] = {}
+    """For each scenario, how often it was tried, and how often it hit its target situation."""
     snapshots: Amount = 0
-    """These two come from the verdict: how often each scenario was reached, and the snapshots that were installed."""
+    """Number of snapshots that followers installed. Like `scenarios`, it is copied from the verdict."""
 
     @property
     def election(self) -> ElectionKind:
@@ -123,6 +126,7 @@ class Coverage(msgspec.Struct):
         return THROUGH_LEASE if self.lease else AMONG_SERVERS
 
     def add(self, other: Coverage) -> None:
+        """Merges the coverage of other runs into this one."""
         for fault_type, targets in other.faults.items():
             add_counts(self.faults.setdefault(fault_type, {}), targets)
         add_counts(self.refused, other.refused)
@@ -136,22 +140,24 @@ class Coverage(msgspec.Struct):
             self.scenarios[name] = self.scenarios[name] + reach if name in self.scenarios else reach
 
     def record_election(self, ms: float, after: str, at_s: float) -> None:
+        """Records an election that took `ms`, began `at_s` into the run, and followed the nemesis action `after`."""
         self.elections.setdefault(after, Histogram()).record(ms)
         self.slowest.append(SlowElection(round(ms, 3), after, round(at_s, 3)))
         self.slowest.sort(key=lambda election: -election.ms)
         del self.slowest[SLOWEST:]
 
     def record_fault(self, fault: InjectedFault) -> None:
+        """Counts a fault as verified, by type and target, or as refused. Ignores a fault whose trigger never fired."""
         if fault.counts:
             target = fault.aimed_at or LINKS
-            add_counts(
-                self.faults.setdefault(fault.type, {}), {target if target in (*TARGETS, LINKS) else SUBSTITUTE: 1}
-            )
+            if target not in (*TARGETS, LINKS):
+                target = SUBSTITUTE
+            add_counts(self.faults.setdefault(fault.type, {}), {target: 1})
         elif fault.outcome != "armed":
             add_counts(self.refused, {fault.type: 1})
 
     def without_leader(self) -> Histogram:
-        """The times of all elections, except those at startup."""
+        """Returns one histogram with the durations of all elections, except the elections at startup."""
         total = Histogram()
         for after, times in self.elections.items():
             if after != "start":
@@ -160,39 +166,40 @@ class Coverage(msgspec.Struct):
 
     @property
     def sentence(self) -> str:
-        """On its scenarios and snapshots; empty if it has neither."""
+        """A description of the scenarios and installed snapshots, or an empty string if there were none."""
         snapshots = f"Followers installed {plural(self.snapshots, 'snapshot')}." if self.snapshots else ""
         return f"{scenarios.describe(self.scenarios)} {snapshots}".strip()
 
     def verified(self) -> int:
+        """Returns the total number of verified faults."""
         return sum(sum(targets.values()) for targets in self.faults.values())
 
 
 def read_history(path: Path) -> Coverage:
-    """The coverage of a history file, or of a run's folder.  Raises HistoryError."""
+    """Returns the coverage of a history file, or of a run's folder. Raises HistoryError."""
     history = read(path)
     has_lease = Timeline.of(islice(history, 1)).lease is not None
-    return of_lease(Timeline.of(history)) if has_lease else of(of_measured_group(history))
+    return of_lease(Timeline.of(history)) if has_lease else of_server_elections(of_measured_group(history))
 
 
-def of(ops: Iterable[Op]) -> Coverage:
-    """The coverage of a run whose servers elect a leader among themselves."""
+def of_server_elections(ops: Iterable[Op]) -> Coverage:
+    """Returns the coverage of a run whose servers elect a leader among themselves."""
     events = [op for op in ops if not isinstance(op.process, int)]
     table, timeline = load_readable(events), Timeline()
     steps = [(op.time, event) for op in ordered(events) for event in timeline.feed(op) if isinstance(event, FaultStep)]
     covered, actions = Coverage(epochs=len(timeline.leaderships)), list(_actions(steps))
     for fault in timeline.faults.values():
         covered.record_fault(fault)
-    for since, until in account.elections(table):
+    for since, until in run_stats.elections(table):
         # A majority that was broken up before it had a leader says nothing about election times.
-        if until in account.led(table) and until in account.apart(table):
+        if until in run_stats.with_leader(table) and until in run_stats.undisturbed_majority(table):
             _, action = actions[bisect_right(actions, since, key=itemgetter(0)) - 1]
             covered.record_election((until - since) / 1e6, action, since / 1e9)
     return covered
 
 
 def _actions(steps: Iterable[tuple[int, FaultStep]]) -> Iterator[tuple[int, str]]:
-    """From each time on, in ns, the last action of the nemesis.
+    """Yields (time in ns, action) pairs, each naming the latest action of the nemesis from that time on.
 
     An action counts from its `invoke`, since a killed server may report its end before the kill is verified.
     """
@@ -200,13 +207,19 @@ def _actions(steps: Iterable[tuple[int, FaultStep]]) -> Iterator[tuple[int, str]
     yield -FOREVER, verified
     for time, (fault, step, outcome) in steps:
         if step != "arm":  # an armed fault only waits for its event
-            action = verified if outcome == "fail" else fault.type if step != "stop" else f"{fault.type} over"
-            verified = action if outcome == "ok" else verified
+            if outcome == "fail":
+                action = verified
+            elif step == "stop":
+                action = f"{fault.type} over"
+            else:
+                action = fault.type
+            if outcome == "ok":
+                verified = action
             yield time, action
 
 
 def of_lease(timeline: Timeline) -> Coverage:
-    """The coverage of a run whose candidates compete for a lease."""
+    """Returns the coverage of a run whose candidates compete for a lease."""
     covered = Coverage(epochs=timeline.lease_leaderships.count, lease=True)
     for fault in timeline.faults.values():
         covered.record_fault(fault)
@@ -217,6 +230,6 @@ def of_lease(timeline: Timeline) -> Coverage:
 
 
 def add_counts(counts: dict[Any, int], other: dict[Any, int]) -> None:
-    """Add each count of `other` to the one with the same key."""
+    """Adds each count in `other` to the count with the same key in `counts`, in place."""
     for key, count in other.items():
         counts[key] = counts.get(key, 0) + count

@@ -1,15 +1,16 @@
-"""What fast runs show that does not count by itself (`checker.fast_runs`), and which of them are repeated.
+"""Findings that need confirming because their runs had shortened timeouts (`checker.shortened_timeouts`).
 
-The model.  A run whose only doubt is an unconfirmed violation has a verdict of its own in a campaign, "unconfirmed".
-It is listed, and leaves the campaign's verdict alone.  A *confirmation* repeats its schedule at the user's own
-settings, and counts like any other run.  It takes many times as long, and the same overlap may occur in every fast
-run.  The rules:
+If an unconfirmed violation is the only reason that a run is inconclusive, a campaign gives the run a special verdict,
+"unconfirmed". The run is listed, but does not change the campaign's verdict. A *confirmation* reruns its schedule with
+normal timeouts, and counts like any other run. A confirmation takes many times as long, and the same overlap may occur
+in every run with shortened timeouts. So only some runs are confirmed:
 
-1.  Of a target's runs with one type of violation, the first is repeated, then the second, fourth, eighth, and so on.
-2.  These runs have one confirmation at a time.  If another is due meanwhile, it goes to the next such run.
-3.  A type of violation that has come back needs no more.
+1.  Of a target's runs with one type of violation, the first is rerun, then the second, fourth, eighth, and so on.
+2.  Only one of these confirmations is open at a time. If another is due meanwhile, it goes to the next such run.
+3.  Once a type of violation has been reproduced, it needs no more confirmations.
 
-Example: 5,000 runs show an overlap.  If it never comes back, 13 of them are repeated.  If it does at once, one is.
+Example: 5,000 runs show an overlap. If it is never reproduced, 13 of them are rerun. If the first rerun reproduces it,
+no other run is rerun.
 """
 
 from __future__ import annotations
@@ -30,16 +31,16 @@ from onethrone.harness.campaign.journal import Job, Measure, RelativePath, RunsO
 
 
 class Misses(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Runs with waits that missed only a fast bound (`Verdict.fast_misses`)."""
+    """Runs that missed a deadline for shortened timeouts, but met the normal deadline (`Verdict.fast_misses`)."""
 
     runs: RunsOfJob = 0
     longest_s: Measure = 0.0
     folder: str = ""
-    """The run with the longest one, relative to the campaign."""
+    """The folder of the run with the longest wait, relative to the campaign."""
 
     @classmethod
     def of(cls, verdict: Verdict, folder: str) -> Misses:
-        """The figures of a single run."""
+        """Returns the missed deadlines of the single run in `folder`."""
         return cls(1, verdict.fast_misses[0].numbers["duration_s"], folder) if verdict.fast_misses else cls()
 
     def __add__(self, other: Misses) -> Misses:
@@ -47,7 +48,7 @@ class Misses(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def sentence(self) -> str:
-        """Empty if there are none."""
+        """A description of these runs for the user, or an empty string if there are none."""
         if not self.runs:
             return ""
         return (
@@ -58,19 +59,20 @@ class Misses(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Suspected(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Runs with unconfirmed violations (`Verdict.unconfirmed`), and what became of them."""
+    """Runs with unconfirmed violations (`Verdict.unconfirmed`), and the results of their reruns."""
 
     runs: RunsOfJob = 0
     codes: tuple[str, ...] = ()
     folder: RelativePath = ""
-    """The first of the runs, relative to the campaign."""
+    """The folder of the first such run, relative to the campaign."""
     repeated: RunsOfJob = 0
+    """Number of reruns with normal timeouts that passed or failed."""
     came_back: RunsOfJob = 0
-    """The confirmations that were valid or invalid, and those of them that showed the violation again."""
+    """Number of those reruns that reproduced the violation."""
 
     @classmethod
     def of(cls, verdict: Verdict, folder: str) -> Suspected:
-        """The figures of a single run."""
+        """Returns the unconfirmed violations of the single run in `folder`."""
         codes = tuple(dict.fromkeys(violation.code for violation in verdict.unconfirmed))
         return cls(1, codes, folder) if codes else cls()
 
@@ -85,7 +87,7 @@ class Suspected(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def sentence(self) -> str:
-        """Empty if there are none, or if the violation came back: then it is among the failures."""
+        """A description for the user. Empty if there are no such runs, or the violation was reproduced as a failure."""
         if not self.runs or self.came_back:
             return ""
         titles = [catalog.title_of(code) or f"{code.removeprefix(PREFIX)} was violated" for code in self.codes]
@@ -101,25 +103,25 @@ class Suspected(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Suspect(NamedTuple):
-    """A fast run that is to be repeated."""
+    """A run with shortened timeouts that is to be rerun with normal timeouts."""
 
     job: Job
     suspected: Suspected
 
 
 class Confirmations:
-    """Applies the rules to the runs of a journal, in the order in which they were counted."""
+    """Decides which runs to rerun with normal timeouts. Feed it the runs in the order in which they were counted."""
 
     def __init__(self) -> None:
         self.open: dict[str, Suspect] = {}
-        """By id, the fast runs whose confirmation has not been counted."""
+        """The runs whose confirmation has not been counted yet, by job id."""
         self._seen: Counter[tuple[str, str]] = Counter()
         self._repeated: Counter[tuple[str, str]] = Counter()
         self._confirmed: set[tuple[str, str]] = set()
-        """All three are by target and code."""
+        """`_seen`, `_repeated` and `_confirmed` are keyed by target and violation code."""
 
     def note(self, job: Job, suspected: Suspected) -> None:
-        """Takes in a run, and adds it to `open` if it is to be repeated."""
+        """Counts a run's unconfirmed violations, and adds the run to `open` if it should be rerun."""
         keys = {(job.target, code) for code in suspected.codes} - self._confirmed
         self._seen.update(keys)
         busy = {(each.job.target, code) for each in self.open.values() for code in each.suspected.codes}
@@ -128,7 +130,10 @@ class Confirmations:
             self.open[job.id] = Suspect(job, suspected)
 
     def settle(self, name: str, codes: Collection[str]) -> Suspect:
-        """Ends the confirmation of an `open` run.  It had violations with these codes.  Returns what to add to sums."""
+        """Closes the confirmation of the `open` run `name`, given the violation `codes` that its rerun found.
+
+        Returns the original job, and the rerun counts to add to that job's totals.
+        """
         job, suspected = self.open.pop(name)
         came_back = {(job.target, code) for code in suspected.codes if code in codes}
         self._confirmed |= came_back

@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.experiments import case_folder
-from onethrone.harness.results.shrink_file import Case
+from onethrone.harness.results.shrink_file import ShrunkCase
 from onethrone.harness.series.child import exit_reason, json_output
+from onethrone.harness.series.shrink_on_hosts import case_folder
 from onethrone.nemesis import schedule as schedules
 
 KINDS = ("replay", "shrink")
@@ -21,7 +21,7 @@ _NARRATIVE_MAX = 4000
 
 
 def arguments(job: Job, campaign: Path, shrink_s: float, jobs: int = 1) -> list[str]:
-    """The child's arguments for `harness.cli.worker`.  A shrink gets this many labs, or processes."""
+    """Returns the `harness.cli.worker` arguments for a replay or shrink job. A shrink uses `jobs` labs or processes."""
     run = str(campaign / job.run)
     if job.kind == "replay":
         return ["command", "replay", run, "--json"]
@@ -30,12 +30,16 @@ def arguments(job: Job, campaign: Path, shrink_s: float, jobs: int = 1) -> list[
 
 
 def shrunk_folder(campaign: Path, job: Job) -> Path:
-    """The folder of the smallest failing run."""
+    """Returns the folder in which a shrink job saves its smallest failing case."""
     return campaign / "failures" / job.group / "small"
 
 
 def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> dict[str, Any]:
-    """The result for the journal: `ok`, a message, and for a shrunk run its narrative and size."""
+    """Builds the journal's result for a replay or a simulated shrink, from the JSON output saved in `folder`.
+
+    The result has `ok`, and a message or the explanation and size of the shrunk run. `code` is the exit code of the
+    child process, and `why` is the reason it was stopped, if it was.
+    """
     output = json_output(folder)
     if why or not output or "error" in output:
         return {"ok": False, "words": why or exit_reason(code, folder).replace(f"{campaign}/", "")}
@@ -55,12 +59,12 @@ def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> di
     return {"ok": True, "explanation": str(output.get("explanation", ""))[:_NARRATIVE_MAX], **details}
 
 
-def _case(folder: Path, output: dict[str, Any]) -> Case | None:
-    """The case of a simulated shrink, whose folder is its only run; None if that cannot be read."""
+def _case(folder: Path, output: dict[str, Any]) -> ShrunkCase | None:
+    """Returns the case that a simulated shrink saved in `folder`, or None if its schedule cannot be read."""
     try:
         schedule = schedules.load(folder / "schedule.json")
     except schedules.ScheduleError:
         return None
     test, servers = Path(str(output.get("test", ""))).name, output.get("servers", schedule.servers)
-    case = Case(output.get("guarantee", ""), servers=servers, runs=1, failures=1, folder=".", run=".", test=test)
-    return case_folder.described(case, schedule, folder)
+    case = ShrunkCase(output.get("guarantee", ""), servers=servers, runs=1, failures=1, folder=".", run=".", test=test)
+    return case_folder.with_description(case, schedule, folder)

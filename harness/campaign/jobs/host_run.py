@@ -1,14 +1,16 @@
-"""Judges a run on hosts after it has exited, writes its report, and compacts its folder if it passed.
+"""Checks a run on hosts after it has exited, writes its report, and compacts its folder if it passed.
 
-A run is *lost* if it has no verdict through no fault of the system: its process was killed or hung, the harness or the
-hosts failed, the disk was full, or the machine stood still.  The rules:
+A run is *discarded* (`JobOutcome.lost`) if it has no verdict through no fault of the system: its process was killed or
+hung, the harness or the hosts failed, the disk was full, or the machine was suspended. The rules:
 
-1.  A lost run adds to no figure, and its seed runs again (`harness.campaign.analysis.totals`).
-2.  A violation counts, however its run ended.  The times of a run that was disturbed do not.
-3.  A run that casts doubt on the system is not lost, since a repeat that goes well would hide the doubt.
-    That does not hold after a standstill, which makes boots slow and reports late, and lets hosts stop their servers.
+1.  A discarded run adds to no statistic, and its seed runs again (`harness.campaign.analysis.totals`).
+2.  A violation counts, however its run ended. The timings of a disturbed run do not count.
+3.  A run that is inconclusive because of the system itself is not discarded, since a successful rerun would hide the
+    problem. The exception is a suspended run: a suspension makes boots slow and reports late, and makes hosts stop
+    their servers.
 
-Example: a run is killed in its storm.  If two servers had led one epoch by then, it is invalid.  Otherwise it is lost.
+Example: a run is killed in its fault phase. If two servers had led the same epoch by then, the run has failed.
+Otherwise it is discarded.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
-from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem, Limited, failure_of
+from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem, UnavoidableOverlaps, failure_of
 from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
@@ -38,20 +40,21 @@ from onethrone.harness.series import pool
 from onethrone.harness.series.process import Ending, ending_of
 
 COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml", "*.files")
-"""The files that remain of a passing run on hosts.  The last two match its plan, and its TOML system with its files."""
+"""The files that are kept of a passing run. The last two patterns match its plan, and its system file with its inputs.
+"""
 
 HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
-"""Codes of the reasons for which a run's hosts make it unknown."""
+"""Reason codes that blame an inconclusive run on its hosts."""
 SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "disturbed"})
-"""Codes of the reasons that point at the system under test (rule 3)."""
+"""Reason codes that blame an inconclusive run on the system under test. Such a run is not discarded."""
 
 
 def check_run(campaign: Path, folder: Path, ending: str, why: str) -> None:
-    """Judge the run in a job's folder, and save the outcome there.
+    """Checks the run in a job's folder, and saves the outcome there.
 
     Args:
-        ending: "complete"; "failed" if it could not finish; or "aborted" if the campaign was interrupted.
-        why: What failed.
+        ending: "complete"; "failed" if the run could not finish; or "aborted" if the campaign was interrupted.
+        why: Why the run did not complete, or empty if it did.
     """
     plan = read_plan(campaign / PLAN)
     job = read_spec(folder).job
@@ -71,43 +74,51 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str) -> None:
     is_violated = verdict is not None and verdict.valid is False
     if ending == "aborted" and not is_violated:
         outcome.aborted = 1
-    elif not is_violated and (cause := _cause_of_loss(problem.why, reported, reasons)):
+    elif not is_violated and (cause := _why_discarded(problem.why, reported, reasons)):
         outcome.inconclusive, outcome.harness, outcome.lost = 1, [msgspec.structs.replace(problem, why=cause)], True
     elif verdict is None:
         outcome.inconclusive, outcome.harness = 1, [problem]
     else:
-        _count(verdict, plan, job, ending, problem, outcome)
+        _record_verdict(verdict, plan, job, ending, problem, outcome)
     if run is not None and verdict is not None:
         is_disturbed = outcome.aborted or outcome.lost or outcome.harness or reported.stood_still_s
-        _add_extras(run, verdict, job, outcome, has_figures=not (is_disturbed or job.bug))
+        _add_extras(run, verdict, job, outcome, has_statistics=not (is_disturbed or job.bug))
     outcome.starved = pool.starved([reason.code for reason in reasons]) and not reported.stood_still_s
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
 
 
-def _cause_of_loss(failure: str, reported: Ending, reasons: Sequence[Reason]) -> str:
-    """Why a run without a violation is lost; empty if it is not.  `failure` is why it could not finish, if so."""
+def _why_discarded(failure: str, reported: Ending, reasons: Sequence[Reason]) -> str | None:
+    """Returns why a run without a violation is discarded, or None if the run counts.
+
+    `failure` is why the run could not finish, or empty if it finished.
+    """
     if reported.stood_still_s:
         return f"the run was suspended or paused for {format_duration(reported.stood_still_s)}"
     if any(reason.code in SYSTEM_REASONS for reason in reasons):
-        return ""
+        return None
     by_hosts = next((reason.message for reason in reasons if reason.code in HOST_REASONS), "")
-    return by_hosts if reported.system_failed else failure or by_hosts
+    if failure and not reported.system_failed:
+        return failure
+    return by_hosts or None
 
 
 def _has_history(run: Path) -> bool:
-    """The file is empty until the servers' programs are known."""
+    """Returns True if the run's history file exists and is not empty. It is empty until the servers' programs are
+    known.
+    """
     return (run / "history.jsonl").exists() and (run / "history.jsonl").stat().st_size > 0
 
 
-def _count(
+def _record_verdict(
     verdict: Verdict, plan: CampaignPlan, job: Job, ending: str, problem: JobProblem, outcome: JobOutcome
 ) -> None:
+    """Fills in `outcome` from the run's verdict. A run that did not complete is inconclusive, unless it failed."""
     complete = ending == "complete"
-    valid = verdict.valid_among_many
+    valid = verdict.valid_in_campaign
     outcome.count_verdict(valid if complete or valid is False else "unknown")
     outcome.note_checked(verdict)
-    outcome.limited = Limited.of(verdict, outcome.folder)
+    outcome.limited = UnavoidableOverlaps.of(verdict, outcome.folder)
     outcome.misses, outcome.suspected = Misses.of(verdict, outcome.folder), Suspected.of(verdict, outcome.folder)
     outcome.reported_errors = verdict.reported_errors
     outcome.seconds, outcome.ops = verdict.run["length_s"], verdict.run["ops"]
@@ -123,16 +134,20 @@ def _count(
         outcome.harness.append(problem)
 
 
-def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, has_figures: bool) -> None:
-    """Add the figures, write the report, and compact a passing run.  No error here changes the verdict."""
+def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, has_statistics: bool) -> None:
+    """Adds the summary and statistics to `outcome`, writes the run's report, and compacts a passing run.
+
+    Timings and coverage are added only if `has_statistics` is True. No error here changes the verdict.
+    """
+    from onethrone.harness.incidents.report.hooks import INCIDENTS
     from onethrone.harness.report.outputs.page import report_run, system_and_version
 
     outcome.summary, outcome.words = verdict.summary, verdict.words
-    if has_figures:
+    if has_statistics:
         outcome.longest = verdict.longest
     with warn_on_error(f"{run}: cannot compute the run's coverage"):
         outcome.system = system_and_version(run)
-        if has_figures:
+        if has_statistics:
             outcome.coverage = coverage.read_history(run)
             outcome.coverage.scenarios, outcome.coverage.snapshots = verdict.scenarios, verdict.snapshots
             for election in outcome.coverage.slowest:
@@ -142,14 +157,17 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
             verdict_file.write(verdict, run / "results.json")
     passed = bool(outcome.passed) and not job.bug and not outcome.reported_errors
     if passed or not (run / "report.html").exists():
-        report_run(run, verdict, link_logs=not passed)
+        report_run(run, verdict, INCIDENTS, link_logs=not passed)
     if passed:
         with warn_on_error(f"{run}: cannot compress the run's files"):
             compact(run)
 
 
 def run_folder(folder: Path) -> Path | None:
-    """The run's own folder below its job's: the newest, since a run that was refused may have left one behind."""
+    """Returns the run's folder inside a job's folder, or None if there is none.
+
+    Picks the newest folder, since a run that was refused may have left another one behind.
+    """
     runs = sorted(path for path in folder.glob("*/*Z*") if path.is_dir() and not path.is_symlink())
     return runs[-1] if runs else None
 

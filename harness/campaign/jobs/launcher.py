@@ -1,31 +1,31 @@
-"""Starts the children of runs on this machine, each with its deadlines: for a controller, or for its runner."""
+"""Starts runs and their check processes on this machine, with deadlines. Used by controllers and by remote runners."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 from onethrone.harness.campaign.planning.plan import CampaignPlan
-from onethrone.harness.common import exit_codes
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.process import exit_codes
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason
 from onethrone.harness.series.deadlines import RunDeadlines
 from onethrone.harness.series.process import RunProcess
 
 CHECK_OUT = "check.out"
-"""The standard output of a run's judge, which reads that of the run."""
+"""The file for the check process's standard output. It is separate because that process reads the run's output."""
 BACKOFF_S, BACKOFF_MAX_S = 2.0, 300.0
 
 
 def backoff_s(failures_in_a_row: int) -> float:
-    """Seconds for which a worker pauses after this many failures of the harness."""
+    """Returns the seconds for which a worker pauses after this many consecutive harness failures."""
     return min(BACKOFF_MAX_S, BACKOFF_S * 2.0 ** min(failures_in_a_row, 10))
 
 
-class Launcher:
-    """Each method takes the folder of a job that has its `JobSpec` there, and raises OSError."""
+class JobLauncher:
+    """Starts the child processes of a job. Each method takes a job folder that has a `job.json`, and raises OSError."""
 
     name = ""
-    """Of the machine; empty for this one."""
+    """The name of the machine, which is empty for the local machine."""
 
     def __init__(self, campaign: Path, plan: CampaignPlan) -> None:
         self._campaign, self._limits = campaign, plan.deadlines
@@ -34,10 +34,13 @@ class Launcher:
         """Start a run on hosts, whose schedule is planned to take `length_s`."""
         limits = self._limits
         deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.check_s, limits.end_s)
-        return RunProcess(run, folder, folder, deadlines, report=False, ends_at_standstill=True)  # its judge reports
+        # The check process writes the report.
+        return RunProcess(run, folder, folder, deadlines, report=False, ends_at_standstill=True)
 
     def start_check(self, folder: Path, code: int, why: str) -> ChildProcess:
-        """Start the judge of a run on hosts that exited with this code; `why` it was stopped, if it was."""
+        """Starts the process that checks a finished run. `code` is the run's exit code, and `why` the reason it was
+        stopped.
+        """
         if why:
             ending = "aborted" if why == INTERRUPTED else "failed"
         elif code in exit_codes.VERDICTS:

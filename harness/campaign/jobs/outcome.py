@@ -1,10 +1,9 @@
-"""The outcome of a run.
+"""The outcome of one run of a campaign, and sums of outcomes.
 
 Each run is exactly one of `passed`, `failed`, `inconclusive`, `unconfirmed` (`harness.campaign.jobs.fast_findings`) or
 `aborted`. A run is *aborted* when the campaign itself stopped it, because the controller was killed or interrupted.
-It adds nothing to any sum but that of the disk space.
-If it had broken a promise by then, it is invalid, and counts like any other run.
-A *lost* run (`harness.campaign.jobs.host_run`) is unknown and listed in `harness`, until its repeat replaces it.
+An aborted run adds only to the disk usage. But if it had already violated a guarantee, it counts as a failed run.
+A discarded run (`harness.campaign.jobs.host_run`) is inconclusive and listed in `harness`, until its rerun replaces it.
 
 Failures are grouped by their `Signature`. So a planted bug is never mistaken for a failure of the correct server, and
 an expected failure never hides the same failure in a target that does not expect it.
@@ -28,22 +27,22 @@ from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.gray_faults import name_limit
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.insufficient_testing import NO_CHANGE
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.reported_errors import LoggedError
 from onethrone.checker.results import DATA_FAULT, Valid
 from onethrone.checker.summary import LongestTimes, unenforced_violations
-from onethrone.checker.vacuity import NO_CHANGE
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.campaign.jobs.coverage import Coverage, add_counts
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
 from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
 from onethrone.harness.campaign.planning.plan import VIOLATION, Target
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 
 FILE = "outcome.json"
 REMOVED = "removed"
-"""Beside the jobs' folders: the outcomes of runs whose folders were removed."""
+"""The folder, next to the job folders, that keeps the outcomes of deleted runs."""
 
 
 class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -60,17 +59,17 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def is_custom(self) -> bool:
-        """Whether the promise is one of the user's."""
+        """True if the violated guarantee is a custom guarantee of the user."""
         return self.code.startswith(PREFIX)
 
     @property
     def name(self) -> str:
-        """For people: "durability (lost-write)"."""
+        """A display name, such as "durability (lost-write)"."""
         return f"{self.guarantee} ({self.code})" if self.code and not self.is_custom else self.guarantee
 
     @property
     def key(self) -> str:
-        """The name of the group in a journal."""
+        """The key of the failure group in the journal. It uses the old names, so that old campaigns can be resumed."""
         parts = (
             legacy_name(self.guarantee),
             _old_files.old_name(self.code, _old_names.FINDING_CODES),
@@ -81,26 +80,28 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Failure(msgspec.Struct, omit_defaults=True):
-    """A run that broke a promise."""
+    """A run that violated a guarantee."""
 
     signature: Signature
     message: str
     seed: int
     at_s: Measure
-    """When the promise first broke, in seconds of the run."""
+    """When the guarantee was first violated, in seconds since the start of the run."""
     also: list[str] = []
-    """Other promises that it broke."""
+    """The other guarantees that the run violated."""
     folder: str = ""
     """The run's folder, relative to the campaign; empty if it was not saved."""
     impact: list[str] = []
-    """What it broke in plain words, worst first (`checker.impact`)."""
+    """Sentences that describe the impact, worst first (`checker.impact`)."""
     codes: list[str] = []
-    """The code of each of these sentences."""
+    """The violation code for each sentence in `impact`."""
     words: Vocabulary = ZAB
 
 
 def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure:
-    """The failure of a run with a violation.  Its first violation decides the group; later ones may follow from it."""
+    """Builds the `Failure` of a failed run. Its first violation decides the group, since later ones may be
+    consequences.
+    """
     first = verdict.violations[0]
     also = sorted({violation.guarantee for violation in verdict.violations} - {first.guarantee})
     signature = Signature(first.guarantee, first.code, target.system_name, bug, target.expect == VIOLATION)
@@ -109,26 +110,27 @@ def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure
     return Failure(signature, first.message, seed, at_s, also, impact=texts, codes=codes, words=verdict.words)
 
 
-class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
+class UnavoidableOverlaps(msgspec.Struct, frozen=True, omit_defaults=True):
     """Runs with overlaps that no lease can prevent (`Verdict.limits`).  They are shown, but are not failures."""
 
     runs: RunsOfJob = 0
     longest_s: Measure = 0.0
     folder: str = ""
-    """The run with the longest one, relative to the campaign."""
+    """The folder of the run with the longest overlap, relative to the campaign."""
 
     @classmethod
-    def of(cls, verdict: Verdict, folder: str) -> Limited:
+    def of(cls, verdict: Verdict, folder: str) -> UnavoidableOverlaps:
+        """Returns the unavoidable overlaps of the single run in `folder`."""
         lengths_s = [limit.numbers.get("overlap_s", 0.0) for limit in verdict.limits]
         return cls(1, max(lengths_s), folder) if lengths_s else cls()
 
-    def __add__(self, other: Limited) -> Limited:
+    def __add__(self, other: UnavoidableOverlaps) -> UnavoidableOverlaps:
         longer = max(self, other, key=lambda limited: (limited.longest_s, limited.runs))
         return msgspec.structs.replace(longer, runs=self.runs + other.runs)
 
     @property
     def sentence(self) -> str:
-        """Empty if there are none."""
+        """A description of these runs for the user, or an empty string if there are none."""
         if not self.runs:
             return ""
         return (
@@ -139,15 +141,15 @@ class Limited(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class FaultImpactCounts(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Runs in which a data fault did damage (`Verdict.fault_impact`).  They are shown, but are not failures."""
+    """Runs in which an injected data fault caused a violation (`Verdict.fault_impact`). They are not failures."""
 
     runs: RunsOfJob = 0
     inconclusive: RunsOfJob = msgspec.field(default=0, name="unknown")
-    """Those in which it went beyond the forgetful server's own state, so that a promise is unknown."""
+    """Number of runs in which the impact went beyond the server that lost data, so that a guarantee is inconclusive."""
 
     @classmethod
     def of(cls, verdict: Verdict) -> FaultImpactCounts:
-        """The counts for a single run."""
+        """Returns the counts for a single run."""
         return cls(
             int(bool(verdict.fault_impact)), int(any(reason.code == DATA_FAULT for reason in verdict.inconclusive))
         )
@@ -157,7 +159,7 @@ class FaultImpactCounts(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def sentence(self) -> str:
-        """Empty if there are none."""
+        """A description of these runs for the user, or an empty string if there are none."""
         if not self.runs:
             return ""
         reach = (
@@ -170,7 +172,7 @@ class FaultImpactCounts(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class JobProblem(msgspec.Struct, omit_defaults=True):
-    """Why a run is unknown, or what failed in the harness."""
+    """Why a run is inconclusive, or what failed in the harness."""
 
     why: str
     seed: int
@@ -179,7 +181,7 @@ class JobProblem(msgspec.Struct, omit_defaults=True):
 
 
 class Tally(msgspec.Struct, omit_defaults=True):
-    """What adds up over any set of runs: those of a job, of a target, or of the whole campaign."""
+    """Counts that can be summed over any set of runs: one job, one target, or the whole campaign."""
 
     # The journal and outcome.json keep the keys that earlier releases wrote.
     passed: RunsOfJob = msgspec.field(default=0, name="valid")
@@ -192,39 +194,41 @@ class Tally(msgspec.Struct, omit_defaults=True):
     bytes: Amount = 0
     """Size of their folders."""
     groups: dict[str, RunsOfJob] = {}
-    """Runs that broke a promise, by the key of their signature."""
+    """Number of failed runs, by the key of their signature."""
     checked: dict[str, RunsOfJob] = {}
-    """Promise -> number of valid or invalid runs in which it was tested, and held."""
+    """For each guarantee, the number of passed or failed runs in which it was tested and held."""
     untried: dict[str, RunsOfJob] = {}
-    """The same for runs in which it applied, but was never put to the test."""
+    """For each guarantee, the number of runs in which it applied, but was never exercised."""
     longest: LongestTimes = LongestTimes()
-    """Of the runs without a planted bug."""
+    """The longest times in the runs without a planted bug."""
     failover_cost: FailoverCost | None = None
-    limited: Limited = Limited()
+    limited: UnavoidableOverlaps = UnavoidableOverlaps()
     fault_impact: FaultImpactCounts = FaultImpactCounts()
     unconfirmed: RunsOfJob = 0
     misses: Misses = Misses()
     suspected: Suspected = Suspected()
     known_limits: dict[str, RunsOfJob] = {}
-    """Runs with an outage that a known limit covers, by the fault of the longest."""
+    """Number of runs with an outage that a known limit covers, by the fault of the longest outage."""
     dns_outages: dict[str, RunsOfJob] = {}
-    """Runs with an outage under wrong names that is no violation, by the kind and the answer of the worst."""
+    """Number of runs with an outage that a DNS fault explains, by the fault type and DNS answer of the worst outage."""
     unenforced: dict[str, RunsOfJob] = {}
-    """Promise -> number of runs that broke it, although it is not claimed and so not judged."""
+    """For each guarantee that is not enforced, the number of runs that violated it."""
     impact: dict[str, dict[str, RunsOfJob]] = {}
     """Key of a signature -> code of a violation -> number of its runs that had one."""
     kept_unsynced: RunsOfJob = 0
     """Runs in which a power cut may have left unsynced data."""
     without_failover: RunsOfJob = 0
-    """The valid runs that judged no failover.  Version 0.4.0 lacks it."""
+    """Number of passed runs that tested no failover. Version 0.4.0 did not record it."""
     why_no_failover: str = ""
-    """The reason of one of those that is unknown by itself (`Verdict.valid_among_many`)."""
+    """The reason from one such run that would be inconclusive outside a campaign (`Verdict.valid_in_campaign`)."""
     with_change: RunsOfJob = 0
+    """Number of runs in which a membership change took effect."""
     without_change: RunsOfJob = 0
-    """The runs in which a change of members took effect, and those that asked for changes in vain."""
+    """Number of runs that requested membership changes, none of which took effect."""
 
     @property
     def runs(self) -> int:
+        """The number of runs, including aborted runs."""
         return self.completed + self.aborted
 
     @property
@@ -234,29 +238,32 @@ class Tally(msgspec.Struct, omit_defaults=True):
 
     @property
     def word(self) -> str:
-        """The verdict of a single run."""
+        """The verdict as a word, such as "passed" or "aborted", for a tally of a single run."""
         words = ("failed", "inconclusive", "unconfirmed", "aborted", "passed")
         return next((word for word in words if getattr(self, word)), "inconclusive")
 
     @property
     def unenforced_text(self) -> str:
-        """A sentence on `unclaimed`; or nothing."""
+        """A sentence that lists the violated guarantees that are not enforced. Empty if there are none."""
         violated = [f"{name} in {plural(runs, 'run')}" for name, runs in self.unenforced.items()]
         return f"Violated, but not enforced: {join_with_and(violated)}." if violated else ""
 
     @property
     def remarks(self) -> str:
-        """Sentences on what is shown, and is no failure; or nothing."""
+        """Sentences about findings that do not count as failures, such as known limits. Empty if there are none."""
         outages = [f"{plural(runs, 'run')} with {fault}" for fault, runs in sorted(self.known_limits.items())]
         known = f"Outages covered by known limits: {join_with_and(outages)}." if outages else ""
         listed = (self.limited, self.fault_impact, self.suspected, self.misses)
         outages = [f"{plural(runs, 'run')} with {fault}" for fault, runs in sorted(self.dns_outages.items())]
         names = f"Outages explained by DNS faults: {join_with_and(outages)}." if outages else ""
-        runs = plural(self.kept_unsynced, "run") if self.kept_unsynced else ""
-        kept = runs and f"In {runs}, unsynced data may have survived a power cut, so losing it was not tested."
+        kept = ""
+        if self.kept_unsynced:
+            runs = plural(self.kept_unsynced, "run")
+            kept = f"In {runs}, unsynced data may have survived a power cut, so losing it was not tested."
         return " ".join(filter(None, [self.unenforced_text, known, names, kept, *(each.sentence for each in listed)]))
 
     def add(self, other: Self) -> None:
+        """Merges the counts of other runs into this tally."""
         for name in (
             "passed",
             "failed",
@@ -278,7 +285,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
         self.why_no_failover = self.why_no_failover or other.why_no_failover
         self.suspected += other.suspected
         self.longest |= other.longest
-        self.failover_cost = other.failover_cost + self.failover_cost if other.failover_cost else self.failover_cost
+        if other.failover_cost:
+            self.failover_cost = other.failover_cost + self.failover_cost
         add_counts(self.groups, other.groups)
         add_counts(self.checked, other.checked)
         add_counts(self.untried, other.untried)
@@ -290,25 +298,25 @@ class Tally(msgspec.Struct, omit_defaults=True):
 
 
 class JobOutcome(Tally):
-    """What a job leaves to be counted: `outcome.json`."""
+    """The result of one job, as saved in `outcome.json` for the controller to count."""
 
     failures: list[Failure] = []
     inconclusive_runs: list[JobProblem] = msgspec.field(default_factory=list, name="unknowns")
     harness: list[JobProblem] = []
-    """What failed in the harness itself; these runs are among the unknown, unless they broke a promise."""
+    """What failed in the harness itself. Such a run is inconclusive, unless it violated a guarantee."""
     folder: str = ""
-    """Of a run on hosts, in the campaign's folder."""
+    """The run's folder, relative to the campaign."""
     summary: str = ""
     system: str = ""
-    """Of a run on hosts, with its version if the history has one."""
+    """The name of the system, with its version if the history has one."""
     words: Vocabulary = ZAB
     coverage: Coverage = msgspec.field(default_factory=Coverage)
-    reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
-    """What the servers of a run on hosts themselves reported as wrong."""
+    reported_errors: list[LoggedError] = msgspec.field(default_factory=list, name="complaints")
+    """The errors that the servers logged."""
     lost: bool = msgspec.field(default=False, name="repeat")
-    """The run has no verdict through no fault of the system."""
+    """True if the run is discarded, because it has no verdict through no fault of the system."""
     starved: bool = False
-    """Its hosts may have lacked CPU time for that."""
+    """True if the run's hosts may have been short of CPU time."""
 
     def count_verdict(self, valid: Valid) -> None:
         """Count a run with this verdict."""
@@ -320,15 +328,18 @@ class JobOutcome(Tally):
             self.inconclusive += 1
 
     def note_checked(self, verdict: Verdict) -> None:
-        """Record the promises that this single run showed to hold, unless it is unknown, and its damage by faults."""
+        """Copies from a single run's verdict which guarantees it tested, and its findings that are not failures.
+
+        Call `count_verdict` first: guarantees count as checked only in a run that passed or failed.
+        """
         self.fault_impact, self.kept_unsynced = FaultImpactCounts.of(verdict), int(bool(verdict.kept_unsynced))
         self.failover_cost = verdict.failover_cost
         self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
         self.dns_outages = {name_cause(outage): 1 for outage in verdict.dns_outages[:1]}
-        if not verdict.failover_cost:  # that has a primary's losses
+        if not verdict.failover_cost:  # otherwise the failover cost already reports what a primary lost
             self.unenforced = {each.name: 1 for each in unenforced_violations({r.name: r for r in verdict.results})}
         held = [result.name for result in verdict.results if result.status == "passed"]
-        self.checked = dict.fromkeys(held if self.passed or self.failed else (), 1)
+        self.checked = dict.fromkeys(held, 1) if self.passed or self.failed else {}
         self.untried = {result.name: 1 for result in verdict.results if result.status == "not tested"}
         self.with_change = int(bool(verdict.counts.get("changes", {}).get("decided")))
         self.without_change = int(NO_CHANGE in verdict.inconclusive)
@@ -337,6 +348,7 @@ class JobOutcome(Tally):
             self.without_failover, self.why_no_failover = 1, next(reasons, "")
 
     def add_failure(self, failure: Failure) -> None:
+        """Stores a failure, and counts it and its violation codes under its signature."""
         key = failure.signature.key
         self.groups[key] = self.groups.get(key, 0) + 1
         add_counts(self.impact.setdefault(key, {}), dict.fromkeys(failure.codes, 1))
@@ -349,14 +361,16 @@ def save(outcome: JobOutcome, folder: Path) -> None:
 
 
 def load(folder: Path) -> JobOutcome | None:
-    """The outcome of the job with this folder, even if that was removed; None if it is missing or unreadable."""
+    """Returns the outcome of the job in `folder`, from the archive if necessary, or None if it is missing or
+    unreadable.
+    """
     return files.read_record(folder / FILE, JobOutcome) or _load_archived(folder)
 
 
 def archive(folder: Path) -> int:
-    """Replace a job's folder with its compressed outcome, and return the size of that.  Raises OSError."""
+    """Replaces a job's folder with its compressed outcome, and returns that file's size in bytes. Raises OSError."""
     outcome, path = load(folder), _archive_path(folder)
-    if folder.parent.is_symlink() or path.parent.is_symlink():  # the campaign may come from anybody
+    if folder.parent.is_symlink() or path.parent.is_symlink():  # the campaign's folder may be untrusted
         return 0
     data = b"" if outcome is None else gzip.compress(msgspec.json.encode(outcome))
     if data:
@@ -367,6 +381,7 @@ def archive(folder: Path) -> int:
 
 
 def _load_archived(folder: Path) -> JobOutcome | None:
+    """Returns the compressed outcome of a job whose folder was deleted, or None if it is missing or unreadable."""
     try:
         with gzip.open(io.BytesIO(files.read(_archive_path(folder)))) as file:
             return msgspec.json.decode(_old_files.upgrade_saved(file.read(files.JSON_BYTES_MAX), FILE), type=JobOutcome)
@@ -375,9 +390,10 @@ def _load_archived(folder: Path) -> JobOutcome | None:
 
 
 def _archive_path(folder: Path) -> Path:
+    """Returns the path of the compressed outcome that replaces this job folder."""
     return folder.parent / REMOVED / f"{folder.name}.json.gz"
 
 
 def size_of(folder: Path) -> int:
-    """Total bytes of all files in the folder and below."""
+    """Returns the total size in bytes of all files in the folder and its subfolders."""
     return sum(path.lstat().st_size for path in folder.rglob("*") if not path.is_dir())

@@ -1,1 +1,1 @@
-"""The forms of a campaign's results, and the comparison of two campaigns."""
+"""The output formats of a campaign's results, and the comparison of two campaigns."""

@@ -2,21 +2,21 @@
 
 The rules:
 
-1.  Everything is compared system by system. Targets are the same system if their
-    program and planted bug are, so a campaign of one release can be compared with one of the next. A system file
-    counts by its name, wherever it is. Where a plan has
-    several such targets, their names must match too. A failure is known by the code of its first violation.
-    It is neither new nor gone if the other campaign had that violation, too, be it after another one.
+1.  Everything is compared system by system. Two targets are the same system if they have the same program and planted
+    bug, so one release can be compared with the next. A system file is identified by its file name, not its path.
+    If a plan has several such targets, their names must match too. A failure is identified by the code of its first
+    violation. It is neither new nor gone if the other campaign also had that violation, even as a later one in a run.
 2.  The p-value of a failure that only one campaign shows is the probability that all its runs fall into that campaign
     if both are equally bad (Fisher's exact test).
-3.  A failure of the earlier campaign is *gone* only if the later one made such runs. Otherwise it was *not run*.
+3.  A failure of the earlier campaign is *gone* only if the later campaign ran that system. Otherwise it was *not run*.
 4.  A new failure is *worse* if the plan does not expect it, and either its system did not fail in the earlier campaign,
-    or its p-value is below `ALPHA`, which all failures share. One bug breaks promises in several ways, some of them
-    rarely: a campaign that happens to show one more of them says nothing about the code.
-5.  Times without a leader are compared for each kind of fault, with the rank test and the rules of
-    `harness.experiments.failover.baseline`.
-6.  The later campaign is worse if a failure or a time is. It is unknown if it could not have shown that: it missed its
-    canary, made no runs of a system of the earlier one, or left out a kind of fault.
+    or its p-value is below `ALPHA` divided by the number of failures. One bug violates guarantees in several ways, some
+    of them rarely, so a campaign that happens to show one more of them says nothing about the code.
+5.  Times without a leader are compared for each fault type, with the rank test and the rules of
+    `harness.series.failover.baseline`.
+6.  The later campaign is worse if a failure or a time is worse. The comparison is inconclusive if the later campaign
+    could not have shown that: its self-test missed the planted bug, or it skipped a system or a fault type that the
+    earlier campaign tested.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from onethrone.harness.campaign.jobs.coverage import BINS_PER_DECADE, Coverage, 
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.outputs.figures import describe_after
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
-from onethrone.harness.experiments.failover.baseline import ALPHA, Change, classify_change
+from onethrone.harness.series.failover.baseline import ALPHA, Change, classify_change
 
 
 class FailureChange(msgspec.Struct, frozen=True):
@@ -60,8 +60,9 @@ class FailureChange(msgspec.Struct, frozen=True):
     expected: bool
     """Whether the plan of its campaign expects it."""
     failed: int
+    """Number of runs with this failure: in the later campaign if it has the failure, or else in the earlier one."""
     runs: int
-    """Number of runs with this failure, and of those that could have had it: in the later campaign, if that has it."""
+    """Number of runs in the same campaign that could have had the failure."""
     failed_in_other: int
     runs_of_other: int
     p_value: float
@@ -69,12 +70,12 @@ class FailureChange(msgspec.Struct, frozen=True):
 
 
 class ElectionTimeChange(msgspec.Struct, frozen=True):
-    """Times without a leader after one kind of fault."""
+    """The times without a leader after one fault type, in both campaigns."""
 
     system: str
     after: str
     before_ms: float
-    """Medians."""
+    """The median in the earlier campaign. `after_ms` is the median in the later one."""
     after_ms: float
     count_before: int
     count_after: int
@@ -106,7 +107,7 @@ class SystemChange(msgspec.Struct, frozen=True):
     failures: list[FailureChange]
     times: list[ElectionTimeChange]
     coverage: tuple[CoverageSummary, CoverageSummary]
-    """Of the earlier campaign, and of the later one."""
+    """The coverage of the earlier campaign, and of the later one."""
 
 
 class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
@@ -122,7 +123,7 @@ class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
     inconclusive: list[str]
     notes: list[str]
     failures: list[FailureChange]
-    """Those that only one campaign shows."""
+    """The failures that only one campaign shows."""
     in_both: int
     times: list[ElectionTimeChange]
     alpha: float
@@ -140,7 +141,7 @@ class _Key(NamedTuple):
 
 
 class _Side(msgspec.Struct):
-    """One system, in one campaign."""
+    """The results of one system in one of the two campaigns."""
 
     name: str = ""
     runs: int = 0
@@ -174,7 +175,9 @@ class _Campaign:
                 raise UsageError(message, where=str(folder / PLAN), remedy="Restore the campaign's original plan.")
 
     def sides(self, ambiguous: set[tuple[str, str, bool]]) -> dict[_Key, _Side]:
-        """The systems that had a run with a verdict."""
+        """Returns the results of each system that had a passed or failed run. `ambiguous` programs are keyed by target
+        too.
+        """
         sides = {}
         for system in self.verdict.systems:
             program = self.programs[system.target]
@@ -184,6 +187,7 @@ class _Campaign:
         return sides
 
     def _side(self, system: SystemResult) -> _Side:
+        """Collects one system's run counts, coverage and failures in this campaign."""
         counts, expected = system.counts, system.target in self.verdict.expected
         covered = self._results.outcomes.of(system.target).coverage
         side = _Side(
@@ -209,10 +213,11 @@ def compare(before: Path, after: Path) -> CampaignComparison:
     earlier, later = old.sides(ambiguous), new.sides(ambiguous)
     pairs = {key: (earlier.get(key, _Side()), later.get(key, _Side())) for key in later | earlier}
     failure_alpha = ALPHA / max(1, sum(len(one.failures | other.failures) for one, other in pairs.values()))
-    alpha = ALPHA / max(1, sum(len(_timed(*pair)) for pair in pairs.values()))
+    alpha = ALPHA / max(1, sum(len(_commonly_timed_actions(*pair)) for pair in pairs.values()))
     had_failed = {key for key, side in earlier.items() if side.failures}
     systems = [
-        _system(key, *pair, failure_alpha if key in had_failed else math.inf, alpha) for key, pair in pairs.items()
+        _compare_system(key, *pair, failure_alpha if key in had_failed else math.inf, alpha)
+        for key, pair in pairs.items()
     ]
     systems.sort(key=lambda system: ("worse", "inconclusive", "better", "same").index(system.result))
     inconclusive = [
@@ -223,14 +228,19 @@ def compare(before: Path, after: Path) -> CampaignComparison:
         inconclusive.insert(0, "the two campaigns have no system in common")
     failures = [failure for system in systems for failure in system.failures]
     old_total, new_total = _total(earlier.values()), _total(later.values())
+    valid: Valid = True
+    if any(system.result == "worse" for system in systems):
+        valid = False
+    elif inconclusive:
+        valid = "unknown"
     return CampaignComparison(
         before=str(before),
         after=str(after),
-        valid=False if any(system.result == "worse" for system in systems) else "unknown" if inconclusive else True,
+        valid=valid,
         summary=_summary(systems, inconclusive),
         systems=systems,
         inconclusive=inconclusive,
-        notes=["the two plans have different targets or fault sets"] if _differ(old.plan, new.plan) else [],
+        notes=["the two plans have different targets or fault sets"] if _plans_differ(old.plan, new.plan) else [],
         failures=[failure for failure in failures if failure.change != "in both"],
         in_both=sum(failure.change == "in both" for failure in failures),
         times=[time for system in systems for time in system.times],
@@ -239,13 +249,14 @@ def compare(before: Path, after: Path) -> CampaignComparison:
     )
 
 
-def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: float) -> SystemChange:
-    name = (
-        f"{old.name} → {new.name}" if new.name and old.name not in ("", key.system, new.name) else new.name or old.name
-    )
+def _compare_system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: float) -> SystemChange:
+    """Compares one system in the two campaigns, at the significance levels `failure_alpha` and, for times, `alpha`."""
+    name = new.name or old.name
+    if new.name and old.name not in ("", key.system, new.name):
+        name = f"{old.name} → {new.name}"
     codes = [*new.failures, *(code for code in old.failures if code not in new.codes)]
-    failures = [_failure(key, code, old, new, failure_alpha) for code in codes]
-    times = [_time(key, after, old, new, alpha) for after in _timed(old, new)]
+    failures = [_compare_failure(key, code, old, new, failure_alpha) for code in codes]
+    times = [_compare_times(key, after, old, new, alpha) for after in _commonly_timed_actions(old, new)]
     inconclusive = []
     if not new.runs:
         inconclusive.append(f"the later campaign has no runs of {name}")
@@ -266,10 +277,17 @@ def _system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alpha: floa
     return SystemChange(name, result, outcome, inconclusive, failures, times, coverage)
 
 
-def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> FailureChange:
+def _compare_failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> FailureChange:
+    """Classifies the failure with this code as new, gone, not run or in both campaigns, and computes its p-value."""
     side, other = (new, old) if code in new.failures else (old, new)
     first, failed = side.failures[code]
-    change: Literal["new", "gone", "not run", "in both"] = "new" if side is new else "gone" if new.runs else "not run"
+    change: Literal["new", "gone", "not run", "in both"]
+    if side is new:
+        change = "new"
+    elif new.runs:
+        change = "gone"
+    else:
+        change = "not run"
     failed_in_other, p_value = 0, failure_p_value(failed, side.runs, other.runs)
     if code in other.codes:
         change, failed_in_other, p_value = "in both", other.codes[code], 1.0
@@ -293,10 +311,15 @@ def _failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> Fail
 
 
 def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], election: ElectionKind) -> Iterator[str]:
-    """What changed for one system, the worst first."""
+    """Yields sentences about what changed for one system, the worst change first."""
     new = sorted((failure for failure in failures if failure.change == "new"), key=lambda failure: not failure.worse)
     if new:
-        chance = "" if new[0].worse else " (expected)" if new[0].expected else " (may be due to chance)"
+        if new[0].worse:
+            chance = ""
+        elif new[0].expected:
+            chance = " (expected)"
+        else:
+            chance = " (may be due to chance)"
         more = f" Plus {quantity(len(new) - 1, 'more new failure')}." if len(new) > 1 else ""
         yield f"New failure{chance}: {new[0].impact[0]}{more}"
     if slower := [describe_after(time.after) for time in times if time.result == "worse"]:
@@ -309,12 +332,15 @@ def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], ele
 
 
 def _summary(systems: list[SystemChange], inconclusive: list[str]) -> str:
+    """Returns the comparison's one-line verdict, which starts with FAILED, INCONCLUSIVE or PASSED."""
     worse = []
     for system in systems:
         regressions = sum(failure.worse for failure in system.failures)
         changes = [quantity(regressions, "new failure")] if regressions else []
-        changes += ["slower elections"] if any(time.result == "worse" for time in system.times) else []
-        worse += [f"{join_with_and(changes)} in {system.name}"] if changes else []
+        if any(time.result == "worse" for time in system.times):
+            changes.append("slower elections")
+        if changes:
+            worse.append(f"{join_with_and(changes)} in {system.name}")
     if worse:
         return f"FAILED: {'; '.join(worse)}"
     failing = join_with_and([_still_fails(system) for system in systems if any(map(_persists, system.failures))])
@@ -326,35 +352,38 @@ def _summary(systems: list[SystemChange], inconclusive: list[str]) -> str:
 
 
 def _persists(failure: FailureChange) -> bool:
+    """Returns True if the failure is unexpected, and occurred in both campaigns."""
     return failure.change == "in both" and not failure.expected
 
 
 def _still_fails(system: SystemChange) -> str:
+    """Returns a phrase such as "etcd still fails in 2 of 30 runs", about the later campaign."""
     later = system.coverage[1]
     return f"{system.name} still fails in {Rate(later.failed, later.runs).phrase}"
 
 
 def failure_p_value(failed: int, runs: int, other_runs: int) -> float:
-    """The probability that `failed` runs, drawn from both campaigns, are all among the `runs` of one.
+    """Returns the probability that `failed` runs, picked at random from both campaigns, are all among one's `runs`.
 
     >>> round(failure_p_value(2, 10, 10), 4)  # 10/20 * 9/19
     0.2368
     """
     from scipy import stats
 
-    drawn = min(failed, runs)
-    if not drawn or not other_runs:
+    sample_size = min(failed, runs)
+    if not sample_size or not other_runs:
         return 1.0
-    return math.exp(stats.hypergeom.logpmf(drawn, runs + other_runs, runs, drawn))
+    return math.exp(stats.hypergeom.logpmf(sample_size, runs + other_runs, runs, sample_size))
 
 
-def _timed(old: _Side, new: _Side) -> list[str]:
-    """The faults after which both campaigns measured an election."""
+def _commonly_timed_actions(old: _Side, new: _Side) -> list[str]:
+    """Returns the nemesis actions, such as "kill", after which both campaigns measured an election."""
     earlier, later = ({after for after, times in side.covered.elections.items() if times.count} for side in (old, new))
     return sorted(earlier & later)
 
 
-def _time(key: _Key, after: str, old_side: _Side, new_side: _Side, alpha: float) -> ElectionTimeChange:
+def _compare_times(key: _Key, after: str, old_side: _Side, new_side: _Side, alpha: float) -> ElectionTimeChange:
+    """Compares the two campaigns' election times after the nemesis action `after`, at significance level `alpha`."""
     old, new = old_side.covered.elections[after], new_side.covered.elections[after]
     p_value, result = classify_change(_sample(new), _sample(old), alpha)
     medians = (old.quantile(0.5), new.quantile(0.5))
@@ -362,20 +391,20 @@ def _time(key: _Key, after: str, old_side: _Side, new_side: _Side, alpha: float)
 
 
 def _sample(histogram: Histogram) -> dict[float, int]:
-    """The histogram's counts, by the middle of their bin in milliseconds."""
+    """Returns the histogram's counts, keyed by the middle of their bin in milliseconds."""
     return {10 ** ((index + 0.5) / BINS_PER_DECADE): count for index, count in histogram.bins.items()}
 
 
 def _inconclusive_reasons(earlier: dict[_Key, _Side], new: _Campaign) -> Iterator[str]:
-    """Why the comparison as a whole could miss a regression."""
+    """Yields the reasons why the comparison as a whole could miss a regression."""
     if not earlier:
         yield "the earlier campaign has no runs"
     if new.verdict.canary_missed:
         yield "the later campaign's self-test did not find its planted bug, so real failures may have been missed too"
 
 
-def _differ(old: CampaignPlan, new: CampaignPlan) -> bool:
-    """Whether the plans test in different ways.  Another release or name of a system is what people compare."""
+def _plans_differ(old: CampaignPlan, new: CampaignPlan) -> bool:
+    """Returns True if the plans have different targets or fault sets. Ignores target names and system file paths."""
     earlier, later = (
         [msgspec.structs.replace(target, name="", system=PurePath(target.system_name).name) for target in plan.targets]
         for plan in (old, new)
@@ -384,6 +413,7 @@ def _differ(old: CampaignPlan, new: CampaignPlan) -> bool:
 
 
 def _total(sides: Iterable[_Side]) -> _Side:
+    """Returns the summed run counts and coverage of several systems in one campaign."""
     total = _Side()
     for side in sides:
         total.runs, total.failed = total.runs + side.runs, total.failed + side.failed
@@ -392,10 +422,11 @@ def _total(sides: Iterable[_Side]) -> _Side:
 
 
 def _coverage_summary(side: _Side, other: _Side) -> CoverageSummary:
+    """Summarizes what `side` covered, including the faults that `other` never injected."""
     covered, only = side.covered, sorted(_injected(side.covered) - _injected(other.covered))
     return CoverageSummary(side.runs, side.failed, covered.verified(), covered.epochs, only)
 
 
 def _injected(covered: Coverage) -> set[str]:
-    """Every fault that took effect, with its target."""
+    """Returns every verified fault type with its target, such as "kill (leader)"."""
     return {f"{fault_type} ({target})" for fault_type, targets in covered.faults.items() for target in targets}

@@ -1,4 +1,4 @@
-"""A comparison of two campaigns for people: as text for a terminal, and as a page in a folder of its own.
+"""Presents a comparison of two campaigns as terminal text, and as an HTML page in its own folder.
 
 <later campaign>/compared/<earlier campaign>/report.html, compare.json
 """
@@ -22,10 +22,10 @@ from onethrone.harness.campaign.outputs.compare import (
 from onethrone.harness.campaign.outputs.figures import MEDIAN_MIN, describe_after
 from onethrone.harness.campaign.outputs.report import page_of
 from onethrone.harness.campaign.outputs.terminal import SHOWN_MAX
-from onethrone.harness.common import files
-from onethrone.harness.common.terminal import Row, colored, with_rows
+from onethrone.harness.filesystem import files
 from onethrone.harness.report.formatting import duration
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.terminal.printing import Row, colored, with_rows
 
 FILE = "compare.json"
 _CHANGES = {"new": "New", "gone": "No longer seen", "not run": "Not retested", "in both": "Still failing"}
@@ -34,7 +34,10 @@ _PAGE = page_of("compare.html")
 
 
 def default_folder(before: Path, after: Path) -> Path:
-    """Where the page goes.  Raises UsageError if a link is in the way: a campaign's folder may come from anybody."""
+    """Returns the default folder for the comparison's page, inside the later campaign's folder.
+
+    Raises UsageError if the path contains a symbolic link, because a campaign's folder may be untrusted.
+    """
     before = before.resolve()
     folder = after.resolve() / "compared" / f"{before.parent.name}-{before.name}"
     if folder.resolve() != folder:
@@ -69,7 +72,7 @@ def write(comparison: CampaignComparison, folder: Path) -> Path:
 
 
 def result(comparison: CampaignComparison, page: str = "", *, verbose: bool = False) -> str:
-    """The comparison for the terminal: its verdict, the systems that changed, and what it could have missed."""
+    """Formats the comparison for the terminal: its verdict, the systems that changed, and what it could have missed."""
     changed = [system for system in comparison.systems if system.failures or system.result == "worse"]
     has_several = len(comparison.systems) > 1
     changes = [f"{system.name}: {system.outcome}" if has_several else system.outcome for system in changed[:SHOWN_MAX]]
@@ -86,6 +89,7 @@ def result(comparison: CampaignComparison, page: str = "", *, verbose: bool = Fa
 
 
 def _details(comparison: CampaignComparison) -> list[str]:
+    """Returns the lines for `-v`: each system's failure rates, failures and election times in both campaigns."""
     lines = []
     for system in comparison.systems:
         before, after = (_rate(side.failed, side.runs) for side in system.coverage)
@@ -96,30 +100,34 @@ def _details(comparison: CampaignComparison) -> list[str]:
 
 
 def _is_later(failure: FailureChange) -> bool:
+    """Returns True if the failure's counts and folder come from the later campaign."""
     return failure.change in ("new", "in both")
 
 
 def _rate(failed: int, runs: int) -> str:
+    """Formats a failure rate, such as "2 of 30 runs", or "no runs"."""
     return f"{failed:,} of {quantity(runs, 'run')}" if runs else "no runs"
 
 
 def _rates(failure: FailureChange) -> tuple[str, str]:
-    """How often it occurred in the earlier campaign, and in the later one."""
+    """Returns the failure's formatted rates in the earlier campaign and in the later one."""
     this, other = _rate(failure.failed, failure.runs), _rate(failure.failed_in_other, failure.runs_of_other)
     return (other, this) if _is_later(failure) else (this, other)
 
 
 def _measured(system: SystemChange) -> list[ElectionTimeChange]:
-    """The times that have enough samples for a median."""
+    """Returns the system's election times that got worse, or have enough samples for a median in both campaigns."""
     return [t for t in system.times if t.result == "worse" or min(t.count_before, t.count_after) >= MEDIAN_MIN]
 
 
 def _failure(failure: FailureChange) -> str:
+    """Formats one line about a failure: how it changed, its impact, its two rates, and its p-value."""
     p_value = f"; p = {failure.p_value:.2g}" if failure.change != "in both" and failure.runs_of_other else ""
     return f"  {_CHANGES[failure.change]}: {' '.join(failure.impact[:2])} ({' -> '.join(_rates(failure))}{p_value})"
 
 
 def _times(time: ElectionTimeChange) -> str:
+    """Formats one line that compares the two campaigns' median election times after one fault type."""
     before, after = (duration(round(ms * 1e6)) for ms in (time.before_ms, time.after_ms))
     medians = f"{before} (n = {time.count_before}) -> {after} (n = {time.count_after})"
     result = _TOO_FEW if time.result == "too few rounds" else f"{time.result} (p = {time.p_value:.2g})"

@@ -1,4 +1,4 @@
-"""The tables and charts of one system on the morning page: its runs over time, its elections, and its faults.
+"""The tables and charts for one system in the campaign report: its runs over time, its elections, and its faults.
 
 A statistic needs enough samples: a median `MEDIAN_MIN`, and the 95th percentile `P95_MIN`.  Positions are in percent.
 """
@@ -47,7 +47,7 @@ class Slot(NamedTuple):
 
 
 class Times(NamedTuple):
-    """Times without a leader, in milliseconds.  A statistic is None if there are too few."""
+    """Statistics of times without a leader, in milliseconds. A statistic is None if there are too few samples."""
 
     after: str
     number: int
@@ -55,18 +55,18 @@ class Times(NamedTuple):
     p95_ms: float | None
     max_ms: float
     dots: list[tuple[float, float]]
-    """Position and opacity."""
+    """The position and opacity of each dot in the chart."""
 
 
 class Matrix(NamedTuple):
-    """Counts by kind of fault and by target."""
+    """A table of fault counts, with a row per fault type and a column per fault target."""
 
     columns: list[str]
     rows: dict[str, list[int]]
 
 
 def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
-    """A system's runs over the time of the campaign."""
+    """Returns the bars of the chart of a system's runs over time, one for each period in which a run ended."""
     first, span_s = _span(results)
     number = max(1, min(SLOTS, int(span_s / SLOT_S)))
     verdicts: dict[int, Counter[str]] = {}
@@ -85,23 +85,24 @@ def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
 
 
 def time_axis(results: CampaignResults) -> list[str]:
-    """Five times of day, evenly spaced from the campaign's start to its end."""
+    """Returns five axis labels with times of day, evenly spaced from the campaign's start to its end."""
     first, span_s = _span(results)
     return [time_of_day(first + span_s * n / 4)[: 5 if span_s > 1200 else 8] for n in range(5)]
 
 
 def _span(results: CampaignResults) -> tuple[float, float]:
+    """Returns the campaign's start as a Unix time, and its duration in seconds (at least 1)."""
     return results.totals.started_at, max(1.0, results.totals.last_at - results.totals.started_at)
 
 
 def elections(covered: Coverage) -> list[Times]:
-    """The times after each kind of fault, then after the end of each, then at startup."""
+    """Returns election time statistics after each fault type, then after each type's end, then at startup."""
     order = sorted(covered.elections, key=lambda after: (after == "start", after.endswith(" over"), after))
     return [times(covered.elections[after], after) for after in order if covered.elections[after].count]
 
 
 def times(histogram: Histogram, after: str = "") -> Times:
-    """The statistics of a histogram."""
+    """Returns the statistics and chart dots for a histogram of the elections after the nemesis action `after`."""
     highest = max(histogram.bins.values(), default=0) or 1
     return Times(
         describe_after(after),
@@ -117,27 +118,26 @@ def times(histogram: Histogram, after: str = "") -> Times:
 
 
 def _position(log_ms: float) -> float:
+    """Converts the base-10 logarithm of a duration in ms to a position on the chart's axis, from 0 to 100 percent."""
     return round(100 * min(1.0, max(0.0, (log_ms - math.log10(LOW_MS)) / math.log10(HIGH_MS / LOW_MS))), 1)
 
 
 def describe_after(after: str) -> str:
-    """The words for a key of `Coverage.elections`.
+    """Returns the display text for a key of `Coverage.elections`.
 
     >>> [describe_after(after) for after in ("kill", "kill over", "start")]
     ['kill', 'end of kill', 'startup']
     """
-    fault_type = after.removesuffix(" over")
-    return (
-        "startup"
-        if after == "start"
-        else fault_type_noun(fault_type)
-        if fault_type == after
-        else f"end of {fault_type_noun(fault_type)}"
-    )
+    if after == "start":
+        return "startup"
+    noun = fault_type_noun(after.removesuffix(" over"))
+    return f"end of {noun}" if after.endswith(" over") else noun
 
 
 def by_target(covered: Coverage, words: Vocabulary) -> Matrix:
-    """Verified faults by whom they aimed at, the most frequent target first."""
+    """Returns the table of verified faults by fault type and by the server they aimed at, the most frequent target
+    first.
+    """
     table: dict[str, Counter[str]] = {}
     for fault_type, targets in covered.faults.items():
         for target, count in targets.items():
@@ -149,5 +149,6 @@ def by_target(covered: Coverage, words: Vocabulary) -> Matrix:
 
 
 def _describe_target(target: str, words: Vocabulary) -> str:
+    """Returns the display text for a fault's target, with the system's own words for leader and follower."""
     roles = {"leader": words.leader, "follower": words.follower}
     return " ".join(roles.get(word, word) for word in _TARGETS.get(target, target.replace("-", " ")).split())

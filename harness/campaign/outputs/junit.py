@@ -1,12 +1,12 @@
-"""JUnit XML for CI: test cases for the verdict, each system, each run, and the canary.
+"""JUnit XML for CI: test cases for the verdict, each system, each run, and the self-test.
 
     <testsuites> <testsuite name="hosts"> <testcase> [<failure> | <error> | <skipped>] ...
 
-A broken promise is a `failure`, unless its target expects it. With `fail_on_reported_errors`, so is a run whose servers
-reported errors. An unknown run or a failure of the harness is an `error`. A run that was aborted or repeated is
+A violated guarantee is a `failure`, unless its target expects it. With `fail_on_reported_errors`, so is a run whose
+servers logged errors. An inconclusive run or a harness failure is an `error`. A run that was aborted or rerun is
 `skipped`. A system's `system-out` has its elections, its longest times, and what was not tested.
-Of a long night's runs on hosts, only some of each verdict have a case of their own.
-The first case passes exactly when the campaign is valid.
+In a long campaign, only some runs of each verdict get their own test case.
+The first test case passes exactly when the campaign passed.
 """
 
 from __future__ import annotations
@@ -17,20 +17,21 @@ from onethrone.harness.campaign.analysis import untested
 from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.analysis.totals import Totals, quantity
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
-from onethrone.harness.report.outputs.junit import add_case, add_result, clean, document
+from onethrone.harness.report.outputs.junit import add_case, add_result, document, xml_safe
 
 
 def junit(results: CampaignResults) -> bytes:
-    """The content of `junit.xml`."""
+    """Returns the content of `junit.xml`."""
     suites = ET.Element("testsuites", name=results.plan.name)
-    _verdict(suites, results.verdict)
-    _systems(suites, results)
-    _hosts(suites, results)
-    _canary(suites, results.totals, results.verdict)
+    _add_verdict_suite(suites, results.verdict)
+    _add_systems_suite(suites, results)
+    _add_runs_suite(suites, results)
+    _add_self_test_suite(suites, results.totals, results.verdict)
     return document(suites)
 
 
-def _verdict(suites: ET.Element, verdict: CampaignVerdict) -> None:
+def _add_verdict_suite(suites: ET.Element, verdict: CampaignVerdict) -> None:
+    """Adds a test suite with one test case for the campaign's verdict."""
     case = add_case(ET.SubElement(suites, "testsuite", name="verdict"), "the campaign passed", "verdict", 0.0)
     if verdict.valid is False:
         add_result(case, "failure", verdict.sentence, "\n".join(verdict.inconclusive))
@@ -38,7 +39,8 @@ def _verdict(suites: ET.Element, verdict: CampaignVerdict) -> None:
         add_result(case, "error", verdict.sentence, "\n".join(verdict.inconclusive), "inconclusive")
 
 
-def _systems(suites: ET.Element, results: CampaignResults) -> None:
+def _add_systems_suite(suites: ET.Element, results: CampaignResults) -> None:
+    """Adds a test suite with one test case per system."""
     suite, verdict = ET.SubElement(suites, "testsuite", name="systems"), results.verdict
     for system in verdict.systems:
         case = add_case(suite, system.label, "systems", 0.0)
@@ -50,11 +52,11 @@ def _systems(suites: ET.Element, results: CampaignResults) -> None:
         labels = (system.name, untested.ALL)
         facts = [*system.facts, f"{quantity(results.elections(system), 'election')}."]
         gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in labels]
-        ET.SubElement(case, "system-out").text = clean("\n".join([" ".join(facts), *gaps]))
+        ET.SubElement(case, "system-out").text = xml_safe("\n".join([" ".join(facts), *gaps]))
 
 
 def _failures(results: CampaignResults, target: str) -> str:
-    """A paragraph for each of a target's distinct failures."""
+    """Returns text with one paragraph for each of a target's distinct failures."""
     return "\n\n".join(
         "\n".join([f"{about.failure.name} failed in {about.failure.rate}:", *about.lines(results.folder), about.first])
         for about in results.failures
@@ -62,7 +64,8 @@ def _failures(results: CampaignResults, target: str) -> str:
     )
 
 
-def _hosts(suites: ET.Element, results: CampaignResults) -> None:
+def _add_runs_suite(suites: ET.Element, results: CampaignResults) -> None:
+    """Adds a test suite with one test case per listed run, except for self-test runs."""
     suite, verdict = ET.SubElement(suites, "testsuite", name="hosts"), results.verdict
     for row in results.outcomes.rows:
         job = row.job
@@ -88,7 +91,8 @@ def _hosts(suites: ET.Element, results: CampaignResults) -> None:
             add_result(case, "skipped", reason, row.folder)
 
 
-def _canary(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> None:
+def _add_self_test_suite(suites: ET.Element, totals: Totals, verdict: CampaignVerdict) -> None:
+    """Adds the test suite that says whether the self-test found its planted bug. It is empty without a self-test."""
     suite = ET.SubElement(suites, "testsuite", name="canary")
     if totals.canary.detected or verdict.canary_missed:
         case = add_case(suite, "the planted bug is detected", "canary", 0.0)

@@ -1,4 +1,4 @@
-"""A campaign as Markdown, to paste into an issue: each distinct failure, its systems, and what was not shown."""
+"""Formats a campaign as Markdown, to paste into an issue: its failures, its systems, and what was not tested."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from onethrone.harness.results import version
 
 
 def markdown(results: CampaignResults) -> str:
-    """The whole text."""
+    """Returns the campaign's results as a Markdown document."""
     plan, totals, verdict = results.plan, results.totals, results.verdict
     about = f"Campaign {plan.name} ran from {date(totals.started_at)} to {date(totals.last_at)}."
     table = [
@@ -40,13 +40,14 @@ def markdown(results: CampaignResults) -> str:
 
 
 def _row(system: SystemResult, elections: int) -> str:
+    """Formats one system's row of the Markdown table."""
     sentences = filter(None, [system.outcome, system.checked, *system.facts])
     cells = (system.label, system.word, str(system.rate), f"{elections:,}", " ".join(sentences))
     return f"| {' | '.join(map(text, cells))} |"
 
 
 def _failure(about: FailureDetails, campaign: Path) -> str:
-    """A distinct failure: what broke and how often, its smallest cases, one run of it, and the next commands."""
+    """Formats a failure's Markdown section: its impact and rate, its smallest cases, an example, and next steps."""
     failure, first = about.failure, about.failure.first
     facts = [
         *about.lines(campaign),

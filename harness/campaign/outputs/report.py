@@ -21,7 +21,7 @@ from onethrone.harness.campaign.analysis.totals import TIME_UP, shown_verdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.outputs import figures, junit, summary_file
 from onethrone.harness.campaign.retention import SLOWEST
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.report.formatting import duration, thousands, visible
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
@@ -37,7 +37,7 @@ class SystemView(NamedTuple):
 
     result: SystemResult
     release: str
-    """Its version."""
+    """The system's version."""
     words: Vocabulary
     covered: Coverage
     failure: str
@@ -54,7 +54,10 @@ class SystemView(NamedTuple):
 
 
 def write(campaign: Path) -> None:
-    """Raises UsageError when the campaign's folder cannot be read, OSError when there is no room."""
+    """Writes the campaign's `report.html`, `summary.json` and `junit.xml`.
+
+    Raises UsageError if the campaign cannot be read, and OSError if a file cannot be written.
+    """
     results = read(campaign)
     summary = summary_file.summary(results)
     page = _PAGE.render(_view(results, summary))
@@ -66,7 +69,9 @@ def write(campaign: Path) -> None:
 
 
 def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
-    """The data of the page: the summary, and what is only drawn."""
+    """Returns the variables for the report's template: the content of `summary.json`, plus the data that only the page
+    shows.
+    """
     campaign, verdict = results.folder, results.verdict
     return summary | {
         "verdict": verdict,
@@ -89,6 +94,7 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
 
 
 def _system(results: CampaignResults, system: SystemResult, summary: dict[str, Any]) -> SystemView:
+    """Collects the tables, charts and links that the report shows for one system."""
     campaign, verdict = results.folder, results.verdict
     total = results.outcomes.of(system.target)
     covered, words = total.coverage, total.words
@@ -115,12 +121,12 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
 
 
 def _shade(count: int) -> int:
-    """How dark a cell with this count is, from 0 to 5."""
+    """Returns how dark a table cell with this count is, from 0 to 5 on a logarithmic scale."""
     return min(5, 1 + int(math.log10(count) * 1.25)) if count else 0
 
 
 def page_of(template: str) -> StandalonePage:
-    """A template of this package, with the morning page's style and filters."""
+    """Returns a page that renders a template of this package, with the campaign report's style sheet and filters."""
     return StandalonePage(
         "onethrone.harness.campaign.outputs",
         template,

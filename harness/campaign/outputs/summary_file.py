@@ -25,7 +25,7 @@ from onethrone.harness.results import version
 
 
 def summary(results: CampaignResults) -> dict[str, Any]:
-    """The object in `summary.json`."""
+    """Returns the content of `summary.json`."""
     campaign, plan, verdict = results.folder, results.plan, results.verdict
     totals, aggregate = results.totals, results.outcomes
     return {
@@ -63,44 +63,51 @@ def summary(results: CampaignResults) -> dict[str, Any]:
 
 
 def _changes(changes: Changes) -> dict[str, Any]:
-    """Each failure is given by the code of its first violation."""
+    """Returns the JSON for the changes since the previous campaign. Failures are listed by their first violation's
+    code.
+    """
     lists = {"new": changes.new, "still_there": changes.still_there, "gone": changes.gone, "not_run": changes.not_run}
     codes = {name: [failure.first.signature.code for failure in failures] for name, failures in lists.items()}
     return {"since": str(changes.earlier.folder), "summary": str(changes), **codes}
 
 
 def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, Any]:
-    """A system's result, as `summary.json` and the webhook have it."""
-    return {
+    """Returns the JSON for a system's result, as used in `summary.json` and by the webhook."""
+    counts = system.counts
+    fields: dict[str, Any] = {
         "system": system.name,
         "target": system.target,
         "speedup": system.speedup,
         "verdict": system.word,
         "outcome": system.outcome,
-        **_counts(system.counts),
+        **_counts(counts),
         "epochs": results.elections(system),
-        "passed_without_failover": system.counts.without_failover,
-        "checked": system.counts.checked,
-        "longest": msgspec.to_builtins(system.counts.longest),
+        "passed_without_failover": counts.without_failover,
+        "checked": counts.checked,
+        "longest": msgspec.to_builtins(counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
-        **({"failover_cost": msgspec.to_builtins(cost)} if (cost := system.counts.failover_cost) else {}),
-        **({"limits": msgspec.structs.asdict(system.counts.limited)} if system.counts.limited.runs else {}),
-        **({"fast_misses": msgspec.structs.asdict(system.counts.misses)} if system.counts.misses.runs else {}),
-        **({"suspected": msgspec.structs.asdict(system.counts.suspected)} if system.counts.suspected.runs else {}),
-        **({"known_limits": system.counts.known_limits} if system.counts.known_limits else {}),
-        **({"dns_outages": system.counts.dns_outages} if system.counts.dns_outages else {}),
-        **(
-            {"fault_impact": msgspec.structs.asdict(system.counts.fault_impact)}
-            if system.counts.fault_impact.runs
-            else {}
-        ),
     }
+    if counts.failover_cost:
+        fields["failover_cost"] = msgspec.to_builtins(counts.failover_cost)
+    if counts.limited.runs:
+        fields["limits"] = msgspec.structs.asdict(counts.limited)
+    if counts.misses.runs:
+        fields["fast_misses"] = msgspec.structs.asdict(counts.misses)
+    if counts.suspected.runs:
+        fields["suspected"] = msgspec.structs.asdict(counts.suspected)
+    if counts.known_limits:
+        fields["known_limits"] = counts.known_limits
+    if counts.dns_outages:
+        fields["dns_outages"] = counts.dns_outages
+    if counts.fault_impact.runs:
+        fields["fault_impact"] = msgspec.structs.asdict(counts.fault_impact)
+    return fields
 
 
 def failure_fields(details: FailureDetails) -> dict[str, Any]:
-    """A distinct failure, as `summary.json` and the webhook have it.
+    """Returns the JSON for a distinct failure, as used in `summary.json` and by the webhook.
 
-    The code and message are its first run's, and `damage` is its worst run's.
+    `code` and `message` come from the failure's first run, and `impact` comes from its worst run.
     """
     failure, first = details.failure, details.failure.first
     return {
@@ -124,11 +131,13 @@ def failure_fields(details: FailureDetails) -> dict[str, Any]:
 
 
 def _case(smallest: SmallestCase) -> dict[str, Any]:
+    """Returns the JSON for a failure's smallest case."""
     more = {"size": smallest.size, "speedup": smallest.rate.speedup, "test_runs": smallest.test_runs}
     return msgspec.structs.asdict(smallest.case) | more
 
 
 def _advice(details: FailureDetails) -> dict[str, Any]:
+    """Returns the JSON fields that help to debug a failure: its example run, cause, known bug and next steps."""
     return {
         "example": details.example._asdict(),
         "why": details.example.why,
@@ -140,6 +149,7 @@ def _advice(details: FailureDetails) -> dict[str, Any]:
 
 
 def _measured(aggregate: OutcomeSum, system: SystemResult) -> dict[str, Any]:
+    """Returns the JSON fields for a system's coverage: its faults, scenarios, snapshots and election times."""
     covered = aggregate.of(system.target).coverage
     return {
         "faults": covered.verified(),
@@ -152,6 +162,7 @@ def _measured(aggregate: OutcomeSum, system: SystemResult) -> dict[str, Any]:
 
 
 def _distribution(times: Histogram | None) -> dict[str, Any] | None:
+    """Returns a histogram's count, median, 95th percentile and maximum as JSON, or None if it is empty."""
     if times is None or not times.count:
         return None
     lengths = {"median_ms": times.quantile(0.5), "p95_ms": times.quantile(0.95), "max_ms": times.max_ms}
@@ -159,6 +170,7 @@ def _distribution(times: Histogram | None) -> dict[str, Any] | None:
 
 
 def _runs(plan: CampaignPlan, totals: Totals, aggregate: OutcomeSum) -> dict[str, Any]:
+    """Returns the JSON fields about the campaign's runs: counts overall and per target, problems, and reruns."""
     return {
         "runs": _counts(totals.overall),
         "canary": {"bug": plan.canary.bug, "runs": totals.canary.runs, "found": totals.canary.detected},
@@ -189,11 +201,12 @@ def _runs(plan: CampaignPlan, totals: Totals, aggregate: OutcomeSum) -> dict[str
 
 
 def latest_repeats(totals: Totals) -> dict[str, RepeatedRun]:
-    """The repeated runs that outputs list."""
+    """Returns the latest `PROBLEMS_MAX` discarded runs with their reruns, by job id."""
     return dict(list(totals.repeats.items())[-PROBLEMS_MAX:])
 
 
 def _reported_errors(aggregate: OutcomeSum) -> list[dict[str, Any]]:
+    """Returns the JSON for each distinct error that servers logged, the error with the most runs first."""
     return [
         {
             "target": error.target,
@@ -211,7 +224,7 @@ def _reported_errors(aggregate: OutcomeSum) -> list[dict[str, Any]]:
 
 
 def _covered(aggregate: OutcomeSum) -> dict[str, Any]:
-    """The coverage of the whole campaign."""
+    """Returns the JSON fields for the whole campaign's fault and epoch counts."""
     covered = aggregate.coverage()
     return {
         "faults": covered.verified(),
@@ -221,6 +234,7 @@ def _covered(aggregate: OutcomeSum) -> dict[str, Any]:
 
 
 def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) -> dict[str, Any]:
+    """Returns the JSON for one of the journal's failure groups."""
     failure = group.failure
     return {
         "id": group.id,
@@ -248,7 +262,7 @@ def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) ->
 
 
 def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
-    """The result of a replay or a shrink, from the journal; None if there is none yet."""
+    """Converts the journal's result of a replay or shrink to the keys of `summary.json`. Returns None for None."""
     if result is None:
         return None
     names = {"words": "message", "explanation": "narrative"}
@@ -257,27 +271,24 @@ def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
 
 
 def _counts(counts: RunCounts) -> dict[str, Any]:
-    names = (
-        "runs",
-        "passed",
-        "failed",
-        "inconclusive",
-        "aborted",
-        "harness",
-        *(["unconfirmed"] if counts.unconfirmed else []),
-    )
+    """Returns the JSON fields with the number of runs per verdict, and their total duration."""
+    names = ["runs", "passed", "failed", "inconclusive", "aborted", "harness"]
+    if counts.unconfirmed:
+        names.append("unconfirmed")
     return {name: getattr(counts, name) for name in names} | {"seconds": round(counts.seconds, 1)}
 
 
 def _problem(problem: RunProblem) -> dict[str, Any]:
+    """Returns the JSON for an inconclusive run or a harness failure."""
     fields: dict[str, Any] = msgspec.to_builtins(problem)
     return fields | {"at": time_of_day(problem.at), "why": visible(problem.why.strip())}
 
 
 def date(at: float) -> str:
-    """A Unix time to the minute; empty for 0."""
+    """Formats a Unix time as a UTC date and time, to the minute. Returns "" for 0."""
     return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%d %H:%M UTC") if at else ""
 
 
 def time_of_day(at: float) -> str:
+    """Formats a Unix time as HH:MM:SS in UTC."""
     return datetime.fromtimestamp(at, UTC).strftime("%H:%M:%S")

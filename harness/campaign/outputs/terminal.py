@@ -22,20 +22,20 @@ from onethrone.checker.results import format_duration
 from onethrone.harness.campaign.analysis import by_system, untested
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
 from onethrone.harness.campaign.analysis.verdict import costs
-from onethrone.harness.common import durations
-from onethrone.harness.common.terminal import Row, colored, with_rows
+from onethrone.harness.formats import durations
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.terminal.printing import Row, colored, with_rows
 
 if TYPE_CHECKING:  # the controller reads no runs
     from onethrone.harness.campaign.analysis.failure_details import FailureDetails
     from onethrone.harness.campaign.analysis.results import CampaignResults
 
 SHOWN_MAX = 8
-"""Maximum number of failures and of lost runs in the result."""
+"""Maximum number of failures, and of discarded runs, in the result."""
 
 
 def status(totals: Totals) -> str:
-    """Such as "6 runs, all passed", or "13 runs, 1 failed; shrinking g1"."""
+    """Returns a running campaign's status line, such as "6 runs, all passed" or "13 runs, 1 failed; shrinking g1"."""
     counts, jobs = totals.overall, [pending.job for pending in totals.pending.values() if pending.started]
     others = {word: getattr(counts, word) for word in ("failed", "inconclusive", "unconfirmed")}
     verdicts = ", ".join(f"{count:,} {word}" for word, count in others.items() if count)
@@ -49,10 +49,12 @@ def status(totals: Totals) -> str:
 
 
 def result(results: CampaignResults, *, verbose: bool = False) -> str:
-    """The verdict, each failure or else the longest outage, what changed, what was and was not tested, what next."""
+    """Formats the campaign's final result: its verdict, failures, changes, what was tested, and the next command."""
     verdict, failures = results.verdict, results.failures
     shown = [about for about in failures if verbose or not about.failure.expected]
-    rows = [_in_full(about, results) if verbose else _failure(about, shown) for about in shown[:SHOWN_MAX]]
+    rows = [
+        _verbose_failure_row(about, results) if verbose else _failure_row(about, shown) for about in shown[:SHOWN_MAX]
+    ]
     describe = FailoverCost.describe if verbose else FailoverCost.describe_briefly
     rows += [
         ("", f"See the report for {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
@@ -61,15 +63,23 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
         ("Errors", "" if shown else _reported_errors(results)),
         ("Changes", str(results.changes or "")),
         ("Tested", _tested(results)),
-        *(_details(results) if verbose else [("Not tested", _not_tested(results))]),
+    ]
+    if verbose:
+        rows += _details(results)
+    else:
+        rows.append(("Not tested", _not_tested(results)))
+    rows += [
         ("Report", str(resolve(results.folder) / "report.html")),
         ("Next", _next_command(results, shown)),
     ]
     return with_rows(colored(verdict.result, verdict.valid), rows)
 
 
-def _failure(about: FailureDetails, shown: list[FailureDetails]) -> Row:
-    """The damage of its worst run, and its smallest case.  The verdict has the rate of an only failure."""
+def _failure_row(about: FailureDetails, shown: list[FailureDetails]) -> Row:
+    """Returns a failure's short row: the impact of its worst run, its smallest case, and any known bug.
+
+    The rate is included only if `shown` has other failures, because otherwise the verdict line already has it.
+    """
     failure, others = about.failure, [other.failure for other in shown if other is not about]
     sentences = [by_system.impact(failure.worst)[0]]
     if any(other.impact[0].code == failure.impact[0].code != failure.first.signature.code for other in others):
@@ -91,7 +101,8 @@ def _failure(about: FailureDetails, shown: list[FailureDetails]) -> Row:
     return f"Failure {failure.id}", map(" ".join, (sentences, causes))
 
 
-def _in_full(about: FailureDetails, results: CampaignResults) -> Row:
+def _verbose_failure_row(about: FailureDetails, results: CampaignResults) -> Row:
+    """Returns a failure's row for `-v`, with all its details and commands."""
     failure, commands = about.failure, (f"{step.label}: {step.command}" for step in about.steps)
     return f"Failure {failure.id}", [f"{failure.name}, in {failure.rate}", *about.lines(results.folder), *commands]
 
@@ -99,7 +110,11 @@ def _in_full(about: FailureDetails, results: CampaignResults) -> Row:
 def _other_impact(
     results: CampaignResults, shown: list[FailureDetails], describe: Callable[[FailoverCost], str]
 ) -> str:
-    """The harm that broke no promise.  No failure may hide the writes that a primary lost."""
+    """Describes harm that violated no guarantee, such as the cost of failovers.
+
+    If failures are shown, it lists only harmful failovers, so that another failure does not hide a primary's lost
+    writes.
+    """
     systems = results.verdict.systems
     if not shown:
         overall = results.totals.overall
@@ -115,7 +130,7 @@ def _other_impact(
 
 
 def _outage(results: CampaignResults) -> str:
-    """The longest of any system, at any speed."""
+    """Describes the longest time that any system had no leader or accepted no write. Returns "" if there was none."""
     outages = [
         (time_s, system.speedup == 1, lacking, system)
         for system in results.verdict.systems
@@ -133,12 +148,14 @@ def _outage(results: CampaignResults) -> str:
 
 
 def _reported_errors(results: CampaignResults) -> str:
+    """Says in how many runs the servers logged errors. Returns "" if there were none, or if the campaign failed."""
     runs, known = results.totals.overall.with_errors, ", which look like a known bug" if results.known_errors else ""
     is_news = runs and results.verdict.valid is not False
     return f"the servers logged errors in {quantity(runs, 'run')}{known}" if is_news else ""
 
 
 def _tested(results: CampaignResults) -> str:
+    """Describes how much was tested, such as "30 runs, 412 faults, 280 elections in 1 h". Returns "" without runs."""
     verdict, covered, runs = results.verdict, results.outcomes.coverage(), results.totals.overall.completed
     if not runs:
         return ""
@@ -152,7 +169,7 @@ def _tested(results: CampaignResults) -> str:
 
 
 def _not_tested(results: CampaignResults) -> str:
-    """The most important gap."""
+    """Describes the most important thing that was not tested. Returns "" if there is no important gap."""
     gap = next((gap for gap in results.gaps if gap.is_important), None)
     unchecked = next((system.name for system in results.verdict.systems if system.writes_unchecked), "")
     if unchecked and (gap is None or gap.subject not in ("everything", "timeouts")):
@@ -165,10 +182,12 @@ def _not_tested(results: CampaignResults) -> str:
 
 
 def _has_several_systems(results: CampaignResults) -> bool:
+    """Returns True if the campaign tests more than one system, not counting fast variants."""
     return len({system.name for system in results.verdict.systems}) > 1
 
 
 def _details(results: CampaignResults) -> Iterator[Row]:
+    """Yields the extra rows for `-v`: each system, scenarios, discarded runs, inconclusive reasons, and all gaps."""
     for system in results.verdict.systems:
         known = results.known_errors.get(system.target)
         heading = f"{system.label}: {system.rate} failed. {system.outcome}"
@@ -180,6 +199,7 @@ def _details(results: CampaignResults) -> Iterator[Row]:
 
 
 def _next_command(results: CampaignResults, shown: list[FailureDetails]) -> str:
+    """Returns the command to suggest: the first next step of a failure, or else resuming the campaign."""
     if step := next((step for about in shown for step in about.steps), None):
         return step.command
     longer = ["--for", "8h"] if results.totals.stop_reason == TIME_UP else []

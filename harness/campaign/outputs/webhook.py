@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.analysis.by_system import expecting, impact
+from onethrone.harness.campaign.analysis.by_system import impact, targets_expecting_violation
 from onethrone.harness.campaign.planning.plan import END, FIRST_FAILURE, PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
 from onethrone.harness.campaign.state import CampaignState
@@ -35,7 +35,9 @@ FAILURES_MAX = 20
 
 
 def url_of(plan: CampaignPlan) -> str:
-    """The webhook's URL; empty if there is none.  Raises UsageError if its environment variable is not set."""
+    """Returns the webhook's URL with variables expanded, or "" if there is none. Raises UsageError if it is not
+    HTTP(S).
+    """
     url = os.path.expandvars(plan.notify.url)
     if plan.notify.url and not url.startswith(("http://", "https://")):
         raise UsageError(
@@ -55,7 +57,7 @@ def send(campaign: Path, event: str) -> int:
         return 1
     for pause_s in (*PAUSES_S, None):
         why, retry = _post(url, data)
-        if not why:
+        if why is None:
             return 0
         if pause_s is None or not retry:
             break
@@ -65,7 +67,7 @@ def send(campaign: Path, event: str) -> int:
 
 
 def body(campaign: Path, event: str) -> dict[str, Any]:
-    """The JSON body of the request.  Raises UsageError."""
+    """Returns the JSON body of the webhook request for this event. Raises UsageError if the campaign cannot be read."""
     from onethrone.harness.campaign.analysis.results import read  # the controller stays small
     from onethrone.harness.campaign.outputs.summary_file import failure_fields, system_fields
 
@@ -74,7 +76,8 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
     sentence = verdict.sentence
     if event == FIRST_FAILURE:
         first = next((failure for failure in verdict.failures if not failure.expected), None)
-        sentence = f"First failure, in {first.name}: {' '.join(impact(first.worst))}" if first else sentence
+        if first:
+            sentence = f"First failure, in {first.name}: {' '.join(impact(first.worst))}"
     return {
         "event": event,
         "id": f"{campaign.parent.name}/{campaign.name}/{event}/{totals.sessions}",
@@ -91,19 +94,19 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
 
 
 class _NoRedirect(urllib.request.HTTPRedirectHandler):
-    """A POST that is redirected would arrive as a GET without a body."""
+    """Refuses redirects, because a redirected POST would arrive as a GET without a body."""
 
     def redirect_request(self, *args: Any) -> None:
         return None
 
 
-def _post(url: str, data: bytes) -> tuple[str, bool]:
-    """Returns why the request failed (empty if it succeeded), and whether to retry."""
+def _post(url: str, data: bytes) -> tuple[str | None, bool]:
+    """Posts JSON to the URL once. Returns why the request failed (None if it succeeded), and whether to retry."""
     headers = {"Content-Type": "application/json", "User-Agent": "onethrone"}
     try:
         request = urllib.request.Request(url, data, headers, method="POST")
         with urllib.request.build_opener(_NoRedirect).open(request, timeout=ANSWER_S):
-            return "", False
+            return None, False
     except urllib.error.HTTPError as error:
         error.close()
         return f"the server responded with HTTP {error.code}", error.code >= 500 or error.code in (408, 429)
@@ -118,7 +121,7 @@ def _post(url: str, data: bytes) -> tuple[str, bool]:
 
 
 DEADLINE_S = 60.0
-"""For all tries together: a server may trickle bytes forever."""
+"""Seconds for all tries together, since a server may trickle bytes forever."""
 
 
 class Notifier:
@@ -128,11 +131,11 @@ class Notifier:
         self._state = state
         self._log = log
         self._events = state.plan.notify.on if state.plan.notify.url else ()
-        self._expected = expecting(state.plan)
+        self._expected = targets_expecting_violation(state.plan)
         self._child: ChildProcess | None = None
 
     def poll(self) -> None:
-        """Start a call that is due, or check on the last one.  Never blocks."""
+        """Starts the call for the first failure when it is due, or checks on the call in progress. Never blocks."""
         if self._child is not None:
             if self._child.poll() is not None:
                 self._wait()
@@ -148,10 +151,12 @@ class Notifier:
             self._wait()
 
     def _is_failure_new(self) -> bool:
+        """Returns True if the campaign has an unexpected failure, and no failure has been announced yet."""
         totals = self._state.totals
         return not totals.announced and any(group.target not in self._expected for group in totals.groups.values())
 
     def _start(self, event: str) -> None:
+        """Starts the child process that calls the webhook for this event, and logs an error if it cannot start."""
         folder = self._state.folder / ".notify"
         try:
             folder.mkdir(exist_ok=True)
@@ -161,6 +166,7 @@ class Notifier:
             self._log(f"the webhook call failed: {error.strerror}")
 
     def _wait(self) -> None:
+        """Waits for the webhook call in progress, if there is one, and logs an error if it failed."""
         if self._child is None:
             return
         child, self._child = self._child, None

@@ -1,17 +1,17 @@
-"""Gives the targets of a new campaign their fast twins, which have shorter timeouts (`harness.plan.speedup`).
+"""Adds *fast variants* to a new campaign: copies of its targets with shortened timeouts (`harness.plan.speedup`).
 
-The model.  A twin is a target like any other, so no figure mixes its runs with those at the user's own settings.  The
-saved plan lists it, and is never expanded again.
+A fast variant is a target like any other, so no statistic mixes its runs with runs that have normal timeouts. The saved
+plan lists the variants, and is never expanded again.
 
 The rules:
 
-1.  A twin is as fast as its system allows, unless the plan gives a speedup.  A target with a speedup of its own has no
-    twin.  By default, neither has one that is meant to fail, nor our own server.
-2.  Twins run first, and each gets `FAST_TIMES` as much time as its original.
-3.  The originals' first runs may take half of the time that those of the other targets leave.  If they need more, the
-    longest are left out.
+1.  A variant is as fast as its system allows, unless the plan gives a speedup. A target with its own speedup gets no
+    variant. By default, neither does a target that is expected to fail, nor the built-in server.
+2.  Variants run first, and each gets `FAST_TIMES` as much time as its original target.
+3.  The first runs of the originals may take half of the time that is left after the first runs of the other targets.
+    If they need more, the originals with the longest runs are left out.
 
-Example: etcd's runs take 132 s with their labs, and those of `etcd-fast` 52 s.  So `etcd-fast` gets a share of 11.
+Example: etcd's runs take 132 s with their labs, and those of `etcd-fast` 52 s. So `etcd-fast` gets a share of 11.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from msgspec.structs import replace
 
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import NAME_MAX, SHARE_MAX, VIOLATION, CampaignPlan, Target
-from onethrone.harness.common import durations, toml
+from onethrone.harness.formats import durations, toml
 from onethrone.harness.plan import checks, speedup
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
 
 FAST_TIMES = 4
 WORTHWHILE = 1.5
-"""The least speedup for which a target gets a twin by default."""
+"""The smallest possible speedup for which a target gets a fast variant by default."""
 
 
-def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, list[str]]:
-    """The plan with its twins, and a line on the speed of each target.  `wanted` is the speedup that the user gave.
+def with_fast_variants(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, list[str]]:
+    """Returns the plan with fast variants added, and notices about them. `wanted` is the user's speedup, if any.
 
     Raises UsageError if a system does not allow that speedup.
     """
@@ -50,7 +50,7 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
             notices.append(f"{target.name} runs only with its normal timeouts: {speedup.why_no_faster(run)}")
             continue
         fast = run.with_key(speedup.KEY, wanted or speedup.fastest(run))
-        toml.refuse(f"target {target.name}", checks.problems(fast))
+        toml.raise_problems(f"target {target.name}", checks.problems(fast))
         name = _free_name(target, [*plan.targets, *variants.values()])
         variants[target.name] = replace(
             target, name=name, limit_s=None, speedup=fast.time.speedup, fast_variant_of=target.name
@@ -67,7 +67,9 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
         f"that take about {durations.text(takes_s[name])} each"
         for name in left_out
     ]
-    originals = (_original(target, target.name in variants) for target in plan.targets if target.name not in left_out)
+    originals = (
+        _with_fair_share(target, target.name in variants) for target in plan.targets if target.name not in left_out
+    )
     shared = (
         _with_share(variant, FAST_TIMES * takes_s[name] / takes_s[variant.name]) for name, variant in variants.items()
     )
@@ -75,17 +77,22 @@ def expanded(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, li
 
 
 def _has_variant_by_default(target: Target) -> bool:
+    """Returns True if the target gets a fast variant by default: it is a real system that is not expected to fail."""
     return target.expect != VIOLATION and not registry.is_simulated(target.system_name)
 
 
 def _free_name(target: Target, others: list[Target]) -> str:
+    """Returns a name for the target's fast variant that none of `others` has, such as "etcd-fast" or "etcd-fast-2"."""
     endings = chain(["-fast"], (f"-fast-{number}" for number in count(2)))
     names = (target.name[: NAME_MAX - len(ending)] + ending for ending in endings)
     return next(name for name in names if all(other.name != name for other in others))
 
 
 def _too_long(takes_s: dict[str, float], length_s: float) -> Iterator[str]:
-    """The originals that rule 3 leaves out."""
+    """Yields the targets to leave out, so that one run of each remaining target fits into half of `length_s`.
+
+    `takes_s` has the duration of each target's run. The targets with the shortest runs are kept.
+    """
     sum_s = 0.0
     for name in sorted(takes_s, key=takes_s.__getitem__):
         sum_s += takes_s[name]
@@ -93,10 +100,11 @@ def _too_long(takes_s: dict[str, float], length_s: float) -> Iterator[str]:
             yield name
 
 
-def _original(target: Target, has_fast_variant: bool) -> Target:
-    """A target without a twin gets as much time as it would with one."""
+def _with_fair_share(target: Target, has_fast_variant: bool) -> Target:
+    """Returns the target, with a larger share if it has no fast variant, so that every system gets the same time."""
     return target if has_fast_variant else _with_share(target, FAST_TIMES + 1)
 
 
 def _with_share(target: Target, times: float) -> Target:
+    """Returns the target with its share multiplied by `times`, rounded up and capped at `SHARE_MAX`."""
     return replace(target, share=min(SHARE_MAX, math.ceil(target.share * times)))

@@ -1,9 +1,9 @@
-"""What a campaign will run, and about how often.  Nothing here touches a host, a file or the network.
+"""Estimates what a campaign will run, and how often. Nothing here touches a host, a file or the network.
 
-The model.  A run on hosts takes the length of its schedule, and `OVERHEAD_S` more.  Each ensemble works through its
-turns (`harness.campaign.planning.rotation`) until the next run no longer fits.  A canary takes the first run.
-Labs side by side multiply the runs, if the plan gives their number.  Otherwise the figures are those of each lab.
-The forecast is for a campaign in which nothing fails: shrinking a failure on hosts takes time from the later runs.
+A run takes the length of its schedule plus `OVERHEAD_S`. Each ensemble works through its rotation
+(`harness.campaign.planning.rotation`) until the next run no longer fits. A self-test, if any, takes the first run.
+If the plan gives the number of parallel labs, the runs are multiplied by it. Otherwise the numbers are per lab.
+The forecast assumes that nothing fails, because shrinking a failure on hosts takes time away from later runs.
 
 Example: in 10 minutes, one ensemble makes 8 runs of 60 s, so three targets get 3, 3 and 2.
 """
@@ -25,7 +25,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning import rotation
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
-from onethrone.harness.common import durations
+from onethrone.harness.formats import durations
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
@@ -37,29 +37,29 @@ from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, default_fault_types
 
 
 class TargetForecast(msgspec.Struct, frozen=True):
-    """What one target will get."""
+    """The expected runs of one target, and what they can test."""
 
     name: str
     runs: int
     run_s: float
-    """The length of each one's schedule."""
+    """The length of each run's schedule, in seconds."""
     first_done_s: float
     """When its first run on hosts ends, in seconds of the campaign."""
     hosts: list[str]
     servers: list[int]
     fault_sets: dict[str, list[str]]
-    """The kinds in each of its fault sets.  The campaign leaves out those that its hosts turn out to lack."""
+    """The fault types in each fault set. The campaign will skip any that its hosts turn out not to support."""
     left_out: dict[str, str]
-    """The kinds of these sets that it cannot have, each with the reason."""
+    """The fault types in these sets that the target does not support, each with the reason."""
     checked: list[str]
     unchecked: dict[str, str]
-    """The promises that cannot make one of its runs fail, each with the reason."""
+    """The guarantees that cannot make one of its runs fail, each with the reason."""
     stores: int | None = None
-    """With a lease, how many of its servers are the store.  The others are candidates."""
+    """In a lease test, how many of the servers run the lock service. The others are candidates."""
     uncommon: list[str] = []
-    """The kinds of its fault sets that need something that most hosts lack, such as a power command."""
+    """The fault types in its fault sets that need something that most hosts do not have, such as a power command."""
     per_lab: bool = False
-    """Whether `runs` is the figure of one lab, of as many as the machine will carry."""
+    """True if `runs` is per lab, because the number of parallel labs depends on what the machine can handle."""
 
 
 class Forecast(msgspec.Struct, frozen=True):
@@ -68,14 +68,15 @@ class Forecast(msgspec.Struct, frozen=True):
     length_s: float
     targets: list[TargetForecast]
     canary: str
-    """The planted bug that runs first; empty if no target is our own server."""
+    """The planted bug of the self-test that runs first. Empty if no target is the built-in server."""
     shrink_each_s: float
+    """Maximum seconds for reproducing and shrinking one failure on hosts."""
     shrink_all_s: float
-    """The most time for rerunning and shrinking on hosts: for each failure, and for all failures of an ensemble."""
+    """Maximum seconds for reproducing and shrinking all failures of an ensemble."""
 
 
 def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
-    """The forecast for a plan that was loaded."""
+    """Estimates how many runs each target of a validated plan gets in a campaign of `length_s` seconds."""
     lengths_s = plans.run_lengths_s(plan)
     runs: Counter[str] = Counter()
     first_done_s: dict[str, float] = {}
@@ -88,10 +89,13 @@ def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
         ends_s = list(accumulate(lengths_s[target.name] + OVERHEAD_S for target in turns))
         rounds, rest_s = divmod(max(0.0, length_s - start_s), ends_s[-1])
         for target, end_s in zip(turns, ends_s, strict=True):
-            runs[target.name] += (int(rounds) + (end_s <= rest_s)) * _labs(plan, ensemble)
+            runs_per_lab = int(rounds)
+            if end_s <= rest_s:  # this turn also fits into the last, partial round
+                runs_per_lab += 1
+            runs[target.name] += runs_per_lab * _labs(plan, ensemble)
             first_done_s[target.name] = min(start_s + end_s, first_done_s.get(target.name, math.inf))
     targets = [
-        _of_target(plan, target, runs[target.name], lengths_s[target.name], first_done_s[target.name])
+        _forecast_target(plan, target, runs[target.name], lengths_s[target.name], first_done_s[target.name])
         for target in plan.targets
     ]
     shrink_s = 0.0 if all(map(_is_simulated, plan.targets)) else plan.shrink.share * length_s
@@ -100,16 +104,20 @@ def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
 
 
 def _labs(plan: CampaignPlan, ensemble: str) -> int:
-    """How many copies of this ensemble are sure to run side by side."""
+    """Returns how many copies of this ensemble are certain to run in parallel."""
     local = plans.local_ensembles(plan)
     return max(1, (plan.hosts.jobs or 1) // len(local)) if ensemble in local else 1
 
 
 def _is_simulated(target: Target) -> bool:
+    """Returns True if the target is the built-in server, which can also run in the simulator."""
     return registry.is_simulated(target.system_name)
 
 
-def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, first_done_s: float) -> TargetForecast:
+def _forecast_target(
+    plan: CampaignPlan, target: Target, runs: int, run_s: float, first_done_s: float
+) -> TargetForecast:
+    """Builds a target's forecast from the given run count and times, and adds its hosts, faults and guarantees."""
     sizes = {ensemble: plans.sizes_on(plan, target, ensemble) for ensemble in plan.hosts.ensembles}
     run = plans.any_run(plan, target)
     has_lease = registry.is_lease(target.system)
@@ -128,14 +136,16 @@ def _of_target(plan: CampaignPlan, target: Target, runs: int, run_s: float, firs
         checked=[guarantee for guarantee in catalog.guarantees_of(election) if guarantee not in unchecked],
         unchecked=unchecked,
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
-        uncommon=_uncommon(run, set().union(*fault_sets.values())) if run else [],
+        uncommon=_uncommon_fault_types(run, set().union(*fault_sets.values())) if run else [],
         per_lab=not plan.hosts.jobs and any(sizes[ensemble] for ensemble in plans.local_ensembles(plan)),
     )
 
 
-def _uncommon(run: Plan, fault_types: set[str]) -> list[str]:
+def _uncommon_fault_types(run: Plan, fault_types: set[str]) -> list[str]:
+    """Returns those of `fault_types` that typical hosts could not inject in this run."""
     system, usual_host = system_of(run), {name: "" for name, backend in BACKENDS.items() if backend.common}
-    usual_host |= {RESOLVER.name: ""} if is_lab(host_spec(run.hosts)) else {}
+    if is_lab(host_spec(run.hosts)):
+        usual_host[RESOLVER.name] = ""
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), usual_host), system, run)
     return [
         fault_type
@@ -145,7 +155,7 @@ def _uncommon(run: Plan, fault_types: set[str]) -> list[str]:
 
 
 def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[dict[str, list[str]], dict[str, str]]:
-    """The kinds that remain of each fault set, and those that remain in none, each with the reason."""
+    """Returns the usable fault types in each of the target's fault sets, and why each of the others is left out."""
     impossible, usual = {}, default_fault_types()
     if run is not None:
         system = system_of(run)
@@ -169,19 +179,19 @@ def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[d
 
 
 def untestable(plan: CampaignPlan) -> dict[str, Untestable]:
-    """By target, what its runs on hosts cannot test."""
-    targets = (_of_target(plan, target, 0, 0, 0) for target in plan.targets)
+    """Maps each target's name to the fault types and guarantees that its runs cannot test, with the reasons."""
+    targets = (_forecast_target(plan, target, 0, 0, 0) for target in plan.targets)
     return {target.name: Untestable(target.left_out, target.unchecked) for target in targets}
 
 
 def fault_types(plan: CampaignPlan) -> dict[str, list[str]]:
-    """By target, the kinds of fault that its runs draw from."""
+    """Maps each target's name to the fault types that its runs pick from."""
     fault_sets = {target.name: _fault_sets(plan, target, plans.any_run(plan, target))[0] for target in plan.targets}
     return {name: sorted(set().union(*sets.values())) for name, sets in fault_sets.items()}
 
 
 def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
-    """Such as "kill, pause: WHY"."""
+    """Yields one line per distinct reason, with the names that share it, such as "kill, pause: WHY"."""
     for why in dict.fromkeys(reasons.values()):
         yield f"{', '.join(name for name in reasons if reasons[name] == why)}: {why}"
 
@@ -203,13 +213,14 @@ def refuse_if_too_short(expected: Forecast) -> None:
 
 
 def summary(target: TargetForecast) -> str:
-    """One line: "etcd: about 400 runs of 60 s on lab:5"."""
+    """Returns a one-line forecast, such as "etcd: about 400 runs of 60 s on lab:5"."""
     on_hosts = f"about {plural(target.runs, 'run')} of {target.run_s:g} s on {' and '.join(target.hosts)}"
     on_hosts += ", per parallel lab" if target.per_lab else ""
     return f"{target.name}: {on_hosts}"
 
 
 def _describe_target(target: TargetForecast, verbose: bool) -> Iterator[str]:
+    """Yields the lines of `--dry-run` about one target's cluster sizes, fault types and guarantees."""
     sizes = " or ".join(str(size - (target.stores or 0)) for size in target.servers)
     size = f"{sizes} servers"
     if target.stores is not None:
@@ -226,7 +237,7 @@ def _describe_target(target: TargetForecast, verbose: bool) -> Iterator[str]:
 
 
 def describe(expected: Forecast, *, verbose: bool = False) -> Iterator[str]:
-    """The lines that `--dry-run` prints."""
+    """Yields the lines that `--dry-run` prints."""
     yield f"Dry run. Estimate for a campaign of {durations.text(expected.length_s)} in which no run fails:"
     for target in expected.targets:
         yield summary(target)

@@ -1,6 +1,6 @@
-"""From a job to the plan of its run, and the scenarios that such a run can have.
+"""Builds the plan of a job's run, and finds the scenarios that such a run can have.
 
-A job has all that the campaign chose for it, so its repeat gets the same plan.
+A job records everything that the campaign chose for it, so a rerun gets the same plan.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from onethrone.nemesis.scenarios import random_faults
 from onethrone.nemesis.schedule import ScheduleError
 
 LONG_S = 25.0
-"""Seconds that a run gets on top for a scenario that lasts long, so that the others still have their turn."""
+"""Extra seconds for a run with a long scenario, so that its other scenarios still get their turn."""
 
 
 def plan_of(plan: CampaignPlan, job: Job) -> Plan:
-    """The plan of a job's run."""
+    """Returns the plan of a job's run, with the job's scenarios and the spare hosts and extra time that they need."""
     run = _with_all_scenarios(plan, job)
     if not job.scenarios:
         return run
@@ -30,40 +30,51 @@ def plan_of(plan: CampaignPlan, job: Job) -> Plan:
         run = _with_spares(run)
     if more_s := extra_s(plan, job):
         run = run.with_key("time.limit_s", time_limit_s(run, system_of(run)) + more_s)
-    return run.with_key("nemesis.scenarios", (*job.scenarios, random_faults.name))  # which any host can do
+    return run.with_key("nemesis.scenarios", (*job.scenarios, random_faults.name))  # any host can run random faults
 
 
 def extra_s(plan: CampaignPlan, job: Job) -> float:
-    """By how much a job's run is longer than its target's others.  A length that the plan states is kept."""
+    """Returns the extra seconds that a job's run gets for a long scenario, or 0 if the plan fixes the run length."""
     is_long = any(map(takes_long, job.scenarios))
     return LONG_S if is_long and not (plan.time.limit_s or plan.target(job.target).limit_s) else 0.0
 
 
 def can_lower_thresholds(plan: CampaignPlan, job: Job) -> bool:
-    return not thresholds.why_not(_with_all_scenarios(plan, job))
+    """Returns True if the job's run can lower its system's snapshot and batch thresholds."""
+    return not thresholds.why_cannot_lower(_with_all_scenarios(plan, job))
 
 
 def possible_scenarios(plan: CampaignPlan, job: Job) -> dict[str, bool]:
-    """Those that a job can be given, and whether each needs spare hosts.  Random faults are part of every run."""
+    """Maps each scenario that the job can run to whether it needs spare hosts. Omits random faults, which every run
+    has.
+    """
     run = _with_all_scenarios(plan, job)
-    without = _possible(plan, run)
-    return {name: name not in without for name in _possible(plan, _with_spares(run)) if name != random_faults.name}
+    without = _runnable_scenarios(plan, run)
+    return {
+        name: name not in without for name in _runnable_scenarios(plan, _with_spares(run)) if name != random_faults.name
+    }
 
 
 def _with_all_scenarios(plan: CampaignPlan, job: Job) -> Plan:
+    """Returns the plan of a job's run, before it is restricted to the job's scenarios."""
     hosts = hosts_of(plan, job.worker, job.servers)
     run = run_plan(plan, hosts, plan.target(job.target), job.fault_set, job.seed, job.id)
     return run.with_key("ensemble.bug", job.bug).with_key(thresholds.KEY, job.low_thresholds or None)
 
 
 def _with_spares(run: Plan) -> Plan:
+    """Returns the run's plan with spare hosts for membership changes, if it can have them."""
     if run.nemesis.faults or not can_make_spares(run):
         return run_schedule.with_spares(run)
     return run.with_key("hosts.spares", SPARES)
 
 
-def _possible(plan: CampaignPlan, run: Plan) -> list[str]:
-    """The hosts are taken to have every back end that their check did not miss, but no power command."""
+def _runnable_scenarios(plan: CampaignPlan, run: Plan) -> list[str]:
+    """Returns the names of the scenarios that this run can have.
+
+    Assumes that the hosts have no power command, but support every other fault backend that the host check did not rule
+    out.
+    """
     lacking = {
         POWER,
         *(backend for fault_type in plan.hosts.unsupported_faults for backend in FAULT_TYPES[fault_type].backends),
@@ -75,5 +86,5 @@ def _possible(plan: CampaignPlan, run: Plan) -> list[str]:
         return [
             name for name, why in run_schedule.scenarios(run, system, ensemble_of(run), capabilities).items() if not why
         ]
-    except ScheduleError:  # the run says which of its kinds it cannot have
+    except ScheduleError:  # the run itself will report the unsupported fault types
         return []

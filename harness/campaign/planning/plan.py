@@ -1,8 +1,8 @@
 """The plan of a campaign: what runs where, for how long, and what is kept, as one TOML file.
 
-A plan names *targets* (a system under test and its ensembles), *fault sets* (kinds of fault to draw from), and workers
-(ensembles of hosts). Every run takes one target, one size, one fault set and one seed; its own
-plan (`harness.plan.schema.Plan`) is built from these. Every key has a default, and some defaults follow the
+A plan names *targets* (a system under test and its cluster sizes), *fault sets* (fault types to pick from), and
+*ensembles* (groups of hosts). Every run takes one target, one size, one fault set and one seed, and its own
+plan (`harness.plan.schema.Plan`) is built from these. Every key has a default, and some defaults depend on the
 target's system: its name, its fault sets, and the length of its runs.
 
     name = "nightly"
@@ -35,15 +35,15 @@ from msgspec import Meta
 from onethrone.checker import synonyms
 from onethrone.checker.schema import KnownLimit
 from onethrone.harness import UsageError
-from onethrone.harness.common import durations, toml
-from onethrone.harness.common.toml import Document, KeyPath, Problem, did_you_mean
+from onethrone.harness.formats import durations, toml
+from onethrone.harness.formats.toml import Document, KeyPath, Problem, did_you_mean
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import checks, custom, generated_schedule, run_length, toml_document, trust
-from onethrone.harness.plan.file import independent
-from onethrone.harness.plan.hosts import address_problems, on_hosts
+from onethrone.harness.plan.file import independent_problems
+from onethrone.harness.plan.hosts import address_problems, with_host_spec
 from onethrone.harness.plan.options import (
     DAY_S,
     WEEK_S,
@@ -102,8 +102,10 @@ READY_MADE: FaultSets = {
 }
 """The fault sets that a target may name if its plan defines none."""
 FOR_LEASES = ("all", "crashes", "network", "time", "refusals")
-"""The default fault sets of candidates, which have no scenarios.  Among other faults, an overlap after a silent cut
-would hide one after a refusal."""
+"""The default fault sets for lease tests, which have no scenarios.
+
+Refusals get their own set, because an overlap after a silent partition would hide an overlap after a refusal.
+"""
 
 ProcessDeadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
@@ -169,17 +171,17 @@ class Target(msgspec.Struct, frozen=True):
 
     @property
     def is_fast(self) -> bool:
-        """Whether its timeouts are shorter than the user's own."""
+        """True if the target runs with shortened timeouts."""
         return (self.speedup or 1) > 1
 
     @property
     def original(self) -> str:
-        """The name under which its runs at the user's own settings count."""
+        """The target name under which this target's runs with normal timeouts are counted."""
         return self.fast_variant_of or (f"{self.name}+own" if self.is_fast else self.name)
 
     @property
     def system_name(self) -> str:
-        """The name of its system; of all of them, in a mixed ensemble."""
+        """The name of the target's system, or the combined name of all systems in a mixed cluster."""
         return mixed.name({self.system, *self.systems.values()})
 
 
@@ -278,25 +280,31 @@ class CampaignPlan(msgspec.Struct, frozen=True):
 
     @property
     def length_s(self) -> float:
+        """The campaign's length in seconds. Raises UsageError if `length` is invalid."""
         return seconds_of(self.length, "length")
 
     def to_toml(self) -> str:
+        """Returns the plan as the text of a TOML file."""
         return toml_document.dumps(self)
 
     @property
     def all_targets(self) -> tuple[Target, ...]:
-        """The targets, and the originals that the plan lacks.  Only confirmations count for those (`fast_findings`)."""
+        """The targets, plus a copy with normal timeouts for each fast target whose original is not in the plan.
+
+        These copies get only the reruns that confirm a violation (`fast_findings`).
+        """
         names = {target.name for target in self.targets}
         lacking = {target.original: target for target in self.targets if target.original not in names}
         own = {"speedup": None, "fast_variant_of": None, "limit_s": None}
         return *self.targets, *(msgspec.structs.replace(fast, name=name, **own) for name, fast in lacking.items())
 
     def target(self, name: str) -> Target:
+        """Returns the target with this name from `all_targets`. The target must exist."""
         return next(target for target in self.all_targets if target.name == name)
 
 
 def seconds_of(text: str, where: str) -> float:
-    """Seconds of a length of time such as "90s", "30m", "8h", "2d".  Raises UsageError."""
+    """Parses a duration such as "90s", "8h" or "2d" into seconds. Raises UsageError if invalid or over 30 days."""
     length_s = durations.duration_s(text, where)
     if length_s > LENGTH_MAX_S:
         raise UsageError(f"{where} {text}: the maximum is 30d")
@@ -311,7 +319,7 @@ def read(path: Path) -> CampaignPlan:
     unreadable: list[Problem] = []
     document = toml_document.read(path, CampaignPlan)
     plan = toml_document.decode(_without_old_keys(document), CampaignPlan, unreadable, as_data=True)
-    toml.refuse(path, [*unreadable, *independent(unreadable, _problems(plan, of_runs=False))])
+    toml.raise_problems(path, [*unreadable, *independent_problems(unreadable, _problems(plan, of_runs=False))])
     return plan
 
 
@@ -323,11 +331,11 @@ def load(
     changes: Document | None = None,
     describe: Callable[[str, TimePlan], str] = lambda system, time: system,
 ) -> CampaignPlan:
-    """Read a plan in order to run it, with the keys of `changes` in place of its own, and check all of it.
+    """Reads and fully validates a plan in order to run it. The keys in `changes` override those in the file.
 
-    `describe` replaces each system, such as a Compose file with its complete system file.  It also gets the plan's
-    `[time]`.  See `trust.admit` for the other arguments.  Raises UsageError with everything that is wrong, one problem
-    a line.
+    `describe` is called with each system and the plan's `[time]`, and returns the system to use instead, such as the
+    complete system file for a Compose file. See `trust.admit` for the other arguments. Raises UsageError with all
+    problems, one per line.
     """
     remedy = f"Create a plan with `onethrone campaign --init {path} --system NAME`."
     parsed = toml_document.read(path, CampaignPlan, remedy)
@@ -346,7 +354,7 @@ def load(
 
 
 def _check_needs_no_simulator(document: Document, path: Path) -> None:
-    """Refuse a plan of version 0.4 that keeps a target off the hosts, and warn of one that also simulates."""
+    """Rejects a version 0.4 plan with a simulator-only target, and warns if the plan's `[simulator]` is ignored."""
     _, *targets = toml_document.system_tables(document)
     for number, target in enumerate(targets, 1):
         if isinstance(places := target.get("on"), list) and "hosts" not in places:
@@ -371,31 +379,33 @@ def _without_old_keys(document: Document) -> Document:
 
 
 def from_document(document: Document, path: Path | None = None, *, limit_is_option: bool = False) -> CampaignPlan:
-    """The plan of a parsed file, with the defaults that follow from its systems.  Raises UsageError.
+    """Builds and validates a plan from parsed TOML, with the defaults that depend on its systems. Raises UsageError.
 
-    `limit_is_option`: `[time] limit_s` came from --time-limit, so errors name that.
+    Pass `limit_is_option` if `[time] limit_s` came from --time-limit, so that errors name that option.
     """
     unreadable: list[Problem] = []
     plan = toml_document.decode(document, CampaignPlan, unreadable)
     if path and plan.hosts.ssh_config:
         plan = with_hosts(plan, ssh_config=str(path.resolve().parent / plan.hosts.ssh_config))
     plan = _with_defaults(plan, document)
-    toml.refuse(path or "", [*unreadable, *independent(unreadable, _problems(plan))])
-    toml.refuse(path or "", list(_too_slow(plan)))
-    plan = msgspec.structs.replace(plan, targets=tuple(_fitted(plan, target) for target in plan.targets))
-    toml.refuse(
+    toml.raise_problems(path or "", [*unreadable, *independent_problems(unreadable, _problems(plan))])
+    toml.raise_problems(path or "", list(_too_slow(plan)))
+    plan = msgspec.structs.replace(
+        plan, targets=tuple(_with_sufficient_length(plan, target) for target in plan.targets)
+    )
+    toml.raise_problems(
         path or "", [problem for target in plan.targets for problem in _too_short(plan, target, limit_is_option)]
     )
     return plan
 
 
 def with_hosts(plan: CampaignPlan, **keys: object) -> CampaignPlan:
-    """The plan with other values in `[hosts]`."""
+    """Returns a copy of the plan with these keys of `[hosts]` replaced."""
     return msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, **keys))
 
 
 def hosts_of(plan: CampaignPlan, ensemble: str, servers: int = 0) -> HostsPlan:
-    """The hosts of a run on this ensemble: the first `servers` of them (all, if 0)."""
+    """Returns the `[hosts]` section for a run on the first `servers` hosts of this ensemble, or on all of them if 0."""
     spec = spec_of(plan, ensemble)
     section = plan.hosts
     template = HostsPlan(
@@ -405,12 +415,12 @@ def hosts_of(plan: CampaignPlan, ensemble: str, servers: int = 0) -> HostsPlan:
         network=section.network,
         addresses=section.addresses,
     )
-    hosts = on_hosts(template, spec.first(servers) if servers else spec)
+    hosts = with_host_spec(template, spec.first(servers) if servers else spec)
     return msgspec.structs.replace(hosts, allow_host_clock=section.allow_host_clock)
 
 
 def spec_of(plan: CampaignPlan, ensemble: str) -> HostSpec:
-    """The hosts of an ensemble.  Raises UsageError."""
+    """Parses an ensemble such as "lab:5" or "n1,n2,n3" into a `HostSpec` with the SSH config. Raises UsageError."""
     spec = provisioners.parse(ensemble)
     if spec.provisioned or not plan.hosts.ssh_config:
         return spec
@@ -418,40 +428,41 @@ def spec_of(plan: CampaignPlan, ensemble: str) -> HostSpec:
 
 
 def local_ensembles(plan: CampaignPlan) -> list[str]:
-    """Those that are made on this machine, and so share its room for labs."""
+    """Returns the ensembles whose hosts are created on this machine, and therefore share its capacity."""
     return [ensemble for ensemble in plan.hosts.ensembles if provisioners.is_local(spec_of(plan, ensemble))]
 
 
 def with_consent(plan: CampaignPlan) -> CampaignPlan:
-    """The plan, with faults allowed on all of its hosts."""
+    """Returns a copy of the plan that allows fault injection on all of its existing hosts."""
     specs = [spec_of(plan, ensemble) for ensemble in plan.hosts.ensembles]
     allowed = tuple(name for spec in specs if not spec.provisioned for name in spec.names)
     return with_hosts(plan, allowed=allowed)
 
 
 def with_limits(plan: CampaignPlan, limits: Limits) -> CampaignPlan:
-    """The plan with these limits on top of its own, for its runs on hosts.  Raises UsageError."""
+    """Returns the plan with these fault limits (`max_down`, `never`) combined with its own. Raises UsageError."""
     both = Limits(plan.hosts.max_down, plan.hosts.never).combined(limits)
     hosts = msgspec.structs.replace(plan.hosts, max_down=both.max_down, never=both.never)
     if hosts == plan.hosts:
         return plan
     plan = msgspec.structs.replace(plan, hosts=hosts)
-    toml.refuse("", _problems(plan))
+    toml.raise_problems("", _problems(plan))
     return plan
 
 
 def capacity(plan: CampaignPlan, ensemble: str) -> int:
+    """Returns the number of hosts in the ensemble."""
     return len(spec_of(plan, ensemble).names)
 
 
 def run_lengths_s(plan: CampaignPlan) -> dict[str, float]:
-    """By target, the length of its runs on hosts."""
+    """Maps each target's name to the length of its runs, in seconds."""
     runs = {target.name: any_run(plan, target) for target in plan.targets}
     return {name: time_limit_s(run, system_of(run)) for name, run in runs.items() if run is not None}
 
 
 def sizes_on(plan: CampaignPlan, target: Target, ensemble: str) -> list[int]:
-    """The sizes in which a target runs on this ensemble of hosts."""
+    """Returns the target's cluster sizes that fit on this ensemble."""
     largest = capacity(plan, ensemble)
     return [servers for servers in target.servers if servers <= largest]
 
@@ -460,16 +471,17 @@ HOSTS_CANNOT = "not supported by the hosts"
 
 
 def unsupported_faults(plan: CampaignPlan, target: Target) -> dict[str, str]:
-    """The kinds of fault that a target's runs on hosts cannot have, each with the reason."""
+    """Returns the fault types that a target's runs cannot have, each with the reason."""
     run = any_run(plan, target)
     return {} if run is None else _unsupported(plan, run)
 
 
 def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
+    """Returns the fault types that this run's hosts or system do not support, each with the reason."""
     reasons = {} if run.hosts.simulated else dict.fromkeys(plan.hosts.unsupported_faults, HOSTS_CANNOT)
-    with suppress(UsageError):  # `checks.problems` names it
+    with suppress(UsageError):  # `checks.problems` reports this error
         system = system_of(run)
-        reasons |= checks.in_every_role(
+        reasons |= checks.unsupported_in_every_role(
             system, {host: system.server(host).unsupported_faults for host in host_names(run)}
         )
         if not run.hosts.simulated and (why := checks.why_fixed_members(run, system)):
@@ -486,11 +498,12 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
 
 
 def _has_default_fault_sets(plan: CampaignPlan) -> bool:
+    """Returns True if all of the plan's fault sets are unmodified built-in sets."""
     return plan.fault_sets.items() <= READY_MADE.items()
 
 
 def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
-    """One of a target's runs on hosts, with any faults; None if it has none."""
+    """Returns the plan of a sample run of the target, without a fault set, or None if no ensemble is large enough."""
     for ensemble in plan.hosts.ensembles:
         if sizes := sizes_on(plan, target, ensemble):
             return _run_with_any_faults(plan, hosts_of(plan, ensemble, min(sizes)), target)
@@ -498,24 +511,25 @@ def any_run(plan: CampaignPlan, target: Target) -> Plan | None:
 
 
 def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: str, seed: int, name: str) -> Plan:
-    """The plan of one run on hosts."""
+    """Builds the plan of one run of the target on these hosts, with the supported fault types of `fault_set`."""
     run = _run_with_any_faults(plan, hosts, target)
     fault_types = plan.fault_sets[fault_set]
     unsupported = _unsupported(plan, run) if fault_types else {}
-    fault_types = (
-        tuple(fault_type for fault_type in fault_types if fault_type not in unsupported) or fault_types
-    )  # none at all would mean every kind
-    if hosts.names and _has_changes(fault_types):
+    supported = tuple(fault_type for fault_type in fault_types if fault_type not in unsupported)
+    if supported:  # an empty list would select every fault type
+        fault_types = supported
+    if hosts.names and _has_membership_changes(fault_types):
         run = _run_with_any_faults(plan, _with_spares(plan, hosts), target)
     return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, faults=fault_types))
 
 
-def _has_changes(fault_types: Collection[str]) -> bool:
+def _has_membership_changes(fault_types: Collection[str]) -> bool:
+    """Returns True if any of these fault types is a membership change."""
     return any(fault_type in member_rounds.MEMBERSHIP_FAULT_TYPES for fault_type in fault_types)
 
 
 def can_make_spares(run: Plan) -> bool:
-    """Whether this run could have hosts made for it that join as members."""
+    """Returns True if spare hosts can be created for this run, to join the cluster in membership changes."""
     return (
         bool(run.hosts.make)
         and not registry.is_compose(run.system)
@@ -524,12 +538,13 @@ def can_make_spares(run: Plan) -> bool:
 
 
 def _with_spares(plan: CampaignPlan, hosts: HostsPlan) -> HostsPlan:
-    """These hosts, which exist, with the rest of their ensemble as spares."""
+    """Returns these existing hosts together with the rest of their ensemble, which become spare hosts."""
     whole = next(hosts_of(plan, each) for each in plan.hosts.ensembles if hosts.names[0] in spec_of(plan, each).names)
     return msgspec.structs.replace(whole, spares=len(whole.names) - len(hosts.names))
 
 
 def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -> Plan:
+    """Builds the plan of a run of the target on these hosts, without a name, a seed or a choice of fault types."""
     return Plan(
         system=target.system,
         system_settings=target.system_settings,
@@ -552,6 +567,7 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
 
 
 def fault_sets_of(plan: CampaignPlan, target: Target) -> tuple[str, ...]:
+    """Returns the names of the target's fault sets, or of all the plan's fault sets if the target names none."""
     return target.fault_sets or tuple(plan.fault_sets)
 
 
@@ -559,7 +575,10 @@ def fault_sets_of(plan: CampaignPlan, target: Target) -> tuple[str, ...]:
 
 
 def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
-    """Fill in the keys that the document leaves out.  The plan is not checked yet."""
+    """Returns the plan with defaults for the target names, sizes and fault sets that the document omits.
+
+    The plan has not been validated yet.
+    """
     _, *tables = toml_document.system_tables(document)
     targets = list(plan.targets)
     for index, (target, table) in enumerate(zip(plan.targets, tables, strict=False)):
@@ -575,8 +594,12 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
 
 
 def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
-    """A Compose file's members; a store and three candidates, or as many as there is room for; or `replica_sizes`."""
-    with suppress(UsageError):  # `_problems` names it
+    """Returns the cluster sizes for a target that specifies none.
+
+    A Compose file determines its own size. A lease test gets its lock service and three candidates, or two on a smaller
+    ensemble. Other systems use `replica_sizes`, or else the general default.
+    """
+    with suppress(UsageError):  # `_problems` reports this error
         usual = usual_hosts(target.system, target.system_settings)
         if registry.is_compose(target.system):
             return (usual,)
@@ -588,19 +611,19 @@ def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
 
 
 def _default_fault_sets(target: Target) -> FaultSets:
-    """Its fault sets in a plan that defines none."""
+    """Returns the built-in fault sets that the target uses if the plan defines none."""
     names = target.fault_sets or (FOR_LEASES if registry.is_lease(target.system) else ("all",))
     return {name: fault_types for name, fault_types in READY_MADE.items() if name in names}
 
 
 def system_label(system: str) -> str:
-    """A name for folders and reports, from that of a system, its file or its class."""
+    """Derives a short, file-safe name for folders and reports from a system's name, file or class."""
     stem = Path(system.rpartition(":")[2]).name.removesuffix(registry.FILE)
     return re.sub(r"[^A-Za-z0-9._-]+", "-", stem).strip("._-")[:30] or "system"
 
 
 def _default_name(target: Target, others: Collection[Target]) -> str:
-    """The system's name and release, with a number if another target has that name."""
+    """Returns a target name made of the system's name and version, plus a number if that name is taken."""
     version = getattr(target.system_settings, "version", "")
     name = system_label(f"{system_label(target.system_name)}-{version or ''}")
     taken = {other.name for other in others}
@@ -608,13 +631,14 @@ def _default_name(target: Target, others: Collection[Target]) -> str:
 
 
 def _with_useful_fault_sets(plan: CampaignPlan, target: Target, offered: FaultSets) -> Target:
-    """If the target names no fault sets, it gets those offered ones that are useful with the kinds that it can have.
+    """Returns the target restricted to the useful `offered` fault sets, unless it names its own.
 
-    A set is useless if none of its kinds remain, or if an intact set has all that do.
+    A set is useless if the target supports none of its fault types, or if a fully supported set contains all that
+    remain.
     """
     try:
         unsupported = set(unsupported_faults(plan, target))
-    except UsageError:  # `_wrong_workers` names it
+    except UsageError:  # `_host_problems` reports this error
         return target
     left = {name: set(fault_types) - unsupported for name, fault_types in offered.items()}
     whole = [name for name, fault_types in offered.items() if unsupported.isdisjoint(fault_types)]
@@ -625,10 +649,11 @@ def _with_useful_fault_sets(plan: CampaignPlan, target: Target, offered: FaultSe
     return target if is_settled else msgspec.structs.replace(target, fault_sets=useful)
 
 
-def _fitted(plan: CampaignPlan, target: Target) -> Target:
-    """Give a target longer runs if the plan sets no length, and the system's default is too short for its bounds."""
+def _with_sufficient_length(plan: CampaignPlan, target: Target) -> Target:
+    """Returns the target with longer runs, if no length is set and the default is too short for its deadlines."""
     run = any_run(plan, target)
-    if run is None or run.time.limit_s or target.is_fast or registry.is_lease(target.system):  # theirs are long enough
+    # The default length is already long enough for shortened timeouts and for lease tests.
+    if run is None or run.time.limit_s or target.is_fast or registry.is_lease(target.system):
         return target
     system = system_of(run)
     recovery_s = generated_schedule.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))
@@ -643,6 +668,7 @@ def _fitted(plan: CampaignPlan, target: Target) -> Target:
 
 
 def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
+    """Validates the plan, and returns its problems. With `of_runs`, also loads its systems and validates their runs."""
     per_ensemble = sum(
         max(1, len(target.servers)) * max(1, len(fault_sets_of(plan, target))) for target in plan.targets
     )
@@ -656,31 +682,37 @@ def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
                 f"the maximum is {COMBINATIONS_MAX}",
             )
         ]
-    problems = [*_wrong_names(plan), *toml.out_of_range(plan)]
+    problems = [*_top_level_problems(plan), *toml.out_of_range(plan)]
     for number, target in enumerate(plan.targets, 1):
-        problems += _wrong_target(plan, target, number)
-    problems += _wrong_workers(plan)
+        problems += _target_problems(plan, target, number)
+    problems += _host_problems(plan)
     if not of_runs:
         return problems
     for number, target in enumerate(plan.targets, 1):
         named = {problem.key_path for problem in problems}
-        problems += [problem for problem in _wrong_runs(plan, target, number) if not _is_named(problem.key_path, named)]
+        problems += [
+            problem
+            for problem in _run_problems(plan, target, number)
+            if not _is_already_reported(problem.key_path, named)
+        ]
     return problems or list(_nowhere_to_run(plan))
 
 
 def _nowhere_to_run(plan: CampaignPlan) -> Iterator[Problem]:
+    """Yields a problem for each target that needs more hosts than any ensemble has."""
     for number, target in enumerate(plan.targets, 1):
         if any_run(plan, target) is None:
             needs = f"{min(target.servers)} hosts, and no entry in [hosts] ensembles has that many"
             yield Problem(f"targets {number}", "", f"{target.name} would never run: it needs {needs}")
 
 
-def _is_named(key_path: KeyPath, named: Collection[KeyPath]) -> bool:
-    """Whether a problem of a target's run is already reported: for this target, or for all."""
+def _is_already_reported(key_path: KeyPath, named: Collection[KeyPath]) -> bool:
+    """Returns True if a problem with this key of a target's run is already in `named`, for this target or for all."""
     return key_path in named or key_path[1:] in named or key_path[1:] == ("nemesis", "heal_after_s")
 
 
-def _wrong_names(plan: CampaignPlan) -> list[Problem]:
+def _top_level_problems(plan: CampaignPlan) -> list[Problem]:
+    """Returns the problems with the plan's name, length, fault sets, target names and self-test bug."""
     problems = []
     if not _NAME.fullmatch(plan.name) or plan.name in ("latest", "current"):
         problems.append(Problem("", "name", f"{plan.name!r} is not {_A_NAME}"))
@@ -711,7 +743,8 @@ def _wrong_names(plan: CampaignPlan) -> list[Problem]:
     return problems
 
 
-def _wrong_target(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
+def _target_problems(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
+    """Returns the problems with a target's own keys. `number` is the target's position in the plan, from 1."""
     table = f"targets {number}"
     problems = toml.out_of_range(target, table)
     if not _NAME.fullmatch(target.name):
@@ -730,7 +763,8 @@ def _wrong_target(plan: CampaignPlan, target: Target, number: int) -> list[Probl
     ]
 
 
-def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
+def _host_problems(plan: CampaignPlan) -> list[Problem]:
+    """Returns the problems in the plan's `[hosts]` section."""
     problems: list[Problem] = []
     seen: list[str] = []
     for ensemble in plan.hosts.ensembles:
@@ -761,16 +795,18 @@ def _wrong_workers(plan: CampaignPlan) -> list[Problem]:
 
 
 def runs_on(plan: CampaignPlan, target: Target, ensemble: str) -> bool:
-    """Whether runs of this target take place on this ensemble of hosts."""
+    """Returns True if the ensemble is large enough for at least one of the target's cluster sizes."""
     return bool(sizes_on(plan, target, ensemble))
 
 
-def _wrong_custom_code(target: Target, number: int) -> Iterator[Problem]:
+def _custom_code_problems(target: Target, number: int) -> Iterator[Problem]:
+    """Loads the target's custom guarantees and workload, and yields a problem for each that cannot be loaded."""
     table = f"targets {number}"
     references: list[tuple[str, custom.Kind, str]] = [
         ("guarantees", "guarantee", text) for text in target.guarantees or ()
     ]
-    references += [("workload", "workload", client)] if (client := target.workload.custom_client) else []
+    if client := target.workload.custom_client:
+        references.append(("workload", "workload", client))
     for key, kind, reference in references:
         try:
             custom.load(reference, kind)
@@ -778,11 +814,11 @@ def _wrong_custom_code(target: Target, number: int) -> Iterator[Problem]:
             yield Problem(table, key, error.message)
 
 
-def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
-    """The problems in the plans of a target's runs, as far as its fault sets and hosts are valid."""
-    problems, host_plans = list(_wrong_custom_code(target, number)), []
+def _run_problems(plan: CampaignPlan, target: Target, number: int) -> list[Problem]:
+    """Returns the problems in the plans of a target's runs. Skips fault sets and ensembles that are invalid."""
+    problems, host_plans = list(_custom_code_problems(target, number)), []
     for ensemble in plan.hosts.ensembles:
-        with suppress(UsageError):  # `_wrong_workers` names it
+        with suppress(UsageError):  # `_host_problems` reports this error
             largest = capacity(plan, ensemble)
             host_plans += [hosts_of(plan, ensemble, servers) for servers in target.servers if servers <= largest]
     named = {
@@ -806,7 +842,7 @@ def _wrong_runs(plan: CampaignPlan, target: Target, number: int) -> list[Problem
 
 
 def _too_slow(plan: CampaignPlan) -> Iterator[Problem]:
-    """The targets whose timeouts would make each run last for hours, unless the plan sets the length."""
+    """Yields a problem for each target whose timeouts would make every run last hours, unless a length is set."""
     for target in plan.targets:
         try:
             if (run := any_run(plan, target)) is not None:
@@ -815,16 +851,20 @@ def _too_slow(plan: CampaignPlan) -> Iterator[Problem]:
             yield Problem("", f"target {target.name}", error.text)
 
 
-def _why_too_short(run: Plan) -> str:
+def _why_too_short(run: Plan) -> str | None:
+    """Returns the error message if no schedule fits into the run's length, or None if the run is long enough."""
     try:
         run_schedule.generate(run.replace(nemesis=NemesisPlan()), system_of(run), set())
     except UsageError as error:
         return error.message
-    return ""
+    return None
 
 
 def _too_short(plan: CampaignPlan, target: Target, limit_is_option: bool) -> list[Problem]:
-    """A run needs time for its faults and both recovery phases; the bound of `convergence` says how much."""
+    """Returns a problem if the target's runs are too short for their faults and both recovery phases.
+
+    The failover deadline determines how long a recovery phase is.
+    """
     problems = []
     if (run := any_run(plan, target)) is not None and (why := _why_too_short(run)):
         table = "" if target.limit_s or limit_is_option else "time"

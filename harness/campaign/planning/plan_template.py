@@ -6,7 +6,7 @@ import json
 import re
 from typing import Any
 
-from onethrone.harness.common.toml import Document
+from onethrone.harness.formats.toml import Document
 
 _LISTED_MAX = 7
 """Maximum number of targets that get a line each."""
@@ -20,7 +20,10 @@ _COMMENTS = {
 
 
 def short_plan(document: Document, path: str) -> str:
-    """The text of a plan of a few keys.  Tables other than `[hosts]` and a single target take one line each."""
+    """Formats a short plan as commented TOML. `path` is the file name for the usage hint in its first line.
+
+    A plan with a single target gets `[hosts]` and `[[targets]]` sections. All other tables are written inline.
+    """
     keys, tables = dict(document), []
     if len(keys["targets"]) == 1:
         tables = ["", "[hosts]", *_lines(keys.pop("hosts")), "", "[[targets]]", *_lines(keys.pop("targets")[0])]
@@ -29,6 +32,7 @@ def short_plan(document: Document, path: str) -> str:
 
 
 def _lines(table: Document) -> list[str]:
+    """Formats each key of a table as TOML, with an explanatory comment for the common keys."""
     lines = []
     for key, value in table.items():
         line = f"{key} = {_inline(value)}"
@@ -39,7 +43,7 @@ def _lines(table: Document) -> list[str]:
 
 
 def _inline(value: Any) -> str:
-    """A value in TOML, on one line."""
+    """Formats a value as TOML on one line."""
     if isinstance(value, dict):
         keys = {key: key if re.fullmatch(r"[A-Za-z0-9_-]+", key) else _inline(key) for key in value}
         return f"{{ {', '.join(f'{keys[key]} = {_inline(item)}' for key, item in value.items())} }}"

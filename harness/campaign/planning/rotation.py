@@ -19,6 +19,8 @@ from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, fault
 
 
 class Combination(NamedTuple):
+    """The settings of one run in a worker's rotation."""
+
     target: str
     servers: int
     fault_set: str
@@ -26,21 +28,21 @@ class Combination(NamedTuple):
 
 
 def targets_on(plan: CampaignPlan, worker: str) -> list[Target]:
-    """The targets of an ensemble of hosts, in the order of their first runs."""
+    """Returns the targets that can run on the worker's ensemble, in the order of their first runs."""
     targets = [target for target in plan.targets if sizes_on(plan, target, worker)]
     first = plan.hosts.ensembles.index(worker) % len(targets) if targets else 0
     return targets[first:] + targets[:first]
 
 
 def turns(plan: CampaignPlan, worker: str) -> list[Target]:
-    """One round of a worker."""
+    """Returns the targets in one round of the worker's rotation. Each target appears as often as its share says."""
     targets = targets_on(plan, worker)
     most = max((target.share for target in targets), default=0)
     return [target for turn in range(most) for target in targets if turn < target.share]
 
 
 def nth_combination(plan: CampaignPlan, worker: str, number: int) -> Combination:
-    """The combination of a worker's run with this number, from 0."""
+    """Returns the target, size, fault set and thresholds for the worker's run with this number, counted from 0."""
     order = turns(plan, worker)
     rounds, index = divmod(number, len(order))
     target = order[index]
@@ -50,12 +52,12 @@ def nth_combination(plan: CampaignPlan, worker: str, number: int) -> Combination
 
 
 def combinations(plan: CampaignPlan, worker: str) -> list[Combination]:
-    """Every combination that runs on a worker, at the system's own thresholds."""
+    """Returns every combination of target, size and fault set that runs on the worker, all with normal thresholds."""
     return [each for target in targets_on(plan, worker) for each in _combinations_of(plan, target, worker)]
 
 
 def _combinations_of(plan: CampaignPlan, target: Target, worker: str) -> list[Combination]:
-    """In an order in which both the fault set and the size change from run to run."""
+    """Returns the target's combinations of size and fault set, ordered so that both change from run to run."""
     sizes = sizes_on(plan, target, worker)
     return [
         Combination(target.name, sizes[(shift + index) % len(sizes)], fault_set)

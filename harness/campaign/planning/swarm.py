@@ -1,26 +1,26 @@
-"""Which scenarios (`nemesis.scenarios`) a target's next run draws: a few, the least reached first.
+"""Picks a few scenarios (`nemesis.scenarios`) for a target's next run, preferring the least tested ones.
 
-The model.  A run that repeats a few scenarios goes deeper than one that has each once ("Swarm Testing", Groce et al.,
-2012).  Some bugs show only in one *setup*: a size of the cluster, with low thresholds or without.  For each scenario
-and setup, the journal gives the runs that `reached` it, and the `misses`: the runs that were planned for it since one
-last did.  A new run takes the scenarios that have had the least *attention*:
+A run that repeats a few scenarios goes deeper than a run that has each scenario once ("Swarm Testing", Groce et al.,
+2012). Some bugs show only in one *setup*: a cluster size, with or without low thresholds. For each scenario and setup,
+the journal gives two numbers. `reached` counts the runs in which the scenario hit its target situation. `misses` counts
+the runs that were planned for it since that last happened. A new run gets the scenarios with the least *attention*:
 
     reached + misses * misses
 
 The rules:
 
-1.  A run counts as a miss from when it is planned.  So runs that start side by side get different scenarios.
-    If it ends before the turn of a scenario, that miss is withdrawn.
-2.  Misses count squared.  While the others are tried n times, a scenario that is never reached is tried about sqrt(n)
-    times.
-3.  Attention in another setup counts less.  So each scenario is tried once, and then in the setups that it lacks.
-4.  A scenario that takes long gets half as many runs, and a run has at most one.
-5.  A target's first run, and every seventh from there, draws the whole default storm, which has more kinds of fault.
-6.  Hosts apply a fault no faster in a fast run, so it loses most races with an election.  A target with a fast twin
-    favors those scenarios, and has them before its first whole storm.
+1.  A run counts as a miss as soon as it is planned, so that parallel runs get different scenarios. If the run ends
+    before it gets to a scenario, that miss is withdrawn.
+2.  Misses count squared. While the others are tried n times, a scenario that never hits its target situation is tried
+    about sqrt(n) times.
+3.  Attention in another setup counts less. So each scenario is tried once, and then in the remaining setups.
+4.  A long scenario gets half as many runs, and a run has at most one long scenario.
+5.  A target's first run, and every seventh run after it, uses the full default mix, which has more fault types.
+6.  Shortened timeouts do not make hosts apply faults any faster, so faults then lose most races with an election.
+    A target that has a fast variant therefore favors the race scenarios, and runs them before its first full mix.
 
-Example: of eight scenarios, the second run gets four, and the third the others.  The fourth begins with those that
-were reached, or tried, only at the other size.
+Example: of eight scenarios, the second run gets four, and the third run gets the others. The fourth run begins with the
+scenarios that were only tried at the other cluster size.
 """
 
 from __future__ import annotations
@@ -36,18 +36,18 @@ from onethrone.nemesis.scenarios import SCENARIOS
 
 SCENARIOS_PER_RUN = 4
 ALL_SCENARIOS_EVERY = 7
-"""A prime, so that these runs go through all setups."""
+"""One in this many runs uses the full default mix. It is a prime, so that these runs go through all setups."""
 OTHER_SIZE, OTHER_THRESHOLDS, LONG, RACE = 0.2, 0.4, 2, 0.4
-"""The factors of rules 3, 4 and 6."""
+"""Weights of a scenario's attention: at another size, with other thresholds, if it is long, and if it is a race."""
 
 
 def takes_long(name: str) -> bool:
-    """Whether a scenario takes tens of seconds.  A change of members does, since systems make the next one wait."""
+    """Returns True if a scenario takes tens of seconds. Membership changes do, since systems delay the next change."""
     return name in SCENARIOS and (SCENARIOS[name].lasts_long or SCENARIOS[name].introduces == MEMBERSHIP_FAULT_TYPES)
 
 
-class Trial(NamedTuple):
-    """A scenario in a setup."""
+class ScenarioTrial(NamedTuple):
+    """A scenario together with the cluster size and thresholds that it runs with."""
 
     scenario: str
     servers: int
@@ -55,16 +55,22 @@ class Trial(NamedTuple):
 
 
 class Swarm:
-    """The scenarios that one target's runs were given, and those that they reached."""
+    """Tracks how well each scenario has been tested for one target, and picks the scenarios of its next run."""
 
     def __init__(self) -> None:
         self._planned = 0
-        self._reached: Counter[Trial] = Counter()
-        self._misses: Counter[Trial] = Counter()
+        self._reached: Counter[ScenarioTrial] = Counter()
+        self._misses: Counter[ScenarioTrial] = Counter()
 
     def choose(self, job: Job, possible: Iterable[str], *, has_fast_variant: bool = False) -> tuple[str, ...]:
-        """The scenarios of a new job; none for the whole storm.  Its seed breaks ties, so combinations vary."""
-        names = list(possible) if (self._planned - has_fast_variant) % ALL_SCENARIOS_EVERY else []
+        """Returns the least tested of the `possible` scenarios for a new job, or an empty tuple for the full default
+        mix.
+
+        The job's seed breaks ties, so that the combinations vary.
+        """
+        first_full_mix = 1 if has_fast_variant else 0  # the race scenarios go before it
+        is_full_mix = (self._planned - first_full_mix) % ALL_SCENARIOS_EVERY == 0
+        names = [] if is_full_mix else list(possible)
         random.Random(f"swarm {job.seed}").shuffle(names)
         names.sort(
             key=lambda name: (
@@ -75,6 +81,7 @@ class Swarm:
         return tuple(name for name in names if name not in long[1:])[:SCENARIOS_PER_RUN]
 
     def _attention(self, name: str, job: Job) -> float:
+        """Returns a score for how much testing a scenario has had. Runs with another size or thresholds count less."""
         return (LONG if takes_long(name) else 1) * sum(
             (self._reached[trial] + misses**2)
             * (1 if trial.servers == job.servers else OTHER_SIZE)
@@ -84,12 +91,14 @@ class Swarm:
         )
 
     def plan(self, job: Job) -> None:
-        """Count a run that was planned."""
+        """Records a newly planned run. Its scenarios count as misses until the run shows otherwise."""
         self._planned += 1
         self._misses.update(_trials(job))
 
     def count(self, job: Job, reached: Collection[str], skipped: Collection[str] = ()) -> None:
-        """Count a run that has `reached` some of its scenarios, and had no time for the `skipped` ones."""
+        """Records a finished run: the scenarios that hit their target (`reached`), and those that had no time
+        (`skipped`).
+        """
         for trial in _trials(job):
             if trial.scenario in reached:
                 self._reached[trial] += 1
@@ -98,5 +107,6 @@ class Swarm:
                 self._misses[trial] = max(0, self._misses[trial] - 1)
 
 
-def _trials(job: Job) -> list[Trial]:
-    return [Trial(name, job.servers, job.low_thresholds) for name in job.scenarios]
+def _trials(job: Job) -> list[ScenarioTrial]:
+    """Returns each of the job's scenarios, paired with the job's cluster size and thresholds."""
+    return [ScenarioTrial(name, job.servers, job.low_thresholds) for name in job.scenarios]

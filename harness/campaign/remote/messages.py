@@ -1,4 +1,4 @@
-"""What travels between a controller and a runner, as MessagePack: one `Kit`, then `Request`s, each with its `Reply`."""
+"""The MessagePack messages between a controller and a runner: one `Kit`, then `RemoteRequest`s, each with a reply."""
 
 from __future__ import annotations
 
@@ -14,21 +14,22 @@ import msgspec
 import onethrone
 
 BYTES_MAX = 256 << 20
-"""Maximum size of the user's files, and of those of one job, before compression."""
+"""Maximum total size, before compression, of the user's files, and also of the files of one job."""
 
 
-class File(msgspec.Struct, array_like=True):
-    """A file, a link or a folder.  `data` is its content or its target, compressed."""
+class PackedFile(msgspec.Struct, array_like=True):
+    """A file, symbolic link or folder in a message. `data` is the compressed content, or link target."""
 
     mode: int
     data: bytes = b""
 
     @classmethod
-    def of(cls, content: bytes, mode: int = stat.S_IFREG | 0o644) -> File:
+    def of(cls, content: bytes, mode: int = stat.S_IFREG | 0o644) -> PackedFile:
+        """Compresses `content` into a file for sending."""
         return cls(mode, zlib.compress(content, 1))
 
     def content(self) -> bytes:
-        """Raises OSError."""
+        """Returns the decompressed content. Raises OSError if it is corrupted or too large."""
         stream = zlib.decompressobj()
         try:
             content = stream.decompress(self.data, BYTES_MAX + 1)
@@ -39,12 +40,14 @@ class File(msgspec.Struct, array_like=True):
         return content
 
 
-Files = dict[bytes, File]
-"""By relative path."""
+Files = dict[bytes, PackedFile]
+"""Files by their relative path."""
 
 
 class Kit(msgspec.Struct):
-    """What a runner needs of the controller's machine (`harness.campaign.remote.mirror`).  Paths are absolute."""
+    """The plan and files that a runner needs from the controller (`harness.campaign.remote.mirror`). Paths are
+    absolute.
+    """
 
     campaign: bytes
     cwd: bytes
@@ -54,7 +57,7 @@ class Kit(msgspec.Struct):
     named: list[bytes]
     """The paths that a plan or a system file may name."""
     secrets: str = ""
-    """Those of Compose files, which the runner keeps in its environment."""
+    """The secrets of Compose files, which the runner keeps in its environment."""
 
 
 class Order(msgspec.Struct):
@@ -66,24 +69,28 @@ class Order(msgspec.Struct):
     length_s: float
 
 
-class Request(msgspec.Struct):
+class RemoteRequest(msgspec.Struct):
+    """A message from the controller to a runner, with the jobs to start and to stop."""
+
     start: list[Order] = []
     stop: dict[str, str] = {}
     """Why to stop a job, by its id."""
 
 
 class Finished(msgspec.Struct):
-    """A job that has ended and is judged: the exit code and `why` of its child, and its folder."""
+    """A job that has ended and was checked: its exit code, `why` it was stopped, and the files in its folder."""
 
     id: str
     code: int = 0
     why: str = ""
     files: Files = {}
     lost: str = ""
-    """Why it has no result, and is to run again."""
+    """Why the job has no result and must run again. Empty if it has a result."""
 
 
-class Reply(msgspec.Struct):
+class RemoteReply(msgspec.Struct):
+    """A runner's answer to a request: the jobs that have finished, and whether it can take more."""
+
     finished: list[Finished] = []
     has_room: bool = False
     """Whether one more run may start."""
@@ -92,7 +99,7 @@ class Reply(msgspec.Struct):
 
 
 def code_digest() -> bytes:
-    """Differs between two installations whose sources differ."""
+    """Returns a hash of Onethrone's source files, to check that two machines have the same version."""
     package, digest = Path(onethrone.__path__[0]), hashlib.sha256()
     for part in ("harness", "nemesis", "checker", "node"):
         for path in sorted(path for pattern in ("*.py", "*.toml") for path in (package / part).rglob(pattern)):
@@ -101,7 +108,7 @@ def code_digest() -> bytes:
 
 
 def unpack(files: Files, folder: Path) -> None:
-    """Write the files below a folder that has no links, in their order.  Raises OSError.
+    """Writes the files, in order, into a folder that contains no symbolic links. Raises OSError.
 
     Links are made last, so that nothing is written through one.
     """

@@ -1,7 +1,7 @@
-"""The two functions that a controller calls inside a Dask worker.  They start its runner, and pass messages on.
+"""The two functions that a controller calls inside a Dask worker. They start its runner, and forward messages to it.
 
-A worker serves many campaigns, for weeks.  So it loads nothing of them, not even most of Onethrone, and keeps one
-runner for each.  On the runner's pipes, each message follows its length in `HEADER_BYTES` bytes.
+A worker serves many campaigns, for weeks. So it loads none of their code, and not even most of Onethrone, and keeps one
+runner per campaign. On the runner's pipes, each message is preceded by its length in `HEADER_BYTES` bytes.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ _runners: dict[str, tuple[str, Process]] = {}
 
 
 async def start_runner(campaign: str, session: str, lease_s: float) -> bytes:
-    """Replace the campaign's runner, which an earlier session may have left.  Returns its `code_digest`."""
-    logging.getLogger("distributed.worker").addFilter(_is_news)
+    """Starts a runner for the campaign, replacing any from an earlier session. Returns the runner's `code_digest`."""
+    logging.getLogger("distributed.worker").addFilter(_is_worth_logging)
     for name, (_, earlier) in list(_runners.items()):
         if name == campaign or earlier.returncode is not None:
             del _runners[name]
@@ -37,7 +37,10 @@ async def start_runner(campaign: str, session: str, lease_s: float) -> bytes:
 
 
 async def call_runner(campaign: str, session: str, message: bytes | None) -> bytes:
-    """The runner's reply.  With None it is dismissed instead.  Raises RuntimeError if it is gone."""
+    """Sends a message to the campaign's runner, and returns its reply. If `message` is None, stops the runner instead.
+
+    Raises RuntimeError if the runner has exited, or belongs to another session.
+    """
     its_session, process = _runners.get(campaign, ("", None))
     if process is None or its_session != session or process.returncode is not None:
         raise RuntimeError("the campaign's process on the worker has exited")
@@ -51,10 +54,12 @@ async def call_runner(campaign: str, session: str, message: bytes | None) -> byt
 
 
 def framed(message: bytes) -> bytes:
+    """Returns the message with its length prepended, ready for a runner's pipe."""
     return len(message).to_bytes(HEADER_BYTES) + message
 
 
 async def _receive(process: Process) -> bytes:
+    """Reads one length-prefixed message from the runner. Raises RuntimeError if the runner has exited."""
     assert process.stdout is not None
     try:
         return await process.stdout.readexactly(int.from_bytes(await process.stdout.readexactly(HEADER_BYTES)))
@@ -63,10 +68,11 @@ async def _receive(process: Process) -> bytes:
 
 
 def _stop(process: Process) -> None:
+    """Sends SIGTERM to the process, unless it has already exited."""
     with contextlib.suppress(ProcessLookupError):
         process.terminate()
 
 
-def _is_news(record: logging.LogRecord) -> bool:
-    """Dask would log a line for each call, every second of the night."""
+def _is_worth_logging(record: logging.LogRecord) -> bool:
+    """Returns False for the log record that Dask writes for each `call_runner` call, about once a second."""
     return record.args != (call_runner.__name__,)

@@ -1,7 +1,7 @@
 """The process that runs a controller's jobs on the machine of a Dask worker.
 
-It reads messages from standard input, and answers each on standard output: first of all, and unasked, with its
-`code_digest`.  It is a process of its own so that it goes on when its worker is frozen or killed, and cleans up.
+It first writes its `code_digest` to standard output. Then it reads messages from standard input, and answers each on
+standard output. It is a separate process so that it can still clean up when its worker is frozen or killed.
 """
 
 from __future__ import annotations
@@ -23,17 +23,27 @@ import msgspec
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.jobs import outcome as outcomes
-from onethrone.harness.campaign.jobs.launcher import Launcher, backoff_s
+from onethrone.harness.campaign.jobs.launcher import JobLauncher, backoff_s
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
-from onethrone.harness.campaign.remote.messages import Finished, Kit, Order, Reply, Request, code_digest, unpack
+from onethrone.harness.campaign.remote.messages import (
+    Finished,
+    Kit,
+    Order,
+    RemoteReply,
+    RemoteRequest,
+    code_digest,
+    unpack,
+)
 from onethrone.harness.campaign.remote.mirror import Mirror, lab_plan, uploads_of, with_schedule_in
 from onethrone.harness.campaign.remote.relay import HEADER_BYTES, framed
 from onethrone.harness.campaign.state import MB
-from onethrone.harness.common import exit_codes, files, signals, toml
+from onethrone.harness.filesystem import files
+from onethrone.harness.formats import toml
 from onethrone.harness.plan import toml_document, trust
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.series.child import ChildProcess, exit_reason, stop_orphans
-from onethrone.harness.series.pool import Pool
+from onethrone.harness.series.pool import LabPool
 
 POLL_S = 0.1
 CHECK_S = 600.0
@@ -44,33 +54,41 @@ AnyPlan = TypeVar("AnyPlan", Plan, CampaignPlan)
 
 
 def serve(lease_s: float) -> NoReturn:
-    """Answer the controller until it dismisses us, or is silent for `lease_s`."""
+    """Answers the controller's messages until it stops this runner or is silent for `lease_s`, then cleans up and
+    exits.
+    """
     replies = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # the user's modules may print
     with files.temporary_folder() as root:
         try:
             for number in _ENDING:
-                signal.signal(number, _end)
+                signal.signal(number, _exit_on_signal)
             _answer(root.resolve(), replies, lease_s)
         finally:
             _ignore_signals()
             stop_orphans(root.resolve(), 0.0)  # a lab needs no healing: it ends with its run
 
 
-def _end(number: int, _: FrameType | None) -> NoReturn:
+def _exit_on_signal(number: int, _: FrameType | None) -> NoReturn:
+    """Handles a termination signal or an expired lease by exiting, so that the cleanup in `serve` runs."""
     _ignore_signals()
     sys.exit(0)
 
 
 def _ignore_signals() -> None:
+    """Ignores further termination signals and alarms, so that they cannot interrupt the cleanup."""
     for number in _ENDING:
         signal.signal(number, signal.SIG_IGN)
 
 
 def _answer(root: Path, replies: BinaryIO, lease_s: float) -> NoReturn:
-    """The lease is a timer of the kernel, since a frozen worker can also block a read or a write."""
+    """Runs the message loop: receives the `Kit`, then answers each request, and polls the jobs in between.
+
+    The lease is a kernel timer (SIGALRM), since a frozen worker can also block a read or a write.
+    """
 
     def exchange(reply: bytes, runner: JobRunner | None, wait_s: float) -> bytes:
+        """Sends a reply, and returns the next message. Exits if none arrives within `wait_s`."""
         signal.setitimer(signal.ITIMER_REAL, wait_s)
         replies.write(framed(reply))
         replies.flush()
@@ -81,35 +99,37 @@ def _answer(root: Path, replies: BinaryIO, lease_s: float) -> NoReturn:
             sys.exit(0)
         return message
 
-    kit = exchange(code_digest(), None, max(lease_s, CHECK_S))  # it may be large, and wait for its turn
+    kit = exchange(code_digest(), None, max(lease_s, CHECK_S))  # a large kit may queue behind other kits
     try:
         runner = JobRunner(root, msgspec.msgpack.decode(kit, type=Kit))
     except (UsageError, HarnessError, OSError) as error:
         while True:
-            exchange(msgspec.msgpack.encode(Reply(problem=str(error))), None, lease_s)
+            exchange(msgspec.msgpack.encode(RemoteReply(problem=str(error))), None, lease_s)
     del kit
-    request = Request()
+    request = RemoteRequest()
     while True:
         message = exchange(msgspec.msgpack.encode(runner.handle(request)), runner, lease_s)
-        request = msgspec.msgpack.decode(message, type=Request)
+        request = msgspec.msgpack.decode(message, type=RemoteRequest)
 
 
 @dataclass
 class _Job:
+    """A job on this machine, with its current child process: first the run, then the check process."""
+
     child: ChildProcess
     ending: tuple[int, str] | None = None
-    """The exit code and `why` of the run, once the child is its judge."""
+    """The run's exit code and the reason it was stopped. None until the run has exited."""
 
 
 class JobRunner:
-    """The jobs of one campaign on this machine."""
+    """Runs the jobs of one campaign on this machine."""
 
     def __init__(self, root: Path, kit: Kit) -> None:
-        """Raises OSError and UsageError."""
+        """Unpacks the kit into `root`, and changes to the mirrored working directory. Raises OSError or UsageError."""
         self._root, self._mirror = root, Mirror(root, kit)
         self._campaign = self._mirror.campaign
         os.chdir(self._mirror.cwd)
-        (self._campaign / journal.FILE).touch()  # by this, a run's report finds the campaign's page
+        (self._campaign / journal.FILE).touch()  # a run's report looks for it to link to the campaign
         text = self._mirror.rooted(kit.plan.encode()).decode()
         trust.write(self._campaign / PLAN, text)
         self._plan = _decode(text, CampaignPlan)
@@ -118,7 +138,7 @@ class JobRunner:
                 raise UsageError(
                     f"{path} cannot be sent to the worker", remedy="Use a path relative to the system file."
                 )
-        self._launcher, self._pool = Launcher(self._campaign, self._plan), Pool(self._plan.hosts.jobs)
+        self._launcher, self._pool = JobLauncher(self._campaign, self._plan), LabPool(self._plan.hosts.jobs)
         self._jobs: dict[str, _Job] = {}
         self._finished: list[Finished] = []
         self._check: ChildProcess | None = None
@@ -127,7 +147,8 @@ class JobRunner:
         self._failures_in_a_row = 0
         self._problem = ""
 
-    def handle(self, request: Request) -> Reply:
+    def handle(self, request: RemoteRequest) -> RemoteReply:
+        """Starts and stops jobs as requested. Replies with the finished jobs, and whether another run may start."""
         for order in request.start:
             self._start(order)
         for name, why in request.stop.items():
@@ -136,11 +157,12 @@ class JobRunner:
         finished, self._finished = self._finished, []
         free_mb, least_mb = shutil.disk_usage(self._root).free / MB, self._plan.budget.free_mb
         if free_mb < least_mb:
-            return Reply(finished, problem=f"the worker's temporary folder has less than {least_mb:g} MB free")
+            return RemoteReply(finished, problem=f"the worker's temporary folder has less than {least_mb:g} MB free")
         has_room = self._pool.has_room(len(self._jobs)) and self._check_at is None
-        return Reply(finished, has_room, self._problem.replace(str(self._root), ""))
+        return RemoteReply(finished, has_room, self._problem.replace(str(self._root), ""))
 
     def _start(self, order: Order) -> None:
+        """Unpacks the files of a run, and starts it. If that fails, returns the job to the controller as lost."""
         folder = self._campaign / "runs" / order.id
         try:
             unpack(order.files, folder)
@@ -151,6 +173,7 @@ class JobRunner:
             self._hand_back(folder, f"the run could not be started: {error}")
 
     def poll(self) -> None:
+        """Advances the check of this machine, and handles each child process that has exited. Never blocks."""
         self._poll_check()
         for name, job in list(self._jobs.items()):
             if (code := job.child.poll()) is not None:
@@ -161,11 +184,12 @@ class JobRunner:
                     self._hand_back(folder, f"the run's files could not be read or written: {error.strerror}")
 
     def _on_exit(self, job: _Job, folder: Path, code: int) -> None:
+        """Starts the check process when a run exits. When the check exits, packs the job's files for the controller."""
         if job.ending is None:
             job.ending = code, job.child.why
             job.child = self._launcher.start_check(folder, *job.ending)
             return
-        if outcome := outcomes.load(folder):  # without one, the controller judges the run
+        if outcome := outcomes.load(folder):  # without an outcome, the controller checks the run
             self._pool.finished(outcome.starved)
             if outcome.harness and not outcome.folder:
                 self._hand_back(folder, outcome.harness[0].why)
@@ -177,10 +201,12 @@ class JobRunner:
         self._finish(folder, Finished(folder.name, *job.ending, self._mirror.pack(folder)))
 
     def _hand_back(self, folder: Path, why: str) -> None:
+        """Returns a job to the controller as lost, so that it runs again, and makes this machine back off."""
         self._back_off(why)
         self._finish(folder, Finished(folder.name, lost=why.replace(str(self._root), "")))
 
     def _finish(self, folder: Path, finished: Finished) -> None:
+        """Queues a job's result for the next reply, and deletes the job's folder."""
         self._jobs.pop(folder.name, None)
         self._finished.append(finished)
         shutil.rmtree(folder, ignore_errors=True)
@@ -188,12 +214,14 @@ class JobRunner:
     # ---- whether this machine can make labs ------------------------------------------------------------------------
 
     def _back_off(self, problem: str) -> None:
+        """Stops taking runs because of `problem`, and schedules a check of this machine after a growing delay."""
         self._problem = problem
         if self._check_at is None or self._check_at <= time.monotonic():
             self._failures_in_a_row += 1
             self._check_at = time.monotonic() + backoff_s(self._failures_in_a_row)
 
     def _poll_check(self) -> None:
+        """Starts the check of this machine's labs when it is due, or handles its result when it has exited."""
         folder, plan = self._campaign / "check", self._plan
         if self._check is not None and (code := self._check.poll()) is not None:
             why, self._check = self._check.why, None
@@ -212,7 +240,10 @@ class JobRunner:
 
 
 def check(campaign: Path) -> int:
-    """A runner's child: check this machine as the controller checked its own.  Prints what is wrong, in one line."""
+    """Checks that this machine can run the campaign's labs and systems. Runs in a child process of the runner.
+
+    Returns the exit code. If the check fails, prints the problem to standard error in one line.
+    """
     from onethrone.harness.campaign.planning import host_check
 
     try:
@@ -234,8 +265,8 @@ def check(campaign: Path) -> int:
 
 
 def _decode(text: str, kind: type[AnyPlan]) -> AnyPlan:
-    """A plan that the controller has checked.  Raises UsageError if this machine lacks its plug-in."""
+    """Decodes a plan that the controller has already validated. Raises UsageError if a plug-in is missing here."""
     problems: list[toml.Problem] = []
     plan = toml_document.decode(toml.with_canonical_keys(tomllib.loads(text), kind), kind, problems)
-    toml.refuse("", problems)
+    toml.raise_problems("", problems)
     return plan

@@ -1,1 +1,1 @@
-"""The power command: it freezes whole hosts and cuts their power, from outside of them."""
+"""The power command, which freezes whole hosts and cuts their power from the outside."""

@@ -6,9 +6,9 @@
 
 The rules:
 
-1.  Each call finishes within `DEADLINE_S`.  An exit status other than 0 is a refusal, and what the command wrote to
+1.  Each call finishes within `DEADLINE_S`. An exit status other than 0 is a refusal, and what the command wrote to
     standard error is the reason.
-2.  A call has taken effect when `status` confirms it.  A call may print the new status itself, which saves us a call.
+2.  A call has taken effect when `status` confirms it. A call may print the new status itself, which saves us a call.
     Thawing or booting a host that is running succeeds, even if the command refuses.
 3.  Before a host is frozen or its power is cut, a watchdog receives how to undo that (`watchdog`).
 """
@@ -38,7 +38,7 @@ DEADLINE_S = 60.0
 
 
 def status(power_command: PowerCommand, host: str) -> str:
-    """The host's state: running, frozen or off.  Raises HostError."""
+    """Asks the power command for the host's state, and returns "running", "frozen" or "off". Raises HostError."""
     output = _call(power_command.command, STATUS, host).strip()
     if output not in (RUNNING, FROZEN, OFF):
         raise HostError(
@@ -49,7 +49,7 @@ def status(power_command: PowerCommand, host: str) -> str:
 
 
 def capabilities(power_command: PowerCommand | None, host: str) -> dict[str, str]:
-    """For `freeze` and `power`: "" if the host supports it, otherwise the reason why not."""
+    """Maps the capabilities `freeze` and `power` to "" if the host supports them, and otherwise to the reason."""
     reason = "these hosts have no power command (set power_command under [hosts] in the plan)"
     if power_command is not None:
         try:
@@ -66,15 +66,15 @@ def capabilities(power_command: PowerCommand | None, host: str) -> dict[str, str
 
 
 class PowerController:
-    """Calls the command, with a watchdog that undoes what is left when we die or stay silent."""
+    """Runs the power command, with a watchdog process that restores the hosts if the controller dies or hangs."""
 
     def __init__(self, power_command: PowerCommand, heal_after_s: float) -> None:
-        self._outside = power_command
+        self._power_command = power_command
         self._heal_after_s = heal_after_s
         self._lock = threading.Lock()
         self._watchdog: subprocess.Popen[bytes] | None = None
         self._pending_undos: dict[tuple[str, str], None] = {}
-        """What the watchdog would undo: (verb, host)."""
+        """The (verb, host) pairs that the watchdog would run, as an ordered set."""
         self._stopping = threading.Event()
 
     def __enter__(self) -> PowerController:
@@ -87,61 +87,69 @@ class PowerController:
             LOG.warning("%s", problem)
 
     def close(self) -> list[str]:
-        """What is left is undone by the watchdog, which is waited for.  Returns what it could not undo, in sentences.
+        """Makes the watchdog restore all frozen or powered-off hosts, and waits for it.
 
-        A watchdog that takes longer keeps trying.
+        Returns a message for each host that is still not running. A watchdog that does not finish in time keeps trying.
         """
         self._stopping.set()
         with self._lock:
             if self._watchdog is None or self._watchdog.stdin is None:
                 return []
-            with contextlib.suppress(OSError):  # it is gone, and a line to it was never read
+            with contextlib.suppress(OSError):  # the watchdog has exited, so buffered input cannot be flushed
                 self._watchdog.stdin.close()
             with contextlib.suppress(subprocess.TimeoutExpired):
                 if self._watchdog.wait(watchdog.EXIT_S) == 0:
                     return []
             return [problem for verb, host in self._pending_undos if (problem := self._unfinished(verb, host))]
 
-    def _unfinished(self, verb: str, host: str) -> str:
+    def _unfinished(self, verb: str, host: str) -> str | None:
+        """Returns a message that tells the user to run `verb` by hand, or None if the host is running."""
         try:
-            state = status(self._outside, host)
+            state = status(self._power_command, host)
         except HostError as error:
             state = f"in an unknown state ({error.message})"
-        return "" if state == RUNNING else f"{host} is still {state}: run `{_command_line(self._outside, verb, host)}`"
+        if state == RUNNING:
+            return None
+        return f"{host} is still {state}: run `{_command_line(self._power_command, verb, host)}`"
 
     def do(self, verb: str, host: str) -> None:
-        """Returns when the host is in the state that `verb` leads to.  Raises HostError if it is not, or that is
-        unknown."""
+        """Runs the power command with `verb`, and waits until the host has reached the resulting state.
+
+        The watchdog is told how to undo a freeze or power-off first. Raises HostError if the state cannot be confirmed.
+        """
         if verb in UNDOES:
             self._register_undo(UNDOES[verb], host)
         try:
-            state = _call(self._outside.command, verb, host).strip()
+            state = _call(self._power_command.command, verb, host).strip()
         except HostError:  # `virsh start` refuses a machine that runs
-            if verb in UNDOES or status(self._outside, host) != RUNNING:
+            if verb in UNDOES or status(self._power_command, host) != RUNNING:
                 raise
             state = RUNNING
         until = time.monotonic() + DEADLINE_S
         while state != STATUS_AFTER[verb]:
             if time.monotonic() > until:
-                raise HostError(host, f"the host is {state} after `{_command_line(self._outside, verb, host)}`")
+                raise HostError(host, f"the host is {state} after `{_command_line(self._power_command, verb, host)}`")
             time.sleep(0.1)
-            state = status(self._outside, host)
+            state = status(self._power_command, host)
         if verb not in UNDOES:
             self._clear_undo(verb, host)
 
     def was_refused(self, verb: str, host: str) -> bool:
-        """Whether the host is still running, so that there is nothing to undo of `verb`.  Raises HostError."""
-        if status(self._outside, host) != RUNNING:
+        """Returns True if the host is still running after `verb` failed, and cancels the undo. Raises HostError."""
+        if status(self._power_command, host) != RUNNING:
             return False
         self._clear_undo(UNDOES[verb], host)
         return True
 
     def _register_undo(self, verb: str, host: str) -> None:
-        """Raises HostError if there is no watchdog: a fault that nobody would undo is not started."""
+        """Tells the watchdog to run `verb` on the host if we die, and starts a watchdog if none is running.
+
+        Raises HostError if the watchdog cannot be told, so that we never inject a fault that nobody would undo.
+        """
         with self._lock:
             if self._watchdog is None or self._watchdog.poll() is not None:
-                # The first one, or the next after we were silent for too long: that one has undone all, and ended.
-                self._watchdog = watchdog.start(self._outside.command, self._heal_after_s)
+                # There is no watchdog yet, or the last one undid everything and exited because we were silent.
+                self._watchdog = watchdog.start(self._power_command.command, self._heal_after_s)
                 self._pending_undos.clear()
                 threading.Thread(
                     target=self._send_heartbeats, args=(self._watchdog,), name="power-heartbeat", daemon=True
@@ -151,12 +159,14 @@ class PowerController:
             self._pending_undos[verb, host] = None
 
     def _clear_undo(self, verb: str, host: str) -> None:
+        """Tells the watchdog that it no longer needs to run `verb` on the host."""
         with self._lock:
             self._pending_undos.pop((verb, host), None)
             if self._watchdog is not None:
-                _send(self._watchdog, f"done {verb} {host}\n")  # one that is gone has undone it, too
+                _send(self._watchdog, f"done {verb} {host}\n")  # if it has exited, it has no undo left to cancel
 
     def _send_heartbeats(self, process: subprocess.Popen[bytes]) -> None:
+        """Sends the watchdog an empty line periodically, until we close or it exits."""
         while not self._stopping.wait(self._heal_after_s / 6):
             with self._lock:
                 if not _send(process, "\n"):
@@ -164,7 +174,7 @@ class PowerController:
 
 
 def _send(process: subprocess.Popen[bytes], line: str) -> bool:
-    """Send the watchdog a line.  Returns False if it is gone."""
+    """Send the watchdog a line. Returns False if it is gone."""
     assert process.stdin is not None
     try:
         process.stdin.write(line.encode())
@@ -175,7 +185,7 @@ def _send(process: subprocess.Popen[bytes], line: str) -> bool:
 
 
 def _call(command: Sequence[str], verb: str, host: str) -> str:
-    """What the command prints.  Raises HostError."""
+    """Runs the power command with a verb and a host, and returns its output. Raises HostError if it fails."""
     command_line = shlex.join([*command, verb, host])
     try:
         result = subprocess.run(
@@ -193,4 +203,5 @@ def _call(command: Sequence[str], verb: str, host: str) -> str:
 
 
 def _command_line(power_command: PowerCommand, verb: str, host: str) -> str:
+    """Returns the shell command line for this verb and host, for use in messages."""
     return shlex.join([*power_command.command, verb, host])

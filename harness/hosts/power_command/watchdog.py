@@ -1,4 +1,4 @@
-"""The process that thaws what a killed controller left frozen.  Standard library only.
+"""A process that thaws or powers on the hosts that a killed controller left down. Standard library only.
 
 It is a child of the controller, in a session of its own, and reads from it on standard input:
 
@@ -22,22 +22,22 @@ from collections.abc import Sequence
 CALL_S = 60.0
 TRIES = 3
 EXIT_S = TRIES * CALL_S + 10
-"""Maximum seconds from the end of its input to its own, for one host."""
+"""Maximum seconds that the watchdog needs to restore one host and exit, once its input has ended."""
 
 
 def start(command: Sequence[str], heal_after_s: float) -> subprocess.Popen[bytes]:
-    """A watchdog for what this command does."""
+    """Starts a watchdog process that undoes faults with the power command `command`, and returns it."""
     argv = [sys.executable, "-P", "-m", __name__, str(heal_after_s), *command]
     return subprocess.Popen(argv, stdin=subprocess.PIPE, start_new_session=True, env=environment())
 
 
 def environment() -> dict[str, str]:
-    """Ours, and where a command that is a module of ours finds it."""
+    """Returns our environment with PYTHONPATH set, so that a child process can import Onethrone."""
     return {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
 
 
 def watch(heal_after_s: float) -> list[tuple[str, str]]:
-    """Returns, when the controller is gone or silent, what is still to be undone: (verb, host)."""
+    """Reads standard input until it ends or is silent for `heal_after_s`. Returns the (verb, host) pairs to run."""
     pending: dict[tuple[str, str], None] = {}
     rest = b""
     while select.select([0], [], [], heal_after_s)[0]:
@@ -55,7 +55,7 @@ def watch(heal_after_s: float) -> list[tuple[str, str]]:
 
 
 def undo(command: Sequence[str], pending: Sequence[tuple[str, str]]) -> bool:
-    """Whether all of it worked."""
+    """Runs the power command for each (verb, host) pair, with retries. Returns True if all of them succeeded."""
     remaining = list(pending)
     for attempt in range(TRIES):
         time.sleep(attempt)
@@ -64,6 +64,7 @@ def undo(command: Sequence[str], pending: Sequence[tuple[str, str]]) -> bool:
 
 
 def _succeeds(argv: Sequence[str]) -> bool:
+    """Runs a command, and returns True if it exits with status 0 within `CALL_S`."""
     try:
         return subprocess.run(argv, stdin=subprocess.DEVNULL, timeout=CALL_S, check=False).returncode == 0
     except (OSError, subprocess.TimeoutExpired):

@@ -1,8 +1,7 @@
-"""Containers on this machine, with a Debian of their own: `containers:5`, `containers:3@trixie+zookeeper`.
+"""Provides hosts that are Debian containers on this machine: `containers:5`, `containers:3@trixie+zookeeper`.
 
-They are hosts of a lab whose files come from an image (`images`), so what `supervisor` promises holds for them.  Unlike
-other hosts of a lab, they are like ordinary containers: they have their own files and packages, a root with few
-capabilities, and an sshd that listens.
+They are lab hosts whose files come from an image (`images`), so `supervisor` cleans them up like any other lab. Unlike
+plain lab hosts, they have their own files and packages, a root user with few capabilities, and a listening sshd.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from onethrone.harness.hosts.provision.linux import PATH
 
 
 class ContainersProvisioner(LabProvisioner):
-    """See `interface.Provisioner`, and `interface.SupportsBuild`."""
+    """Creates labs whose hosts are containers. Implements `interface.Provisioner` and `interface.SupportsBuild`."""
 
     scheme = "containers"
     tools: tuple[MissingTool, ...] = (
@@ -33,7 +32,7 @@ class ContainersProvisioner(LabProvisioner):
     """What to install on a machine that has no engine at all."""
 
     def missing_tools(self) -> Sequence[MissingTool]:
-        """The programs that this machine lacks.  Any one engine will do."""
+        """Returns the required programs that are not installed. Any one container engine is enough."""
         engine_tools = () if container_host.installed(PATH) else self.engine
         return [
             *super().missing_tools(),
@@ -41,16 +40,16 @@ class ContainersProvisioner(LabProvisioner):
         ]
 
     def parse(self, text: str) -> HostSpec:
-        """ "containers:5@trixie+zookeeper" is five hosts of Debian 13, which also have the package `zookeeper`."""
+        """Parses a string like "containers:5@trixie+zookeeper": five Debian 13 hosts with the package `zookeeper`."""
         count, _, recipe = text.partition("@")
         return replace(super().parse(count), image=self.recipe(recipe).text)
 
     def recipe(self, text: str) -> Recipe:
-        """What the hosts are made of, from the text after the @.  Raises UsageError."""
+        """Parses the text after the @ into the recipe of the hosts' image. Raises UsageError."""
         return Recipe.parse(text)
 
     def pending_build(self, spec: HostSpec) -> str:
-        """See `interface.SupportsBuild`."""
+        """Returns a message for the user if the image must be built first, and otherwise ""."""
         recipe = self.recipe(spec.image)
         return (
             ""
@@ -59,7 +58,7 @@ class ContainersProvisioner(LabProvisioner):
         )
 
     def image(self, spec: HostSpec) -> str:
-        """The folder of the image, which is built if it is not there."""
+        """Returns the folder of the hosts' image, after building the image if necessary."""
         return str(self.recipe(spec.image).folder())
 
 

@@ -1,15 +1,15 @@
-"""Images for containers and virtual machines: folders, each made once of Debian's own packages, and kept.
+"""Builds and caches the images of containers and virtual machines. An image is a folder made from Debian packages.
 
-    recipe = Recipe.parse("trixie+zookeeper")     a release, and what its hosts need beside `PACKAGES`
-    recipe.folder()                               made now, if this machine does not have it
+    recipe = Recipe.parse("trixie+zookeeper")     a release, and packages in addition to `PACKAGES`
+    recipe.folder()                               builds the image if this machine does not have it
 
 The rules:
 
-1.  An image is kept in `$XDG_CACHE_HOME/onethrone/images` (by default below `~/.cache`), whole or not at all.  Its name
-    ends with a hash of everything that it was made of, so a recipe that changes gives another image.
-2.  Nobody writes to an image: containers have a layer of their own above it.  A lab of containers holds a lock on its
-    image, which then cannot be removed.
-3.  The packages come from the mirrors that Debian's `mmdebstrap` finds on this machine, which also checks signatures.
+1.  Images are stored atomically in `$XDG_CACHE_HOME/onethrone/images` (by default under `~/.cache`). An image's name
+    ends with a hash of all its inputs, so a changed recipe gives a new image.
+2.  Images are never modified: containers write to their own layer. A running lab holds a lock on its image, so that the
+    image cannot be removed.
+3.  Packages come from the mirrors that Debian's `mmdebstrap` finds on this machine. It also checks their signatures.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.common import user_dirs
-from onethrone.harness.common.progress import working
-from onethrone.harness.common.user_namespace import as_root
+from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.hosts.provision import restrictions
 from onethrone.harness.hosts.provision.interface import MissingTool, refuse_missing
 from onethrone.harness.hosts.provision.linux import PATH
+from onethrone.harness.process.user_namespace import as_root
+from onethrone.harness.terminal.progress import working
 
 RELEASES = ("bookworm", "trixie")
-"""Of Debian: 12 and 13.  The first is the default."""
+"""The supported Debian releases, 12 and 13. The first is the default."""
 PACKAGES = ("openssh-server", "python3", "nftables", "iproute2", "procps", "sudo", "curl")
-"""What our faults need on every host, and curl for the polls of the catalog."""
+"""The packages in every image: what faults need, and curl for polling the built-in systems."""
 CLEANUP_S = 30.0
 """Maximum seconds for a build that was interrupted to clean up."""
 BUILD_DEADLINE_S = 1200
@@ -51,7 +51,7 @@ _MMDEBSTRAP = (
 )
 KERNEL = ("linux-image-cloud-amd64", "kmod")
 DISK_SIZE = "4G"
-"""Of a virtual machine.  It takes no more than what is on it."""
+"""The size of a virtual machine's disk. The file is sparse."""
 INIT_SCRIPT = """\
 #!/bin/sh
 # The first program of a virtual machine.  The second disk is an archive of the files that are the host's own.
@@ -83,16 +83,16 @@ _SCRATCH_PREFIX = ".new-"
 
 @dataclass(frozen=True)
 class Recipe:
-    """What an image is made of: a release of Debian, and packages beside those that every host needs."""
+    """Describes an image: a Debian release, and packages in addition to those that every host needs."""
 
     release: str = RELEASES[0]
     packages: tuple[str, ...] = ()
     boots: bool = False
-    """Whether it is a disk with a kernel, for virtual machines, and not files, for containers."""
+    """True for a virtual machine's disk and kernel, and False for a container's files."""
 
     @classmethod
     def parse(cls, text: str, *, boots: bool = False) -> Recipe:
-        """The recipe of "trixie+zookeeper", "trixie" or "+zookeeper".  Raises UsageError."""
+        """Parses a recipe such as "trixie+zookeeper", "trixie" or "+zookeeper". Raises UsageError."""
         release, *packages = text.split("+")
         if release and release not in RELEASES:
             raise UsageError(f"{release[:40]!r} is not a supported Debian release; choose from {', '.join(RELEASES)}")
@@ -103,12 +103,12 @@ class Recipe:
 
     @property
     def text(self) -> str:
-        """What parses to this recipe; empty for the default one."""
+        """The string that parses to this recipe. It is empty for the default recipe."""
         return "+".join(["" if self.release == RELEASES[0] else self.release, *self.packages])
 
     @property
     def name(self) -> str:
-        """The name of its image."""
+        """The name of the image's folder: the release, the packages, and a hash of all build inputs."""
         disk = (KERNEL, DISK_SIZE, INIT_SCRIPT) if self.boots else ()
         everything = repr((_MMDEBSTRAP, PACKAGES, self.release, self.packages, disk))
         parts = [("vm-" if self.boots else "") + self.release, *self.packages]
@@ -116,10 +116,11 @@ class Recipe:
 
     @property
     def is_built(self) -> bool:
+        """Whether the image is already in the cache."""
         return (_images_dir() / self.name).is_dir()
 
     def folder(self) -> Path:
-        """The image's folder.  It is built now if it is missing; raises UsageError if that fails."""
+        """Returns the image's folder, after building the image if necessary. Raises UsageError if the build fails."""
         path = _images_dir() / self.name
         if not path.is_dir():
             restrictions.require_user_namespace()
@@ -132,52 +133,54 @@ class Recipe:
         return path
 
     def _build(self, scratch: Path) -> None:
-        """Makes `files` in the folder `scratch`."""
+        """Builds the image with mmdebstrap into the new folder `files` in `scratch`."""
         if shutil.which(TOOL.tool, path=PATH) is None:
             refuse_missing("vms" if self.boots else "containers", [TOOL])
-        packages = ",".join((*PACKAGES, *self.packages, *(KERNEL if self.boots else ())))
+        kernel = KERNEL if self.boots else ()
+        packages = ",".join((*PACKAGES, *self.packages, *kernel))
         archive, files = scratch / "files.tar", scratch / "files"
-        # It ends with us, even if we are killed, and cleans up after itself.
-        bounds = ("setpriv", "--pdeathsig=TERM", "timeout", "--foreground", "--kill-after=20", str(BUILD_DEADLINE_S))
-        _run([*bounds, *_MMDEBSTRAP, f"--include={packages}", self.release, str(archive)], scratch)
+        # mmdebstrap gets SIGTERM if we die, even by SIGKILL, and then cleans up after itself.
+        prefix = ("setpriv", "--pdeathsig=TERM", "timeout", "--foreground", "--kill-after=20", str(BUILD_DEADLINE_S))
+        _run([*prefix, *_MMDEBSTRAP, f"--include={packages}", self.release, str(archive)], scratch)
         files.mkdir(mode=0o755)
         _run(as_root("tar", "-C", str(files), "-xf", str(archive), "--exclude=./dev/*"), scratch)
-        (files / "run" / "sshd").mkdir(mode=0o755)  # as its service does, which no container has
+        (files / "run" / "sshd").mkdir(mode=0o755)  # normally sshd's systemd service creates this
         if self.boots:
             _make_disk(files.rename(scratch / "tree"), scratch)
 
 
 def _make_disk(tree: Path, scratch: Path) -> None:
-    """A disk of the tree's files in `files`, and the kernel that boots it."""
+    """Turns the root file system `tree` into a disk image and a kernel, in the new folder `files` in `scratch`."""
     (tree / "sbin" / "onethrone-init").write_text(INIT_SCRIPT)
     (tree / "sbin" / "onethrone-init").chmod(0o755)
     disk = scratch / "files"
     disk.mkdir(mode=0o755)
     _run(as_root("mke2fs", "-q", "-t", "ext4", "-d", str(tree), str(disk / "disk.img"), DISK_SIZE), scratch)
     (config,) = (tree / "boot").glob("config-*")
-    # An initial RAM disk doubles the time of a boot.  Only a kernel that cannot read its disk by itself gets one.
+    # An initial RAM disk doubles the time of a boot. Only a kernel that cannot read its disk by itself gets one.
     self_contained = {"CONFIG_BLK_DEV_NVME=y", "CONFIG_EXT4_FS=y"} <= set(config.read_text().splitlines())
-    for name in ("vmlinuz",) if self_contained else ("vmlinuz", "initrd.img"):
+    boot_files = ["vmlinuz"] if self_contained else ["vmlinuz", "initrd.img"]
+    for name in boot_files:
         (file,) = (tree / "boot").glob(f"{name}-*")
         file.rename(disk / name)
 
 
 @dataclass(frozen=True)
-class Image:
-    """An image that this machine has."""
+class HostImage:
+    """A container or virtual machine image in this machine's cache."""
 
     path: Path
 
     @property
     def size_bytes(self) -> int:
-        """The space that it takes on the disk."""
+        """The disk space that the image uses."""
         result = subprocess.run(
             as_root("du", "-sxB1", str(self.path)), capture_output=True, text=True, timeout=120, check=False
         )
         return int(result.stdout.split()[0]) if result.stdout else 0
 
     def remove(self) -> None:
-        """Remove its files.  Raises UsageError if hosts use them."""
+        """Deletes the image. Raises UsageError if running hosts use it."""
         lock = os.open(self.path, os.O_RDONLY)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -187,29 +190,28 @@ class Image:
                 remedy="Run `onethrone hosts list` to see them.",
             ) from None
         else:
-            with _scratch_dir() as scratch:
+            with _scratch_dir() as scratch:  # the rename is atomic, and leaving the block deletes the files
                 self.path.rename(scratch / "files")
         finally:
             os.close(lock)
 
 
-def built() -> list[Image]:
-    """All images that this machine has."""
+def built_images() -> list[HostImage]:
+    """Returns all images in this machine's cache, sorted by name."""
     images_dir = _images_dir()
-    return (
-        [Image(path) for path in sorted(images_dir.iterdir()) if not path.name.startswith(".")]
-        if images_dir.is_dir()
-        else []
-    )
+    if not images_dir.is_dir():
+        return []
+    return [HostImage(path) for path in sorted(images_dir.iterdir()) if not path.name.startswith(".")]
 
 
 def _images_dir() -> Path:
+    """Returns the cache folder that holds the images."""
     return user_dirs.cache() / "images"
 
 
 @contextlib.contextmanager
 def _scratch_dir() -> Iterator[Path]:
-    """A temporary folder beside the images.  Afterward it is removed, as are those of processes that were killed."""
+    """Yields a temporary folder next to the images. Afterward, removes it and any that killed processes left behind."""
     images_dir = _images_dir()
     folder = images_dir / f"{_SCRATCH_PREFIX}{secrets.token_hex(4)}"
     try:
@@ -227,6 +229,7 @@ def _scratch_dir() -> Iterator[Path]:
 
 
 def _remove_unless_locked(folder: Path) -> None:
+    """Deletes a scratch folder, unless another process still holds its lock."""
     with contextlib.suppress(FileNotFoundError, BlockingIOError):
         lock = os.open(folder, os.O_RDONLY)
         try:
@@ -237,7 +240,7 @@ def _remove_unless_locked(folder: Path) -> None:
 
 
 def _wait(process: subprocess.Popen[bytes]) -> int:
-    """Wait for the exit status.  Raises TimeoutExpired.  On any exception the process is stopped first."""
+    """Waits for a build process, and returns its exit status. On a timeout or Ctrl-C, stops it and re-raises."""
     try:
         return process.wait(BUILD_DEADLINE_S + 60)  # mmdebstrap has a deadline of its own
     except BaseException:  # Ctrl-C, too: in a session of its own it does not receive that
@@ -251,7 +254,7 @@ def _wait(process: subprocess.Popen[bytes]) -> int:
 
 
 def _run(command: Sequence[str], scratch: Path) -> None:
-    """Raises UsageError with the reason that the command gives."""
+    """Runs one command of an image build. If it fails or times out, raises a UsageError that gives the reason."""
     # /var/tmp: the users of a namespace of ours have to reach the files, and may not enter our home.
     environment = os.environ | {"PATH": PATH, "LC_ALL": "C.UTF-8", "TMPDIR": "/var/tmp"}
     with tempfile.TemporaryFile(dir=scratch) as output:

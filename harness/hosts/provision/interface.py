@@ -1,8 +1,8 @@
-"""What a provisioner is: it turns a string such as "lab:5" into hosts that the harness reaches over SSH.
+"""The interface of a provisioner, which turns a string such as "lab:5" into hosts that the harness reaches over SSH.
 
-The model.  A *spec* says which hosts are wanted: their names, and the scheme of their provisioner.  `up` turns a spec
-into *hosts*: names, an OpenSSH config that knows them, and the addresses by which they reach each other.  Nothing else
-crosses the seam, so the rest of the harness cannot tell namespaces from machines in a rack.
+A *spec* says which hosts are wanted: their names, and the scheme of their provisioner. `up` turns a spec
+into *hosts*: names, an OpenSSH config that knows them, and the addresses by which they reach each other. Nothing else
+is exposed, so the rest of the harness cannot tell namespaces from machines in a rack.
 
     spec = registry.parse("lab:5")              # HostSpec("lab", ("n1", ..., "n5"))
     with registry.hosts_for(spec) as hosts:
@@ -11,11 +11,11 @@ crosses the seam, so the rest of the harness cannot tell namespaces from machine
 The rules:
 
 1.  A spec is checked when it is parsed, before anything is created; so are this machine's tools (`missing_tools`).
-2.  Provisioned hosts end with the process that created them, even if it dies by SIGKILL.  Only `persistent` hosts stay.
-3.  `down` may be called twice, and after everything that created the hosts was killed.  Then it removes what is left.
+2.  Provisioned hosts end with the process that created them, even if it dies by SIGKILL. Only `persistent` hosts stay.
+3.  `down` may be called twice, and after everything that created the hosts was killed. Then it removes what is left.
 
-A new provisioner is one class.  A package declares an instance of it as an entry point of the group `onethrone.hosts`,
-under the name of its scheme.  Plug-ins import these names from `onethrone.hosts` (`docs/plug-ins.md`).
+A new provisioner is one class. A package declares an instance of it as an entry point of the group `onethrone.hosts`,
+under the name of its scheme. Plug-ins import these names from `onethrone.hosts` (`docs/plug-ins.md`).
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ class HostSpec:
         """The string that parses to this spec. It does not include `ssh_config`."""
         if not self.provisioned:
             return ",".join(self.names)
-        return f"{self.scheme}:{len(self.names)}{self.image and '@'}{self.image}"
+        suffix = f"@{self.image}" if self.image else ""
+        return f"{self.scheme}:{len(self.names)}{suffix}"
 
     def first(self, count: int) -> HostSpec:
         """Reduce the spec to its first hosts.

@@ -3,9 +3,8 @@
     with Lab.up(3) as lab:
         subprocess.run(["ssh", "-F", lab.ssh_config, "n1", "hostname"])
 
-`LabProvisioner` is the lab behind the seam (a `Provisioner`), under the scheme "lab".  This module starts a lab's
-supervisor, writes the hosts' files, finds labs among the processes and ends them.  What a host is made of, and why
-nothing is left behind, is explained in `supervisor`.
+`LabProvisioner` offers labs as a `Provisioner` with the scheme "lab". This module starts a lab's supervisor, writes the
+hosts' files, finds running labs and shuts them down. `supervisor` explains how hosts are built and cleaned up.
 """
 
 from __future__ import annotations
@@ -28,8 +27,6 @@ from typing import IO, Any
 
 import onethrone
 from onethrone.harness import HarnessError, Message, Option, UsageError
-from onethrone.harness.common.progress import working
-from onethrone.harness.common.user_namespace import as_root
 from onethrone.harness.hosts.provision import lab_files, power, restrictions, supervisor
 from onethrone.harness.hosts.provision.interface import (
     HOSTS_MAX,
@@ -41,15 +38,17 @@ from onethrone.harness.hosts.provision.interface import (
     parse_count,
 )
 from onethrone.harness.hosts.provision.linux import PATH
+from onethrone.harness.process.user_namespace import as_root
+from onethrone.harness.terminal.progress import working
 
 NETWORK = "10.42.0"
 UP_DEADLINE_S = 40.0
 DOWN_DEADLINE_S = 30.0
 DEFAULT_PARENT, PREFIX = Path("/var/tmp"), "onethrone-lab-"
-"""Where labs are by default.  Not in /tmp, which may be in memory: a lab's files belong on a real disk."""
+"""Where labs are by default. Not in /tmp, which may be in memory: a lab's files belong on a real disk."""
 
 _SUPERVISOR = (sys.executable, "-P", "-s", "-S", "-m", supervisor.__name__)
-"""The supervisor's program.  It finds the code that is running here, and takes nothing from the current folder."""
+"""The command that runs the supervisor. It imports this copy of Onethrone, and nothing from the current folder."""
 _ENVIRONMENT = {"PATH": PATH, "LC_ALL": "C.UTF-8", "PYTHONPATH": str(Path(onethrone.__file__).parents[1])}
 TOOLS = (
     MissingTool("ip", "the hosts' network", "iproute2"),
@@ -62,9 +61,9 @@ _TOOLS_WITHOUT_ROOT = (MissingTool("newuidmap", "creating namespaces without roo
 
 @dataclass
 class Lab:
-    """A lab that is up.  `hosts` maps names to addresses, `pids` names to the host's process 1 on this machine.
+    """A running lab. `hosts` maps host names to addresses, and `pids` maps them to the PID of each host's init.
 
-    `pids` is empty for a lab whose directory was deleted.
+    The PIDs are those on this machine. `pids` is empty if the lab's directory was deleted.
     """
 
     directory: Path
@@ -72,14 +71,14 @@ class Lab:
     pids: dict[str, int]
     supervisor_pid: int
     creator: int
-    """The process that this lab ends with; 0 for one that is persistent."""
+    """The PID of the process whose exit ends this lab, or 0 for a persistent lab."""
     scheme: str = "lab"
-    """Of which kind its hosts are: a key of `supervisor.FACTORIES`."""
+    """The type of the hosts: a key of `supervisor.FACTORIES`."""
     _process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
 
     @property
     def ssh_config(self) -> Path:
-        """A complete OpenSSH config: `ssh -F <this> n1` works for a person as well."""
+        """The path of the lab's OpenSSH config. Users can log in with `ssh -F <this> n1`."""
         return self.directory / "ssh_config"
 
     @classmethod
@@ -93,12 +92,14 @@ class Lab:
         image: str = "",
         programs: Path | None = None,
     ) -> Lab:
-        """Make `hosts` hosts, n1 to nN, keeping their files below `directory` (by default a new one in /var/tmp).
+        """Creates a lab with the hosts n1 to nN, whose files are in `directory` (default: a new folder in /var/tmp).
 
-        `image` is the folder that containers and virtual machines are made of.  `programs` is the cache of programs,
-        which all hosts but virtual machines then see.  An ephemeral lab ends with this process.  UsageError: the
-        directory is taken, or this machine cannot make namespaces; the error says what is missing.  HarnessError: it
-        should have worked, and did not.
+        `image` is the image folder for containers and virtual machines. `programs` is the program cache, which is
+        shared with all hosts except virtual machines. An `ephemeral` lab ends with this process. Abandoned labs are
+        removed first.
+
+        Raises UsageError if the directory is in use or this machine cannot create namespaces, and HarnessError for an
+        unexpected failure.
         """
         if not 1 <= hosts <= HOSTS_MAX:
             raise UsageError(f"a lab cannot have {hosts} hosts", remedy=f"Choose a number from 1 to {HOSTS_MAX}.")
@@ -107,7 +108,8 @@ class Lab:
         for other in DEFAULT_PARENT.glob(f"{PREFIX}*"):
             if supervisor.is_abandoned(str(other)):
                 _sweep(other)
-        creator, ready_s = os.getpid() if ephemeral else 0, supervisor.FACTORIES[scheme].READY_DEADLINE_S
+        creator = os.getpid() if ephemeral else 0
+        ready_s = supervisor.FACTORIES[scheme].READY_DEADLINE_S
         argv = ["serve", str(path), str(hosts), NETWORK, str(creator), scheme, image]
         with tempfile.TemporaryFile() as stderr:
             process = subprocess.Popen(
@@ -115,7 +117,7 @@ class Lab:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=stderr,
-                # Ctrl-C is for the controller, who still needs its hosts to put everything right.
+                # Ctrl-C must not reach the lab, because the controller still needs its hosts to clean up.
                 start_new_session=True,
                 env=_ENVIRONMENT,
             )
@@ -127,7 +129,7 @@ class Lab:
                     lab_files.write_files(path, _addresses(hosts), scheme, programs)
                     process.stdin.write(b"go\n")
                     process.stdin.flush()
-                    pids = _in_order(_read_message(process.stdout, "hosts", stderr, path, ready_s + 10))
+                    pids = _sort_by_host_number(_read_message(process.stdout, "hosts", stderr, path, ready_s + 10))
                 lab = cls(path, _addresses(hosts), pids, process.pid, creator, scheme, process)
                 lab_files.write_ssh_config(lab.ssh_config, lab.hosts, pids, scheme)
             except BaseException:  # Ctrl-C, too: nobody else ends these hosts
@@ -136,18 +138,18 @@ class Lab:
                     process.wait(DOWN_DEADLINE_S)
                 except subprocess.TimeoutExpired:
                     process.kill()
-                    with contextlib.suppress(subprocess.TimeoutExpired):  # it waits for the disk, and is the kernel's
+                    with contextlib.suppress(subprocess.TimeoutExpired):  # blocked on disk I/O; the kernel will end it
                         process.wait(DOWN_DEADLINE_S)
                 raise
         return lab
 
     @classmethod
     def open(cls, directory: Path | str) -> Lab:
-        """The lab that is up in `directory`.  UsageError when there is none."""
+        """Returns the lab that is running in `directory`. Raises UsageError if there is none."""
         path = Path(directory).resolve()
         try:
             facts = json.loads((path / "lab.json").read_text())
-            pids = _in_order(facts["hosts"])
+            pids = _sort_by_host_number(facts["hosts"])
         except (OSError, ValueError, KeyError):
             raise UsageError(
                 "no lab is running in this directory",
@@ -171,12 +173,12 @@ class Lab:
         return lab
 
     def rename(self, names: Sequence[str]) -> None:
-        """Let SSH and the power command know the hosts by these names.  Inside the lab, they stay n1 to nN."""
+        """Gives the hosts these names in the SSH config and the power command. Inside the lab, they stay n1 to nN."""
         (self.directory / power.NAMES).write_text(json.dumps(dict(zip(names, self.hosts, strict=True))))
         lab_files.write_ssh_config(self.ssh_config, self.hosts, self.pids, self.scheme, names)
 
     def down(self) -> None:
-        """End the lab: on return its processes, namespaces and files are gone.  Ending it twice is allowed."""
+        """Shuts the lab down, and waits until its processes, namespaces and files are gone. Safe to call twice."""
         end(self.directory, self.supervisor_pid)
         if self._process is not None:
             try:
@@ -194,7 +196,7 @@ class Lab:
 
 
 def running() -> list[Lab]:
-    """The labs that are up on this machine and can be seen by this user, found among the processes, not in a file."""
+    """Returns the running labs that this user can see on this machine, found by scanning /proc for supervisors."""
     pids = [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdigit()]
     # A supervisor's descendants are forks, with the same command line.
     processes = {pid: path for pid in pids if (path := _supervisor_directory(pid)) is not None}
@@ -205,27 +207,30 @@ def running() -> list[Lab]:
                 labs.append(lab)
                 continue
         with contextlib.suppress(OSError, ValueError):  # it has ended, or is another user's
-            labs += _without_files(pid, processes)
+            labs += _lab_with_deleted_directory(pid, processes)
     return sorted(labs, key=lambda lab: str(lab.directory))
 
 
-def _without_files(pid: int, processes: Mapping[int, Path]) -> list[Lab]:
-    """The lab of this process, if it is a supervisor whose directory was deleted.  Its hosts are unreachable."""
+def _lab_with_deleted_directory(pid: int, processes: Mapping[int, Path]) -> list[Lab]:
+    """Returns a list with the lab of `pid` if that is a supervisor whose directory was deleted, else an empty list.
+
+    `processes` maps every process with a supervisor's command line to its lab directory.
+    """
     path = processes[pid]
-    if processes.get(_parent(Path(f"/proc/{pid}"))) == path:
+    if processes.get(_parent_pid(Path(f"/proc/{pid}"))) == path:
         return []
     # As the supervisor sees it: it may have a file system of its own.
     with contextlib.suppress(FileNotFoundError, KeyError):
         if int(json.loads(Path(f"/proc/{pid}/root{path}/lab.json").read_text())["supervisor"]) == pid:
             return []
-    if not any(_parent(Path(f"/proc/{other}")) == pid for other in processes if processes[other] == path):
+    if not any(_parent_pid(Path(f"/proc/{other}")) == pid for other in processes if processes[other] == path):
         return []  # it has no hosts: it is about to make its directory, or has just removed it
     _, hosts, _, creator, scheme, *_ = _supervisor_arguments(pid)
     return [Lab(path, _addresses(int(hosts)), {}, pid, int(creator), scheme)]
 
 
 def end(directory: Path, supervisor_pid: int | None = None) -> None:
-    """End the lab in `directory`, or remove what is left of one whose processes were killed."""
+    """Shuts down the lab in `directory`, or removes the remains of a lab whose processes were killed."""
     if supervisor_pid is None:
         try:
             supervisor_pid = int(json.loads((directory / "lab.json").read_text())["supervisor"])
@@ -251,6 +256,7 @@ def end(directory: Path, supervisor_pid: int | None = None) -> None:
 
 
 def _sweep(directory: Path) -> None:
+    """Removes the files of a dead lab, by running the supervisor's `sweep` command as the lab's root user."""
     # Files of a lab made without root belong to sub-ids, which only its user namespace may remove.
     command = as_root(*_SUPERVISOR, "sweep", str(directory))
     with contextlib.suppress(subprocess.TimeoutExpired):  # its marker goes last, so the next sweep continues
@@ -258,7 +264,7 @@ def _sweep(directory: Path) -> None:
 
 
 class LabProvisioner:
-    """See `interface.Provisioner`."""
+    """Creates labs whose hosts are Linux namespaces. Implements `interface.Provisioner`."""
 
     scheme = "lab"
     tools: tuple[MissingTool, ...] = (*TOOLS, MissingTool("sshd", "SSH logins to the hosts", "openssh-server"))
@@ -268,16 +274,16 @@ class LabProvisioner:
         """The labs of this process, whose supervisors are its children and have to be waited for."""
 
     def parse(self, text: str) -> HostSpec:
-        """ "lab:5" is five hosts, n1 to n5."""
+        """Parses a string such as "lab:5" into a spec for the hosts n1 to n5."""
         return HostSpec(self.scheme, tuple(f"n{number}" for number in range(1, parse_count(text) + 1)))
 
     def missing_tools(self) -> Sequence[MissingTool]:
-        """The programs that a lab needs, and this machine does not have."""
+        """Returns the programs that a lab needs but that are not installed."""
         tools = self.tools if os.geteuid() == 0 else (*self.tools, *_TOOLS_WITHOUT_ROOT)
         return [tool for tool in tools if shutil.which(tool.tool, path=PATH) is None]
 
     def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
-        """Make a lab; see `Lab.up` for the errors."""
+        """Creates a lab, and returns its hosts. See `Lab.up` for the errors."""
         lab = Lab.up(
             len(spec.names),
             directory,
@@ -292,11 +298,13 @@ class LabProvisioner:
         return replace(_hosts(lab), alike=True)
 
     def image(self, spec: HostSpec) -> str:
-        """The folder that the hosts are made of; empty for those of this machine's own files.  Raises UsageError."""
+        """Returns the folder of the hosts' image: "" here, because plain lab hosts use this machine's files."""
         return ""
 
     def down(self, directory: Path) -> bool:
-        """End the lab in `directory`, or remove what is left of one whose processes were killed."""
+        """Shuts down the lab in `directory`, or removes the remains of a killed lab. Returns False if there was
+        neither.
+        """
         path = directory.resolve()
         lab = self._labs.pop(path, None)
         if lab is not None:
@@ -311,23 +319,25 @@ class LabProvisioner:
         return has_marker or bool(without_files)
 
     def list(self) -> Sequence[RunningHosts]:
-        """The labs that are up, each with the processes that made it for themselves or are logged in to its hosts."""
-        return [
-            RunningHosts(
-                lab.directory, _hosts(lab), lab.creator, tuple(f"process {pid} ({_command_line(pid)})" for pid in users)
-            )
-            for lab in running()
-            if lab.scheme == self.scheme
-            for users in [sorted({*filter(None, [lab.creator]), *_logged_in(lab)})]
-        ]
+        """Returns the running labs of this type, each with the processes that own it or are logged in to its hosts."""
+        labs = []
+        for lab in running():
+            if lab.scheme != self.scheme:
+                continue
+            pids = set(_ssh_client_pids(lab))
+            if lab.creator:
+                pids.add(lab.creator)
+            users = tuple(f"process {pid} ({_command_line(pid)})" for pid in sorted(pids))
+            labs.append(RunningHosts(lab.directory, _hosts(lab), lab.creator, users))
+        return labs
 
 
 PROVISIONER = LabProvisioner()
 
 
 def _program_cache() -> Path | None:
-    """The cache of programs, unless there can be none, or its disk forbids running them."""
-    from onethrone.harness.common import user_dirs  # a `Lab` itself needs only the standard library
+    """Creates and returns the program cache folder. Returns None if that fails, or if it is mounted noexec."""
+    from onethrone.harness.filesystem import user_dirs
 
     try:
         cache = user_dirs.programs().absolute()
@@ -339,6 +349,7 @@ def _program_cache() -> Path | None:
 
 
 def _hosts(lab: Lab) -> Hosts:
+    """Describes a lab as `Hosts`, with its SSH config, addresses and power command."""
     # Without root, most of their processes belong to other users, which only the lab's own root may signal.
     inside = next(iter(lab.pids.values()), lab.supervisor_pid)
     entry = () if os.geteuid() == 0 else ("nsenter", "-U", "-t", str(inside))
@@ -348,24 +359,25 @@ def _hosts(lab: Lab) -> Hosts:
     return Hosts(tuple(addresses), lab.ssh_config, addresses, lab.directory, PowerCommand(command, capabilities))
 
 
-def _logged_in(lab: Lab) -> Iterator[int]:
-    """The processes that have an SSH connection to a host of this lab: the parents of their ProxyCommands."""
+def _ssh_client_pids(lab: Lab) -> Iterator[int]:
+    """Yields the PIDs of the processes that are connected to the lab over SSH: the parents of its ProxyCommands."""
     login_names = {lab_files.LOGIN.format(pid=pid).encode() for pid in lab.pids.values()}
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
             with contextlib.suppress(OSError):  # it has ended
                 argv = (entry / "cmdline").read_bytes().split(b"\0")
                 if login_names.intersection(argv):
-                    yield _parent(entry)
+                    yield _parent_pid(entry)
 
 
-def _parent(process: Path) -> int:
-    # The second field, the name, is in brackets and may contain any of these.
+def _parent_pid(process: Path) -> int:
+    """Returns the parent PID of the process with the given /proc folder."""
+    # The second field is the process name in parentheses, which may itself contain spaces and parentheses.
     return int((process / "stat").read_text().rpartition(")")[2].split()[1])
 
 
 def _command_line(pid: int) -> str:
-    """A process's command line, as far as it helps to recognise it."""
+    """Returns a process's command line, shortened for display, or "already exited"."""
     try:
         argv = Path(f"/proc/{pid}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
     except OSError:
@@ -374,32 +386,37 @@ def _command_line(pid: int) -> str:
     return " ".join([name, *map(os.fsdecode, argv[1:])])[:120]
 
 
-def _in_order(pids: dict[str, int]) -> dict[str, int]:
+def _sort_by_host_number(pids: dict[str, int]) -> dict[str, int]:
+    """Returns the mapping of host names to PIDs, in the order n1, n2, and so on."""
     return {f"n{number}": int(pids[f"n{number}"]) for number in range(1, len(pids) + 1)}
 
 
 def _addresses(hosts: int) -> dict[str, str]:
+    """Returns the IP address of each host, n1 to nN, in a lab with this many hosts."""
     return {f"n{number}": f"{NETWORK}.{number}" for number in range(1, hosts + 1)}
 
 
 def _supervisor_directory(pid: int) -> Path | None:
-    """The directory of the lab that this process is the supervisor of; None when it is not one, or has ended."""
+    """Returns the lab directory in a supervisor's command line, or None if `pid` is not a running supervisor."""
     arguments = _supervisor_arguments(pid)
     return Path(arguments[0]) if arguments else None
 
 
 def _supervisor_arguments(pid: int) -> list[str]:
-    """The arguments after `serve` in a supervisor's command line; none for any other process."""
+    """Returns the arguments after `serve` in a supervisor's command line, or an empty list for any other process."""
     try:
         argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
         return []
     module = supervisor.__name__.encode()
     positions = [at for at, argument in enumerate(argv) if argument == b"serve" and argv[at - 1] == module]
-    return list(map(os.fsdecode, argv[positions[0] + 1 :])) if positions and not argv[0].endswith(b"unshare") else []
+    if not positions or argv[0].endswith(b"unshare"):  # `unshare` has the supervisor's command line in its own
+        return []
+    return [os.fsdecode(argument) for argument in argv[positions[0] + 1 :]]
 
 
 def _is_supervisor(pid: int, directory: Path) -> bool:
+    """Returns True if `pid` is a running supervisor of the lab in `directory`."""
     return _supervisor_directory(pid) == directory
 
 
@@ -407,7 +424,10 @@ def _is_supervisor(pid: int, directory: Path) -> bool:
 
 
 def _choose_directory(directory: Path | str | None) -> Path:
-    """A directory for the lab that is missing or empty.  The supervisor creates it."""
+    """Returns the directory for a new lab: a random default, or `directory` resolved. The supervisor creates it.
+
+    Raises UsageError if the directory is not empty, or if its path is unsuitable.
+    """
     if directory is None:
         return DEFAULT_PARENT / f"{PREFIX}{secrets.token_hex(6)}"
     path = Path(os.path.realpath(directory))
@@ -436,7 +456,10 @@ def _choose_directory(directory: Path | str | None) -> Path:
 
 
 def _read_message(stdout: IO[bytes], key: str, stderr: IO[bytes], path: Path, deadline_s: float) -> Any:
-    """The value of `key` in the supervisor's next message.  Any other message is the reason why there is no lab."""
+    """Reads the supervisor's next JSON message, and returns its value for `key`.
+
+    If another message or none arrives, raises an error that explains why the lab did not start.
+    """
     ready, _, _ = select.select([stdout], [], [], deadline_s)
     line = stdout.readline() if ready else b""
     answer = json.loads(line) if line else {}
@@ -460,7 +483,11 @@ def _read_message(stdout: IO[bytes], key: str, stderr: IO[bytes], path: Path, de
 
 
 def _startup_error(message: str) -> Exception:
-    """The error for a lab that did not start.  `message` quotes the kernel or a tool, such as `unshare`."""
+    """Returns the error to raise for a lab that did not start, with advice if namespaces are restricted.
+
+    `message` quotes the kernel or a tool such as `unshare`.
+    """
+    # "ermission" matches both "Permission" and "permission".
     if "ermission" in message or "not permitted" in message or restrictions.are_in_force():
         return restrictions.refusal(message)
     return HarnessError(f"the lab did not start: {message}")

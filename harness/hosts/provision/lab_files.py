@@ -1,4 +1,4 @@
-"""The files of a lab: what each host has of its own in /etc, the keys, and the OpenSSH config of all hosts."""
+"""Writes a lab's files: each host's own files in /etc, the SSH keys, and the OpenSSH config for all hosts."""
 
 from __future__ import annotations
 
@@ -52,9 +52,12 @@ Host {known_as}
 
 
 LOGIN = "login-to-{pid}"
-"""The name of the shell that waits for a login to the host with this process.  nsenter must not wait itself: it stops
-when its child is stopped, and never resumes.  The shell outlasts a SIGTERM to its group, to reap its child: a lab
-cannot end until then, and process 1 of a container may take seconds to reap an orphan."""
+"""The process name of the shell that wraps a login to the host with this PID.
+
+nsenter must not wait for the login itself, because it stops when its child is stopped, and never resumes. The shell
+survives a SIGTERM to its group in order to reap its child. A lab cannot end until then, and a container's process 1 may
+take seconds to reap an orphan.
+"""
 _WAITING = f"""/bin/sh -c 'trap : TERM; "$@"; exit' {LOGIN}"""
 
 _PROXY_ARGUMENTS = {
@@ -62,14 +65,18 @@ _PROXY_ARGUMENTS = {
     "containers": "-n -p -- {waiting} {nc} -N 127.0.0.1 22",
     "vms": "-n -p -- {waiting} {nc} -N {address} 22",
 }
-"""How a login gets from the host's process to its sshd.  The network between the hosts has a part in it for
-virtual machines only.  A container's own sshd listens, so a login has the rights of the container, and no others."""
+"""The nsenter arguments that connect a login to a host's sshd, by host type.
+
+Only virtual machines use the lab's network for this. A container runs its own sshd, so a login has exactly the
+container's privileges.
+"""
 
 
 def write_files(path: Path, hosts: Mapping[str, str], scheme: str, programs: Path | None = None) -> None:
-    """Everything but the OpenSSH config, which needs the hosts' processes.  `hosts`: address by name.
+    """Writes the SSH keys and each host's own files into the lab directory `path`. `hosts` maps names to addresses.
 
-    Hosts that are made of an image have most of their files from there.
+    The OpenSSH config is written later, because it needs the hosts' PIDs. Hosts with an image get most files from
+    there.
     """
     keys = path / "keys"
     keys.mkdir(mode=0o700)
@@ -96,21 +103,21 @@ def write_files(path: Path, hosts: Mapping[str, str], scheme: str, programs: Pat
 
 
 def _write_folders(host_dir: Path) -> None:
-    """The folders that a host of the lab may write to."""
+    """Creates a lab host's writable folders, such as its /tmp and /root, in `host_dir`."""
     for part in (*lab_host.OWN_DIRECTORIES, "var-lib/onethrone"):
         (host_dir / part).mkdir(parents=True, exist_ok=True)
     for part in ("tmp", "var-tmp"):
         (host_dir / part).chmod(0o1777)
     (host_dir / "root").chmod(0o700)
-    # sshd locks itself into this one; it must be root's alone.
+    # sshd uses this folder as a chroot, and requires that only root can write to it.
     (host_dir / "run" / "sshd").mkdir(mode=0o755)
 
 
 def _write_users(etc: Path, name: str) -> None:
-    """This machine's users, on the host `name`."""
+    """Writes the hostname, group, passwd and shadow files for host `name` into `etc`, based on this machine's users."""
     (etc / "hostname").write_text(f"{name}\n")
     (etc / "group").write_text(Path("/etc/group").read_text())
-    # A plain /bin/sh and an empty home: what a login shell reads at its start is paid for with each command.
+    # Root gets a plain /bin/sh, because a shell's startup files would slow down every command.
     users = [line.split(":") for line in Path("/etc/passwd").read_text().splitlines()]
     lines = [":".join([*user[:6], "/bin/sh"] if user[0] == "root" else user) for user in users]
     (etc / "passwd").write_text("\n".join(lines) + "\n")
@@ -119,7 +126,7 @@ def _write_users(etc: Path, name: str) -> None:
 
 
 def _generate_keys(files: dict[str, Path]) -> dict[str, str]:
-    """Make a key pair at each path, all at once; the public halves, by name."""
+    """Generates an SSH key pair at each path in parallel, and returns the public keys by name."""
     processes = {
         name: subprocess.Popen(
             ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", name, "-f", str(file)],
@@ -141,9 +148,9 @@ def _generate_keys(files: dict[str, Path]) -> dict[str, str]:
 def write_ssh_config(
     path: Path, hosts: Mapping[str, str], pids: Mapping[str, int], scheme: str, names: Sequence[str] = ()
 ) -> None:
-    """An OpenSSH config that enters each host by its process on this machine.  Whole or not there.
+    """Atomically writes an OpenSSH config that reaches each host by entering the namespaces of its PID.
 
-    `names` replace those of `hosts`.
+    If `names` is given, the config uses these host names instead of the keys of `hosts`.
     """
     tools = {tool: shutil.which(tool, path=PATH) for tool in ("sshd", "nc")}
     text = "".join(

@@ -1,13 +1,13 @@
-"""One host of a lab: the processes, the network and the mounts of one namespace each.  Standard library only.
+"""Creates one lab host, with its own PID, network and mount namespaces. Standard library only.
 
 A host sees this machine's file system read-only, except for its own /tmp, /var/tmp, /run, /root, /home, /var/log,
-/var/lib/onethrone, /etc/ssh, and the few files of /etc that name the host and its users.  It also sees the
+/var/lib/onethrone, /etc/ssh, and the few files of /etc that name the host and its users. It also sees the
 controller's cache of programs, so that nothing has to be uploaded.
 
-Its process 1 adopts orphans, and is its resolver (`nemesis.injector.network.resolver`).  The hosts' names are not in
+Its process 1 adopts orphans, and is its resolver (`nemesis.injector.network.resolver`). The hosts' names are not in
 /etc/hosts, so that they can follow a new address.
 
-Process 1 runs on the host's own `python3`, like all our programs on hosts.  It cannot keep the controller's Python,
+Process 1 runs on the host's own `python3`, like all our programs on hosts. It cannot keep the controller's Python,
 which may be installed in a home folder (pyenv, conda, uv): the host hides that folder, and the next import would fail.
 """
 
@@ -33,7 +33,7 @@ OWN_DIRECTORIES = {
     "log": "/var/log",
     "ssh": "/etc/ssh",
 }
-"""What each host has of its own: directory below `<lab>/hosts/<host>` -> where the host sees it."""
+"""Each host's private folders: maps the name under `<lab>/hosts/<host>` to the mount point."""
 
 OWN_FILES = ("passwd", "shadow", "group", "hosts", "hostname")
 """Files of /etc that each host has of its own, below `<lab>/hosts/<host>/etc`."""
@@ -47,18 +47,22 @@ PROGRAMS = "programs"
 """A link below `<lab>/hosts/<host>` to the controller's cache of programs, if it can have one."""
 
 SHARED, SHARED_AT = "shared", "/run/onethrone-shared"
-"""A folder below `<lab>` that all hosts can write to, and where they see it.  It holds the volumes that they share."""
+"""A folder below `<lab>` that all hosts can write to, and where they see it. It holds the volumes that they share."""
 
 READY_DEADLINE_S = 30.0
-"""It takes some 0.3 s for five hosts; the rest is for a machine under load."""
+"""Maximum seconds for all hosts to start. Five hosts take about 0.3 s; the rest allows for a busy machine."""
 
 
 def prepare(directory: str, image: str) -> None:
-    """Nothing."""
+    """Does nothing, because plain lab hosts need no shared setup."""
 
 
 def make(directory: str, number: int, network: str, report: socket.socket, image: str) -> None:
-    """Make host `n<number>`: returns in the process that made it; the host's own first process never returns."""
+    """Creates the namespaces and the network interface of host `n<number>`, and forks its process 1.
+
+    This returns only in the calling process. The child becomes the host's DNS resolver, and reports on `report` whether
+    the host started.
+    """
     name, hosts = f"n{number}", os.listdir(os.path.join(directory, "hosts"))
     addresses = {host: f"{network}.{host.removeprefix('n')}" for host in hosts}
     linux.unshare(linux.CLONE_NEWNET, "network")
@@ -87,7 +91,7 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
 
 
 def _become_resolver(source: bytes, addresses: dict[str, str], report: socket.socket, ready_message: str) -> NoReturn:
-    """Replace this process with the resolver, which sends `ready_message` once it listens.  Raises OSError."""
+    """Replace this process with the resolver, which sends `ready_message` once it listens. Raises OSError."""
     python = shutil.which("python3", path=linux.PATH)
     if python is None:
         raise OSError(
@@ -96,7 +100,7 @@ def _become_resolver(source: bytes, addresses: dict[str, str], report: socket.so
         )
     Path(RESOLVER_PROGRAM).write_bytes(source)
     report.set_inheritable(True)
-    # Both settings survive the exec.  With SIGCHLD ignored, the kernel reaps the orphans that process 1 inherits.
+    # Both settings survive the exec. With SIGCHLD ignored, the kernel reaps the orphans that process 1 inherits.
     # Python would otherwise exit on SIGINT, and the whole host with it.
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -104,7 +108,7 @@ def _become_resolver(source: bytes, addresses: dict[str, str], report: socket.so
 
 
 def _mount_resolver() -> None:
-    """Make the resolver's folder, and let /etc/resolv.conf name it."""
+    """Mounts the resolver's folder, and points the host's /etc/resolv.conf at the resolver."""
     os.mkdir(resolver.FOLDER)
     linux.mount("tmpfs", resolver.FOLDER, "tmpfs", linux.MS_NOSUID | linux.MS_NODEV, "mode=755,size=4m")
     own, target = Path("/run/resolv.conf"), Path(RESOLV_CONF).resolve()
@@ -118,13 +122,16 @@ def _mount_resolver() -> None:
 
 
 def can_resolve() -> bool:
-    """Whether the programs of a host would ask its resolver.  They need a file that says so, and /etc is read-only."""
+    """Returns True if we can point a host's /etc/resolv.conf at its resolver.
+
+    /etc is read-only, so the file must already exist as a mount point, or be a link into /run.
+    """
     target = Path(RESOLV_CONF).resolve()
     return target.exists() or target.is_relative_to("/run")
 
 
 def _rebuild_var_lib() -> None:
-    """Cover /var/lib with a folder that has the same folders, and an empty `onethrone`."""
+    """Covers /var/lib with a read-only tmpfs that has the same subfolders, plus an empty `onethrone` to mount on."""
     folders = {name for name in os.listdir("/var/lib") if os.path.isdir(f"/var/lib/{name}")} - {"onethrone"}
     held = {name: os.open(f"/var/lib/{name}", os.O_PATH) for name in folders}
     linux.mount("tmpfs", "/var/lib", "tmpfs", linux.MS_NOSUID | linux.MS_NODEV, "mode=755")
@@ -137,6 +144,10 @@ def _rebuild_var_lib() -> None:
 
 
 def _mount_host(host_dir: str) -> None:
+    """Sets up a host's file system: makes this machine's read-only, and mounts the host's own files over it.
+
+    This also mounts the lab's shared folder, the program cache, and a new /proc, /sys, /dev/shm and /dev/pts.
+    """
     # Held open because /tmp and /root may hide the lab's directory a few lines below.
     held: list[tuple[int, str]] = [
         (os.open(os.path.join(host_dir, part), os.O_PATH), at) for part, at in OWN_DIRECTORIES.items()
@@ -150,7 +161,7 @@ def _mount_host(host_dir: str) -> None:
 
     linux.set_read_only("/", read_only=True, recursive=True)
     try:
-        # An overlay without an upper layer: all that it does is to give /var/lib the place to mount at.
+        # This read-only overlay only adds the mount point /var/lib/onethrone.
         linux.mount("overlay", "/var/lib", "overlay", 0, f"lowerdir=/proc/self/fd/{skeleton}:/var/lib")
     except OSError:  # without root, the kernel refuses a layer that has mounts below it, such as Docker's
         _rebuild_var_lib()

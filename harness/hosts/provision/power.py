@@ -2,8 +2,8 @@
 
     python -m onethrone.harness.hosts.provision.power DIRECTORY freeze n1
 
-A virtual machine is controlled through qemu's monitor (QMP).  Its power is cut by a reset while it is stopped: the
-memory of its kernel is gone, and with it all that was not synced.  The processes of any other host are stopped one by
+A virtual machine is controlled through qemu's monitor (QMP). Its power is cut by a reset while it is stopped: the
+memory of its kernel is gone, and with it all that was not synced. The processes of any other host are stopped one by
 one.
 """
 
@@ -26,7 +26,7 @@ NAMES = "names.json"
 
 
 class QemuMonitor:
-    """The monitor of one virtual machine."""
+    """A client for the qemu monitor (QMP) of one virtual machine."""
 
     def __init__(self, path: Path) -> None:
         self._socket = socket.socket(socket.AF_UNIX)
@@ -41,7 +41,7 @@ class QemuMonitor:
         self.execute("qmp_capabilities")
 
     def execute(self, command: str) -> Any:
-        """Raises OSError."""
+        """Runs a QMP command without arguments, and returns its result. Raises OSError."""
         self._socket.sendall(json.dumps({"execute": command}).encode() + b"\n")
         while line := self._lines.readline():
             answer = json.loads(line)
@@ -57,7 +57,7 @@ NS_GET_PARENT = 0xB702
 
 
 def control_vm(monitor: QemuMonitor, verb: str) -> str:
-    """Applies the verb to a virtual machine.  Returns its status."""
+    """Applies a power command verb, such as "freeze", to a virtual machine, and returns its resulting status."""
     if verb in ("freeze", "power-off"):
         monitor.execute("stop")
     if verb == "power-off":
@@ -69,20 +69,22 @@ def control_vm(monitor: QemuMonitor, verb: str) -> str:
 
 
 def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
-    """Applies the verb to all processes of the host whose process 1 is `init_pid`.  Returns its status.
+    """Freezes or thaws all processes of the host whose process 1 is `init_pid`, and returns "frozen" or "running".
 
-    Those that were stopped before, as a fault stops a server, stay stopped when the others resume.
+    `stopped_file` lists the processes that we stopped. So a process that a fault had already paused stays paused after
+    a thaw. Raises OSError for "power-off" and "power-on".
     """
     stopped = json.loads(stopped_file.read_text()) if stopped_file.exists() else []
     if verb == "freeze" and not stopped:
         until = time.monotonic() + STOP_DEADLINE_S
-        while running := [pid for pid in _processes(init_pid) if _runs(pid)]:
+        while running := [pid for pid in _processes(init_pid) if _is_running(pid)]:
             if time.monotonic() > until:
                 raise OSError(f"process {running[0]} did not stop")
             stopped = sorted({*stopped, *running})
             stopped_file.write_text(json.dumps(stopped))
             # A traced process stops only while its tracer runs (`nemesis.injector.disk.restarts`).
-            _signal(list(filter(_is_traced, running)) or running, signal.SIGSTOP)
+            traced = [pid for pid in running if _is_traced(pid)]
+            _signal(traced or running, signal.SIGSTOP)
             time.sleep(0.005)
     elif verb == "thaw":
         _signal(stopped, signal.SIGCONT)
@@ -94,7 +96,7 @@ def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
 
 
 def _processes(init_pid: int) -> list[int]:
-    """Those in the host's own namespace of processes, and in those below: that is where its process 1 is."""
+    """Returns the PIDs of all processes in the PID namespace of `init_pid`, including nested namespaces."""
     namespace = os.readlink(f"/proc/{init_pid}/ns/pid")
     pids = []
     for entry in os.listdir("/proc"):
@@ -105,7 +107,7 @@ def _processes(init_pid: int) -> list[int]:
 
 
 def _pid_namespaces(pid: str) -> list[str]:
-    """The process's PID namespace and those around it.  A container has its own, inside its host's.  Raises OSError."""
+    """Returns the names of a process's PID namespace and its ancestors, innermost first. Raises OSError."""
     descriptors = [os.open(f"/proc/{pid}/ns/pid", os.O_RDONLY)]
     try:
         with contextlib.suppress(PermissionError):  # there is no further parent that we may see
@@ -117,8 +119,11 @@ def _pid_namespaces(pid: str) -> list[str]:
             os.close(descriptor)
 
 
-def _runs(pid: int) -> bool:
-    """A tracer also stops single threads, so the first thread of a traced process does not speak for the others."""
+def _is_running(pid: int) -> bool:
+    """Returns True unless the process is stopped or dead.
+
+    A tracer can stop single threads, so for a traced process we check every thread.
+    """
     if (state := _state(pid)) != "t":
         return state not in "TZX"
     with contextlib.suppress(OSError):
@@ -127,12 +132,14 @@ def _runs(pid: int) -> bool:
 
 
 def _is_traced(pid: int) -> bool:
+    """Returns True if another process is attached to this one with ptrace."""
     with contextlib.suppress(OSError):
         return b"TracerPid:\t0\n" not in Path(f"/proc/{pid}/status").read_bytes()
     return False
 
 
 def _state(pid: int) -> str:
+    """Returns the state letter of a process from /proc, such as "R" or "T", or "X" if the process is gone."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except OSError:
@@ -140,13 +147,14 @@ def _state(pid: int) -> str:
 
 
 def _signal(pids: list[int], number: signal.Signals) -> None:
+    """Sends a signal to each process, skipping those that have exited."""
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, number)
 
 
 def names_in(directory: Path) -> dict[str, str]:
-    """If the hosts of this lab were renamed, the lab's own name for each."""
+    """Maps the new names of a lab's renamed hosts to their internal names, such as n1. Empty if none was renamed."""
     try:
         return dict(json.loads((directory / NAMES).read_text()))
     except (OSError, ValueError):
@@ -154,7 +162,10 @@ def names_in(directory: Path) -> dict[str, str]:
 
 
 def main(directory: Path, verb: str, host: str) -> str:
-    """Apply the verb, and return the host's status.  Raises OSError, KeyError."""
+    """Applies a power command verb to a host of the lab in `directory`, and returns the host's status.
+
+    Raises OSError, or KeyError for an unknown host.
+    """
     facts = json.loads((directory / "lab.json").read_text())
     host = names_in(directory).get(host, host)
     own = directory / "hosts" / host

@@ -1,4 +1,4 @@
-"""Finds the provisioner that a text asks for: our own by the table below, others by the entry points of packages.
+"""Finds the provisioner for a string such as "lab:5": a built-in one, or one from a package's entry point.
 
     parse("lab:5")                              a scheme and what it makes of the rest
     parse("n1,n2,n3", Path("ssh_config"))       names without a scheme: hosts that exist
@@ -27,41 +27,41 @@ GROUP = "onethrone.hosts"
 
 _REQUIRED = ("scheme", "parse", "missing_tools", "up", "down", "list")
 _EXISTING = "ssh"
-_OURS = {
+_BUILT_IN = {
     "lab": "onethrone.harness.hosts.provision.lab:PROVISIONER",
     "containers": "onethrone.harness.hosts.provision.containers:PROVISIONER",
     "vms": "onethrone.harness.hosts.provision.vms:PROVISIONER",
     _EXISTING: "onethrone.harness.hosts.provision.ssh_config:PROVISIONER",
 }
-"""Not entry points: a checkout that is not installed has them too, and no package can take their place."""
+"""The built-in provisioners. They are not entry points, so they work in a plain checkout and cannot be overridden."""
 
 
 @cache
 def schemes() -> tuple[str, ...]:
-    """Every scheme that is known, ours first."""
-    return tuple(dict.fromkeys([*_OURS, *(entry.name for entry in entry_points(group=GROUP))]))
+    """Returns the names of all known host types, with the built-in ones first."""
+    return tuple(dict.fromkeys([*_BUILT_IN, *(entry.name for entry in entry_points(group=GROUP))]))
 
 
 def is_local(spec: HostSpec) -> bool:
-    """Whether these hosts are made on this machine, so that more of them cost nothing but its cores and memory."""
-    return spec.provisioned and spec.scheme in _OURS
+    """Returns True if a built-in provisioner creates these hosts on this machine, so they cost only CPU and memory."""
+    return spec.provisioned and spec.scheme in _BUILT_IN
 
 
 def is_lab(spec: HostSpec) -> bool:
-    """Whether these hosts are made for the run, with resolvers of ours, and with a folder that they all share."""
+    """Returns True for plain lab hosts, which use our DNS resolver and have a folder that they all share."""
     return spec.scheme == "lab"
 
 
 @cache
 def provisioner(scheme: str) -> Provisioner:
-    """The one instance of this scheme's provisioner.  UsageError when there is none, or it cannot be loaded."""
-    if scheme in _OURS:
-        module, _, attribute = _OURS[scheme].partition(":")
+    """Returns the cached provisioner for a host type. Raises UsageError if it is unknown or cannot be loaded."""
+    if scheme in _BUILT_IN:
+        module, _, attribute = _BUILT_IN[scheme].partition(":")
         ours: Provisioner = getattr(importlib.import_module(module), attribute)
         return ours
     entries = list(entry_points(group=GROUP, name=scheme))
     if not entries:
-        raise UsageError(f"unknown host type {scheme!r}{_nearest(scheme)}")
+        raise UsageError(f"unknown host type {scheme!r}{_suggest_scheme(scheme)}")
     if len(entries) > 1:
         targets = " and ".join(entry.value for entry in entries)
         raise UsageError(f"more than one package provides {scheme} hosts: {targets}", remedy="Uninstall one of them.")
@@ -69,7 +69,7 @@ def provisioner(scheme: str) -> Provisioner:
 
 
 def parse(text: str, ssh_config: Path | None = None) -> HostSpec:
-    """The hosts that `text` asks for, checked.  UsageError says what is wrong with it."""
+    """Parses a string such as "lab:5" or "n1,n2,n3" into a host spec. Raises UsageError if it is invalid."""
     scheme, colon, _ = text.strip().partition(":")
     if "," in scheme or not (colon or scheme in schemes()):
         return existing(text.split(","), ssh_config)
@@ -83,16 +83,16 @@ def parse(text: str, ssh_config: Path | None = None) -> HostSpec:
 
 
 def existing(names: Sequence[str], ssh_config: Path | None = None) -> HostSpec:
-    """Hosts that somebody else makes, known by these names to `ssh_config`.  Raises UsageError."""
+    """Returns a spec for existing hosts that `ssh_config` defines under these names. Raises UsageError."""
     return replace(provisioner(_EXISTING).parse(f"{_EXISTING}:{','.join(names)}"), ssh_config=ssh_config)
 
 
 def up(
     spec: HostSpec, directory: Path | None = None, *, persistent: bool = False, log: Callable[[str], object] = str
 ) -> Hosts:
-    """Make the hosts, after this machine was found to have what that takes.  See `Provisioner.up` for the errors.
+    """Checks that this machine has the required tools, and creates the hosts. See `Provisioner.up` for the errors.
 
-    `log` receives a message if it will take long.
+    `log` receives a message if a slow build comes first.
     """
     chosen = provisioner(spec.scheme)
     refuse_missing(chosen.scheme, chosen.missing_tools())
@@ -103,7 +103,10 @@ def up(
 
 @contextlib.contextmanager
 def hosts_for(spec: HostSpec, log: Callable[[str], object] = str, *, keep: bool = False) -> Iterator[Hosts]:
-    """The hosts for as long as the block lasts, or, to `keep` them, until somebody ends them; for `log` see `up`."""
+    """Creates the hosts for a `with` block, and removes them afterward.
+
+    With `keep`, the hosts stay running, and `log` receives instructions for logging in and removing them.
+    """
     hosts = up(spec, persistent=keep and spec.provisioned, log=log)
     try:
         yield hosts
@@ -116,6 +119,7 @@ def hosts_for(spec: HostSpec, log: Callable[[str], object] = str, *, keep: bool 
 
 
 def _load(entry: EntryPoint) -> Provisioner:
+    """Loads a third-party provisioner from its entry point, and validates it. Raises UsageError."""
     try:
         loaded: Provisioner = entry.load()
     except Exception as error:  # a package of somebody else's: whatever it raises is a reason why it cannot be used
@@ -136,7 +140,8 @@ def _load(entry: EntryPoint) -> Provisioner:
     return loaded
 
 
-def _nearest(scheme: str) -> str:
+def _suggest_scheme(scheme: str) -> str:
+    """Returns a hint to append to the error for an unknown host type: the closest known type, or all of them."""
     names = schemes()
     close = difflib.get_close_matches(scheme, names, n=1)
     return f" (did you mean {close[0]}?)" if close else f" (available: {', '.join(names)})"

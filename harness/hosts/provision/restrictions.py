@@ -1,4 +1,4 @@
-"""What forbids namespaces on this machine, and what to do about it.  Standard library only.
+"""Finds out what forbids namespaces on this machine, and how to fix it. Standard library only.
 
 The kernel gives the same "Operation not permitted" for most of these, and "No space left on device" for a limit of 0.
 So we ask the settings themselves, but only after an attempt has failed: an AppArmor profile may exempt this program,
@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import Message, Option, UsageError, joined
-from onethrone.harness.common.user_namespace import as_root, missing_ids
 from onethrone.harness.hosts.provision.linux import PATH
+from onethrone.harness.process.user_namespace import as_root, missing_ids_remedy
 
 PROBE_DEADLINE_S = 30.0
 _CAP_SYS_ADMIN = 21
@@ -27,11 +27,11 @@ _SYSCTLS_WITHOUT_ROOT = (
     ("kernel.unprivileged_userns_clone", "0", "1"),  # Debian up to 10, and hardened kernels
     ("user.max_user_namespaces", "0", "10000"),
 )
-"""Each has a name, the value that forbids namespaces, and one that allows them."""
+"""Sysctls that restrict only other users than root: (name, forbidding value, allowing value)."""
 
 
 def require_user_namespace() -> None:
-    """Raise UsageError if this user needs a user namespace and gets none.  Call it before `as_root` is used.
+    """Raise UsageError if this user needs a user namespace and gets none. Call it before `as_root` is used.
 
     Where the kernel refuses, `unshare --map-auto` (util-linux 2.38) leaves a child that holds its pipes open for ever.
     """
@@ -40,21 +40,23 @@ def require_user_namespace() -> None:
 
 
 def are_in_force() -> bool:
-    """Whether an attempt to make the namespaces of a host fails."""
+    """Tries to create the namespaces that a host needs, and returns True if that fails."""
     return bool(_failure_of(as_root("unshare", "--net", "--mount", "--pid", "--uts", "--ipc", "--fork", "true")))
 
 
-def _failure_of(command: list[str]) -> str:
+def _failure_of(command: list[str]) -> str | None:
+    """Runs a command, and returns its error output if it fails, or None if it succeeds, times out or cannot start."""
     with contextlib.suppress(OSError, subprocess.TimeoutExpired):  # that proves no restriction
         result = subprocess.run(
             command, capture_output=True, text=True, timeout=PROBE_DEADLINE_S, check=False, env={"PATH": PATH}
         )
-        return (result.stderr.strip() or "unshare failed") if result.returncode else ""
-    return ""
+        if result.returncode != 0:
+            return result.stderr.strip() or "unshare failed"
+    return None
 
 
 def refusal(failure: str) -> UsageError:
-    """The error for an attempt to make namespaces that ended with `failure`: a line for each restriction."""
+    """Returns the error to raise when creating namespaces failed with the message `failure`, with advice per cause."""
     is_root = os.geteuid() == 0
     problem = (
         "root is not allowed to create namespaces on this machine"
@@ -68,22 +70,28 @@ def refusal(failure: str) -> UsageError:
 
 
 def _restrictions(is_root: bool) -> Iterator[str]:
-    for name, forbidding, allowing in _SYSCTLS if is_root else (*_SYSCTLS_WITHOUT_ROOT, *_SYSCTLS):
+    """Yields a sentence of advice for each setting on this machine that may be blocking namespaces."""
+    sysctls = _SYSCTLS if is_root else (*_SYSCTLS_WITHOUT_ROOT, *_SYSCTLS)
+    for name, forbidding, allowing in sysctls:
         if _read(f"/proc/sys/{name.replace('.', '/')}").strip() == forbidding:
             yield f"{name} is {forbidding}. To allow namespaces, run: sudo sysctl -w {name}={allowing}"
     status = dict(re.findall(r"^(\w+):\s*(\w+)$", _read("/proc/self/status"), re.MULTILINE))
-    if not int(status.get("CapBnd", "-1"), 16) >> _CAP_SYS_ADMIN & 1 or status.get("Seccomp") == "2":
+    bounding_set = int(status.get("CapBnd", "-1"), 16)  # -1 has all bits set
+    has_sys_admin = bounding_set & (1 << _CAP_SYS_ADMIN)
+    has_seccomp_filter = status.get("Seccomp") == "2"
+    if not has_sys_admin or has_seccomp_filter:
         yield "A seccomp filter or a missing CAP_SYS_ADMIN may be blocking namespaces. In Docker, use --privileged."
     if not is_root and status.get("NoNewPrivs") == "1":
         yield (
             "This process has no_new_privs set, so newuidmap cannot work. Start its container or service without "
             "that setting."
         )
-    if remedy := missing_ids():
+    if remedy := missing_ids_remedy():
         yield remedy
 
 
 def _read(file: str) -> str:
+    """Returns the text of a file, or "" if it cannot be read."""
     try:
         return Path(file).read_text(errors="replace")
     except OSError:

@@ -1,8 +1,8 @@
-"""Hosts that exist: somebody else makes and ends them, and an OpenSSH config says how to reach them.
+"""The provisioner for existing hosts, which Onethrone neither creates nor removes, and reaches by an OpenSSH config.
 
     parse("ssh:n1,n2,n3")   ->  HostSpec("ssh", ("n1", "n2", "n3"), provisioned=False)
 
-The scheme may be left out ("n1,n2,n3").  Addresses, ports, keys and jump hosts belong in the OpenSSH config.
+The scheme may be left out ("n1,n2,n3"). Addresses, ports, keys and jump hosts belong in the OpenSSH config.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, Missing
 
 
 class SshConfigProvisioner:
-    """See `interface.Provisioner`.  It makes nothing, so there is nothing to end."""
+    """Implements `interface.Provisioner` for existing hosts. It creates and removes nothing."""
 
     scheme = "ssh"
 
     def parse(self, text: str) -> HostSpec:
-        """The names behind the scheme, with commas between them."""
+        """Parses a string such as "ssh:n1,n2,n3". Raises UsageError for missing, invalid or duplicate names."""
         names = tuple(name.strip() for name in text.partition(":")[2].split(",") if name.strip())
         if not names:
             raise UsageError("no hosts were specified", remedy="Separate the host names with commas: n1,n2,n3.")
@@ -34,21 +34,21 @@ class SshConfigProvisioner:
         return HostSpec(self.scheme, names, provisioned=False)
 
     def missing_tools(self) -> Sequence[MissingTool]:
-        """Nothing: the harness speaks SSH itself."""
+        """Returns no tools, because Onethrone has its own SSH client."""
         return ()
 
     def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
-        """The hosts as they are.  UsageError when something would have to be made."""
+        """Returns the existing hosts. Raises UsageError for `directory` or `persistent`, which need new hosts."""
         if directory is not None or persistent:
             raise UsageError(f"{spec.text}: these hosts already exist, so there is nothing to create")
         return Hosts(spec.names, spec.ssh_config)
 
     def down(self, directory: Path) -> bool:
-        """Nothing here was made."""
+        """Returns False, because this provisioner has nothing to remove."""
         return False
 
     def list(self) -> Sequence[RunningHosts]:
-        """Nothing here was made."""
+        """Returns no hosts, because this provisioner creates none."""
         return ()
 
 

@@ -1,4 +1,4 @@
-"""The process that a lab lives in: it makes the hosts, watches over them, and removes every trace of them.
+"""The process that runs a lab: it creates the hosts, watches them, and removes every trace of them at the end.
 
 This module runs as a program (`python -m onethrone.harness.hosts.provision.supervisor serve ...`), inside a user
 namespace where the caller is not root, and needs the standard library only.
@@ -11,14 +11,14 @@ namespace where the caller is not root, and needs the standard library only.
 
 Why nothing is left behind, however a lab ends:
 
-- Every process of the lab is in the pid namespace of its init (the hosts' are nested in it).  When init dies, the
-  kernel kills all of them before init can be reaped.  With the last process of a namespace, its mounts, interfaces,
+- Every process of the lab is in the pid namespace of its init (the hosts' are nested in it). When init dies, the
+  kernel kills all of them before init can be reaped. With the last process of a namespace, its mounts, interfaces,
   rules and bridges are gone.
-- The supervisor watches its creator (an ephemeral lab) by a pidfd.  When the creator dies, even by SIGKILL, the
+- The supervisor watches its creator (an ephemeral lab) by a pidfd. When the creator dies, even by SIGKILL, the
   supervisor kills the lab's init and removes the lab's directory.
 - When the supervisor dies, the kernel kills the lab's init, and the sweeper removes the directory.
-- Only a process can remove files, so they stay if the sweeper dies too, as when the machine loses power.  A living lab
-  holds a lock on its directory.  The next lab removes the directories that nobody holds (`is_abandoned`).
+- Only a process can remove files, so they stay if the sweeper dies too, as when the machine loses power. A living lab
+  holds a lock on its directory. The next lab removes the directories that nobody holds (`is_abandoned`).
 
 What a host is made of: `lab_host`, `container_host`, `vm_host`.
 """
@@ -44,7 +44,7 @@ from onethrone.harness.hosts.provision import container_host, lab_host, linux, v
 
 
 class HostFactory(Protocol):
-    """A module that makes hosts of one kind, inside the lab's namespaces."""
+    """A module that creates hosts of one type inside the lab's namespaces."""
 
     READY_DEADLINE_S: float
     """How long all hosts may take to come up."""
@@ -57,7 +57,7 @@ class HostFactory(Protocol):
 
 
 FACTORIES: dict[str, HostFactory] = {"lab": lab_host, "containers": container_host, "vms": vm_host}
-"""By the scheme of their hosts."""
+"""The host factory for each host type."""
 
 FILES_DEADLINE_S = 30.0
 """How long the creator may take to write the hosts' files."""
@@ -78,15 +78,16 @@ OWN_NAMES = (
     "lab.json.new",
     "lab.json",
 )
-"""Everything that a lab writes into its directory, in the order of removal.  The marker `lab.json` goes last."""
+"""Everything that a lab writes into its directory, in the order of removal. The marker `lab.json` goes last."""
 
 _SWEEPS_MAX = 100
 
 
 def sweep(directory: str, lock: int) -> None:
-    """Remove what a lab wrote into its directory, and the directory if nothing else is in it.
+    """Removes a lab's cgroups and files, and then its directory if that is empty.
 
-    Files are removed through the `lock`: by now the path may lead to another lab, or wherever another user likes.
+    `lock` is an open descriptor of the directory. Files are removed through it, because by now the path may lead to
+    another lab, or to a place that another user chose.
     """
     if not _contains(lock, "lab.json"):
         if not os.path.exists(directory):  # somebody deleted it
@@ -107,6 +108,7 @@ def sweep(directory: str, lock: int) -> None:
 
 
 def _remove_tree(name: str, folder: int) -> None:
+    """Recursively removes the folder `name` in the directory with the descriptor `folder`, ignoring errors."""
     try:
         shutil.rmtree(name, ignore_errors=True, dir_fd=folder)
     except RecursionError:  # a server can nest its folders more deeply than Python can follow
@@ -114,6 +116,7 @@ def _remove_tree(name: str, folder: int) -> None:
 
 
 def _remove_cgroups(directory: str) -> None:
+    """Removes the cgroups of a lab's containers, retrying for a few seconds while their processes exit."""
     for _ in range(_SWEEPS_MAX):
         try:
             for cgroup in container_host.cgroups_of(directory):
@@ -124,17 +127,21 @@ def _remove_cgroups(directory: str) -> None:
 
 
 def _contains(lock: int, name: str) -> bool:
+    """Returns True if `name` exists in the directory with the descriptor `lock`."""
     return os.access(name, os.F_OK, dir_fd=lock)
 
 
 def sweep_when_dead(directory: str) -> None:
-    """Sweep the directory, unless a lab lives there: a new one may have taken the place of the dead one."""
+    """Waits for the lab directory's lock, and removes the lab's files. Does nothing if a running lab keeps the lock."""
     with contextlib.suppress(OSError):
         sweep(directory, _lock(directory, LOCK_DEADLINE_S))
 
 
 def is_abandoned(directory: str) -> bool:
-    """Whether this user's lab was to end with its creator, and has died.  A lock shows that in any namespace."""
+    """Returns True if `directory` holds an ephemeral lab of this user that has died.
+
+    We test the directory's lock rather than a PID, because a lock is visible from any namespace.
+    """
     with contextlib.suppress(OSError, ValueError, AttributeError):
         if os.lstat(directory).st_uid == os.geteuid():
             with open(os.path.join(directory, "lab.json"), encoding="utf-8") as marker:
@@ -145,7 +152,10 @@ def is_abandoned(directory: str) -> bool:
 
 
 def _lock(directory: str, within_s: float) -> int:
-    """A descriptor that holds the directory's lock.  Raises OSError."""
+    """Locks a lab's directory, waiting up to `within_s`, and returns the descriptor that holds the lock.
+
+    Raises OSError on a timeout, or if the directory belongs to another user or is world-writable.
+    """
     lock, until = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW), time.monotonic() + within_s
     status = os.fstat(lock)
     if status.st_uid != os.geteuid() or status.st_mode & stat.S_IWOTH:  # an ssh_config there may run any command
@@ -163,7 +173,10 @@ def _lock(directory: str, within_s: float) -> int:
 
 
 def _start_sweeper(directory: str, lifeline: int) -> subprocess.Popen[bytes]:
-    """Its arguments are in its environment, so it survives a `pkill -f` of python, onethrone or the supervisor."""
+    """Starts a shell that removes the lab's files once the pipe `lifeline` closes, which means that we have died.
+
+    Its arguments are in its environment, so it survives a `pkill -f` of python, onethrone or the supervisor.
+    """
     return subprocess.Popen(
         ["sh", "-c", 'read -r _; exec "$PROGRAM" -P -s -S -m "$MODULE" sweep "$LAB"'],
         env=os.environ | {"PROGRAM": sys.executable, "MODULE": __spec__.name, "LAB": directory},
@@ -179,6 +192,10 @@ def _start_sweeper(directory: str, lifeline: int) -> subprocess.Popen[bytes]:
 def _run_init(
     directory: str, hosts: int, network: str, report: socket.socket, lifeline: int, factory: HostFactory, image: str
 ) -> NoReturn:
+    """Runs as the lab's process 1: creates the bridge and all hosts, and then waits until the supervisor exits.
+
+    Success or failure is sent on `report`. `lifeline` is a pipe that closes when the supervisor exits.
+    """
     try:
         linux.die_with_parent()
         linux.unshare(linux.CLONE_NEWNET | linux.CLONE_NEWNS | linux.CLONE_NEWIPC, "network")
@@ -216,11 +233,14 @@ def _run_init(
 
 
 class _Failed(Exception):
-    pass
+    """The lab could not be started. The message says why."""
 
 
 def _wait_for_hosts(reports: socket.socket, hosts: int, deadline_s: float, stop_events: select.poll) -> dict[str, int]:
-    """Wait until every host is ready; its pid as this machine sees it comes with its message (SCM_CREDENTIALS)."""
+    """Waits until all hosts are ready and bridged, and returns the PID on this machine of each host's first process.
+
+    Raises `_Failed` on a failure, a timeout or a stop event, and NoEngine if no container engine works.
+    """
     pids: dict[str, int] = {}
     bridged = False
     stop_events.register(reports, select.POLLIN)
@@ -249,7 +269,10 @@ def _wait_for_hosts(reports: socket.socket, hosts: int, deadline_s: float, stop_
 
 
 def _create_directory(directory: str, marker: dict[str, object]) -> int:
-    """Make the directory or take an empty one, mark it as a lab's, and log standard error there.  Returns its lock."""
+    """Creates the lab's directory, or uses an empty one, and returns the descriptor that holds its lock.
+
+    This also writes `marker` to lab.json, and redirects standard error to lab.log.
+    """
     with contextlib.suppress(FileExistsError):
         os.mkdir(directory, 0o755)
     if os.listdir(directory):
@@ -263,6 +286,7 @@ def _create_directory(directory: str, marker: dict[str, object]) -> int:
 
 
 def _write_marker(directory: str, facts: dict[str, object]) -> None:
+    """Atomically writes `facts` to lab.json, the file that marks a directory as a lab."""
     path = os.path.join(directory, "lab.json")
     with open(path + ".new", "w", encoding="utf-8") as file:
         json.dump(facts, file)
@@ -270,13 +294,14 @@ def _write_marker(directory: str, facts: dict[str, object]) -> None:
 
 
 def _report(out: int, **facts: object) -> None:
+    """Sends `facts` as a JSON line to the lab's creator, through the descriptor `out`."""
     # The creator may be gone, which its pidfd will show.
     with contextlib.suppress(BrokenPipeError):
         os.write(out, json.dumps(facts).encode() + b"\n")
 
 
 def _quote_log(directory: str) -> str:
-    """The last line that a process of the lab wrote to its standard error, as the end of a message; or nothing.
+    """Returns the last line of lab.log in parentheses, to append to an error message, or "" if there is none.
 
     The creator cannot read the log itself, because it is removed with the lab.
     """
@@ -298,7 +323,7 @@ def _wait_for_files(stop_events: select.poll) -> None:
 
 
 def _detach_from_creator() -> None:
-    """Replace the creator's pipes, which hosts would inherit as standard input and output."""
+    """Redirects standard input and output to /dev/null, so that the hosts do not inherit the creator's pipes."""
     null = os.open(os.devnull, os.O_RDWR)
     os.dup2(null, 0)
     os.dup2(null, 1)
@@ -306,11 +331,11 @@ def _detach_from_creator() -> None:
 
 
 def _kill_init(init: int) -> None:
-    """Kill the lab's init, and with it all that is in the lab's pid namespace.
+    """Kills the lab's init, and with it every process in the lab, and waits up to `INIT_EXIT_S` for it to exit.
 
-    The kernel ends it last, when each of them has been waited for.  A login's sshd is waited for by a process outside
-    (a shell), and when that is gone by process 1 of the machine, which in a container may wait for nobody: hence the
-    bound.  What is left then is dead, and holds nothing.
+    Init exits only after all other processes have been reaped. A login's sshd is reaped by a shell outside the lab, or
+    else by the machine's process 1, which in a container may never reap. Hence the timeout. Any remaining processes are
+    zombies that hold no resources.
     """
     os.kill(init, signal.SIGKILL)
     until = time.monotonic() + INIT_EXIT_S
@@ -319,7 +344,7 @@ def _kill_init(init: int) -> None:
 
 
 def _wake_on_signals() -> tuple[int, int]:
-    """Both ends of a pipe that becomes readable on SIGTERM, SIGINT or SIGHUP."""
+    """Returns the read and write ends of a pipe that becomes readable on SIGTERM, SIGINT or SIGHUP."""
     terminated, wake = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
     signal.set_wakeup_fd(wake)
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
@@ -328,16 +353,19 @@ def _wake_on_signals() -> tuple[int, int]:
 
 
 def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, image: str) -> int:
-    """Make the lab, report that on standard output, and keep it until its end.  `image` is a folder, or empty.
+    """Creates a lab, keeps it running until it is stopped, cleans up, and returns the exit status.
 
-    `creator` is the process that the lab ends with, 0 for a lab that stays until it is ended by SIGTERM.  The
-    supervisor watches before there is anything to leave behind: it makes the directory itself, reports `watching`,
-    waits for the line `go` (the creator has written the files), makes the hosts, and reports their pids.
+    `creator` is the PID of the process whose exit ends the lab, or 0 for a lab that runs until SIGTERM. `image` is the
+    image folder, or "".
+
+    The supervisor starts watching before there is anything to clean up. It creates the directory itself, reports
+    `watching` on standard output, waits for the line `go` (the creator has written the files), creates the hosts, and
+    reports their PIDs.
     """
     stop_events = select.poll()
     if creator:
         stop_events.register(linux.pidfd_open(creator), select.POLLIN)
-        # The number is the creator's own, and not somebody's who came after it, only while it is our parent.
+        # If the creator is no longer our parent, it has exited, and its PID may belong to another process.
         if os.getppid() != creator:
             return 1
     terminated, wake = _wake_on_signals()

@@ -1,7 +1,7 @@
-"""One virtual machine of qemu, which boots an image.  Standard library only.
+"""Creates a lab host as a qemu virtual machine that boots an image. Standard library only.
 
-Its disk is a layer above the image's.  A second one is a tar archive of the files that are the host's own; the image's
-first program (`images`) unpacks it, sets up the network that it names, and becomes sshd.
+Its first disk is a copy-on-write layer over the image. Its second disk is a tar archive of the host's own files. The
+image's init script (`images`) unpacks that archive, sets up the network, and becomes sshd.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ import time
 from onethrone.harness.hosts.provision import linux
 
 READY_DEADLINE_S = 600.0
-"""Seconds until every sshd has to answer.  Without KVM a boot takes seconds of a core, which may be busy."""
+"""Seconds until every sshd has to answer. Without KVM a boot takes seconds of a core, which may be busy."""
 KVM_OUTPUT_S = 10.0
-"""A kernel that has printed nothing by then does not run under this machine's KVM."""
+"""If a kernel has printed nothing after this many seconds, we assume that KVM does not work here."""
 MEMORY_MB = 512
 KERNEL = (
     "root=/dev/nvme0n1 rootwait rw devtmpfs.mount=1 nvme_core.io_timeout=3600 console=ttyS0 net.ifnames=0 panic=1"
@@ -26,17 +26,17 @@ KERNEL = (
 )
 """With `norandmaps` a program has the same addresses at each start, so qemu translates its code only once."""
 EMULATED = ("-accel", "tcg,tb-size=256", "-cpu", "Nehalem")
-"""The oldest processor with x86-64-v2, which some programs need.  Newer instructions are slow to emulate."""
+"""The oldest processor with x86-64-v2, which some programs need. Newer instructions are slow to emulate."""
 
 
 def prepare(directory: str, image: str) -> None:
-    """See `harness.hosts.provision.supervisor.HostFactory`."""
-    linux.hold(image)
+    """Locks the image against removal, and mounts /proc for the lab's PID namespace."""
+    linux.lock_image(image)
     linux.mount("proc", "/proc", "proc", linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC)
 
 
 def make(directory: str, number: int, network: str, report: socket.socket, image: str) -> None:
-    """Make host `n<number>`; returns when its sshd answers."""
+    """Boots host `n<number>` on the lab's network, and reports it as ready once its sshd answers. Raises OSError."""
     name, host_dir = f"n{number}", os.path.join(directory, "hosts", f"n{number}")
     _pack(host_dir, f"HOST={name}\nADDRESS={network}.{number}/24\n")
     layer = [
@@ -69,6 +69,7 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
 
 
 def _pack(host_dir: str, facts: str) -> None:
+    """Writes own.tar, the second disk, with the host's SSH files, its /etc/hosts, and `facts` as /etc/onethrone."""
     with tarfile.open(f"{host_dir}/own.tar", "w") as archive:
         for here, there in (("ssh", "etc/ssh"), ("etc/hosts", "etc/hosts")):
             archive.add(f"{host_dir}/{here}", there, filter=_owned_by_root)
@@ -78,17 +79,19 @@ def _pack(host_dir: str, facts: str) -> None:
 
 
 def _owned_by_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    """Makes root the owner of a tar member, and returns the member."""
     member.uid = member.gid = 0
     member.uname = member.gname = "root"
     return member
 
 
 def _boot(name: str, host_dir: str, number: int, image: str) -> int:
-    """The process of a machine that runs: under KVM, or where that does not work, in software."""
+    """Starts qemu for a host, and returns its PID. Tries KVM first, and falls back to software emulation."""
+    initrd = ("-initrd", f"{image}/initrd.img") if os.path.exists(f"{image}/initrd.img") else ()
     command = [
         *f"qemu-system-x86_64 -name {name} -machine q35 -m {MEMORY_MB} -nodefaults -display none".split(),
         *("-kernel", f"{image}/vmlinuz", "-append", KERNEL),
-        *(("-initrd", f"{image}/initrd.img") if os.path.exists(f"{image}/initrd.img") else ()),
+        *initrd,
         *("-drive", f"file={host_dir}/disk.qcow2,if=none,id=root", "-device", "nvme,drive=root,serial=root"),
         *("-drive", f"file={host_dir}/own.tar,if=virtio,format=raw,readonly=on"),
         *("-netdev", f"tap,id=net,ifname={name},script=no,downscript=no"),
@@ -114,6 +117,7 @@ def _boot(name: str, host_dir: str, number: int, image: str) -> int:
 
 
 def _sshd_answers(address: str) -> bool:
+    """Returns True if port 22 at this address sends an SSH banner."""
     try:
         with socket.create_connection((address, 22), timeout=5) as connection:
             return connection.recv(4) == b"SSH-"
@@ -122,6 +126,7 @@ def _sshd_answers(address: str) -> bool:
 
 
 def _log_tail(host_dir: str) -> str:
+    """Returns the ends of the qemu and console logs as one line, for an error message."""
     output = ""
     for name in ("qemu.log", "console.log"):
         if os.path.exists(f"{host_dir}/{name}"):

@@ -1,7 +1,7 @@
-"""Virtual machines of qemu on this machine, with a Debian and a kernel of their own: `vms:3`, `vms:3@trixie`.
+"""Provides hosts that are Debian virtual machines under qemu on this machine: `vms:3`, `vms:3@trixie`.
 
-They are hosts of a lab, as containers are, and can do what a kernel of their own can: delay packets, for example, where
-this machine's kernel lacks the module.  Without KVM they are slow.
+Like containers, they are lab hosts. Their own kernel allows more faults: for example, they can delay packets even if
+this machine's kernel lacks the module. Without KVM they are slow.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from onethrone.harness.hosts.provision.lab import TOOLS
 
 
 class VmsProvisioner(ContainersProvisioner):
-    """See `interface.Provisioner`, and `interface.SupportsBuild`."""
+    """Creates labs of virtual machines. Implements `interface.Provisioner` and `interface.SupportsBuild`."""
 
     scheme = "vms"
     engine = ()
@@ -26,6 +26,7 @@ class VmsProvisioner(ContainersProvisioner):
     )
 
     def recipe(self, text: str) -> Recipe:
+        """Parses the text after the @ into the recipe of a bootable image. Raises UsageError."""
         return Recipe.parse(text, boots=True)
 
 

@@ -1,7 +1,7 @@
-"""The connection to a host: OpenSSH's configuration, and paramiko's transport or OpenSSH's own."""
+"""SSH connections to hosts. They follow the OpenSSH config, and are made by either paramiko or OpenSSH."""
 
 from typing import Literal, get_args
 
 SshTransport = Literal["paramiko", "openssh"]
-"""Which SSH client connects. paramiko refuses, by name, the options that it does not support."""
+"""The SSH client to use. With paramiko, a config option that it does not support is an error."""
 SSH_TRANSPORTS: tuple[SshTransport, ...] = get_args(SshTransport)

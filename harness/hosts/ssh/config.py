@@ -1,16 +1,16 @@
-"""What an OpenSSH config says about a host, for a transport that is not OpenSSH's own.
+"""Reads a host's settings from an OpenSSH config, so that paramiko can connect the way OpenSSH would.
 
-`ssh -G` is asked, because it alone knows Include, Match, canonical names and the defaults of this machine.  Its answer
-is not final: OpenSSH expands names, falls back and selects after it.  The rules that follow it (OpenSSH 9.2;
-tests/harness/hosts/ssh/test_oracle.py holds each of them against the real `ssh`):
+We run `ssh -G`, because only OpenSSH knows Include, Match, canonical names and this machine's defaults. Its output is
+not final: OpenSSH still expands names and applies fallbacks afterward. We reproduce those steps (OpenSSH 9.2), and
+tests/harness/hosts/ssh/test_oracle.py compares each with the real `ssh`:
 
-1.  IdentityFile, CertificateFile and GlobalKnownHostsFile are printed as they were written.  OpenSSH expands `~`, then
-    `${VARIABLE}` and `%` tokens.  The home directory is the password database's, not $HOME.
-2.  Names of known_hosts files are printed on one line without quotes.  A name with a space is recognized by its file.
-3.  The host in ProxyJump is in brackets if it consists of digits and dots.  It keeps its capitals, and its tokens are
-    expanded for the host behind it.  User, port and the hops before it override the config's own settings for it.
-4.  ProxyCommand knows the tokens %h %k %n %p %r, and runs in $SHELL.
-5.  What this code does not support is in `only_openssh`, and is refused with the advice `--ssh openssh`.
+1.  IdentityFile, CertificateFile and GlobalKnownHostsFile are printed as written. OpenSSH expands `~`, and then
+    `${VARIABLE}` and `%` tokens. The home directory comes from the password database, not from $HOME.
+2.  known_hosts files are printed on one line, without quotes. We recognize a name with a space because the file exists.
+3.  A ProxyJump host that consists of digits and dots is printed in brackets. It keeps its case, and its tokens are
+    expanded for the target host. Its user, port and earlier hops override the config's settings for the jump host.
+4.  ProxyCommand supports the tokens %h %k %n %p %r, and runs in $SHELL.
+5.  Options that we do not support are listed in `only_openssh`. Connecting then fails with the advice `--ssh openssh`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _SSH_G_DEADLINE_S = 20.0
 OPENSSH_INSTEAD = Message(
     "To connect with OpenSSH instead, use ", Option("ssh", "openssh"), ' (in a plan: ssh = "openssh" under [hosts]).'
 )
-"""The advice wherever this code does less than OpenSSH."""
+"""The advice for any SSH feature that only OpenSSH supports."""
 
 _ONLY_OPENSSH = {
     "bindinterface": "BindInterface",
@@ -48,7 +48,7 @@ _HOST_KEY_POLICIES = {"accept-new": "accept-new", "false": "no", "no": "no", "of
 _FAMILIES = {"inet": socket.AF_INET, "inet6": socket.AF_INET6}
 
 Settings = Mapping[str, list[str]]
-"""What `ssh -G` prints: by keyword, in lower case, its values."""
+"""The output of `ssh -G`: maps each lowercase keyword to its values."""
 
 
 @dataclass(frozen=True)
@@ -62,8 +62,8 @@ class Jump:
 
 
 @dataclass(frozen=True)
-class Endpoint:
-    """How to reach one host, and how to know that it is the one."""
+class SshEndpoint:
+    """The resolved SSH settings of one host: how to reach it, verify its host key, and log in."""
 
     name: str
     hostname: str
@@ -75,44 +75,48 @@ class Endpoint:
     certificate_files: tuple[Path, ...]
     identities_only: bool
     agent: str
-    """The socket of the agent to ask, "" for none."""
+    """The path of the SSH agent's socket, or "" if no agent is used."""
     proxy_command: str
     jump: Jump | None
     known_hosts: tuple[Path, ...]
     known_hosts_new: Path | None
-    """Where a new host key is saved; None where OpenSSH has no file to save it in, and refuses it."""
+    """The file in which to save a new host key. If None, an unknown key is refused, as in OpenSSH."""
     known_hosts_hashed: bool
     host_key_alias: str
     host_key_policy: str
-    """`yes`: a key must be known.  `accept-new`, and `no`: an unknown key is saved."""
+    """StrictHostKeyChecking: `yes` refuses an unknown key, while `accept-new` and `no` save it."""
     trusts_loopback: bool
     algorithms: Mapping[str, tuple[str, ...]]
-    """By keyword of the config, such as `ciphers`: what may be used, the best first."""
+    """The allowed algorithms in order of preference, by config keyword such as `ciphers`."""
     only_openssh: tuple[str, ...]
-    """What the config asks for and only OpenSSH supports."""
+    """The options in the config that only OpenSSH supports."""
     ssh_config: Path | None
-    """The config that says so; None is the user's own."""
+    """The config file that these settings came from, or None for the user's default config."""
 
     @property
     def host_key_names(self) -> tuple[str, ...]:
-        """The names in known_hosts.  If the first has no key, OpenSSH looks for the bare name of the host."""
+        """The names to look up in known_hosts. With a nonstandard port, the bare host name follows as a fallback."""
         if self.host_key_alias:
             return (self.host_key_alias,)
         return (self.hostname,) if self.port == 22 else (f"[{self.hostname}]:{self.port}", self.hostname)
 
     @property
     def command(self) -> str:
-        """What a person types to log in there."""
+        """The `ssh` command line with which a user can log in to this host."""
         return login_command(self.name, self.ssh_config)
 
 
 def login_command(name: str, ssh_config: Path | None) -> str:
-    """What a person types to log in to this host."""
-    return shlex.join(["ssh", *(["-F", str(ssh_config)] if ssh_config else []), name])
+    """Returns the `ssh` command line with which a user can log in to the host."""
+    options = ["-F", str(ssh_config)] if ssh_config else []
+    return shlex.join(["ssh", *options, name])
 
 
 def check_name(name: str, ssh_config: Path | None) -> str:
-    """The path of `ssh`.  UsageError for what is no name of a host, for a missing config, and without `ssh`."""
+    """Validates the host name and the config file, and returns the path of the `ssh` program.
+
+    Raises UsageError if the name is invalid, the config is missing, or `ssh` is not installed.
+    """
     if not name or name.startswith("-") or any(character.isspace() for character in name):
         raise UsageError(f"{name!r} is not a valid host name")
     if ssh_config is not None and not ssh_config.is_file():
@@ -125,26 +129,30 @@ def check_name(name: str, ssh_config: Path | None) -> str:
     return ssh
 
 
-def resolve(name: str, ssh_config: Path | None = None, jump: Jump | None = None) -> Endpoint:
-    """What `ssh -F ssh_config name` would use; without a file, the user's own config.
+def resolve(name: str, ssh_config: Path | None = None, jump: Jump | None = None) -> SshEndpoint:
+    """Returns the settings that `ssh -F ssh_config name` would use. Without a file, the user's default config applies.
 
-    As a jump host, what `jump` says about it comes before the config.  UsageError when the file is missing, or OpenSSH
-    does not accept it (with OpenSSH's message, which names the line).
+    For a jump host, the user, port and earlier hops in `jump` override the config. Raises UsageError if the file is
+    missing or OpenSSH rejects it; the error quotes OpenSSH's message, which names the line.
     """
     return _endpoint(name, read_settings(name, ssh_config, jump), ssh_config)
 
 
 def read_settings(name: str, ssh_config: Path | None = None, jump: Jump | None = None) -> Settings:
-    """What `ssh -G` says.  Raises UsageError as `resolve` does."""
+    """Returns the raw settings that `ssh -G` prints for a host. Arguments and errors are as for `resolve`."""
     options = ["-F", str(ssh_config)] if ssh_config else []
     if jump is not None:
-        options += ["-l", jump.user] if jump.user else []
-        options += ["-p", str(jump.port)] if jump.port else []
-        options += ["-J", jump.before] if jump.before else []
+        if jump.user:
+            options += ["-l", jump.user]
+        if jump.port:
+            options += ["-p", str(jump.port)]
+        if jump.before:
+            options += ["-J", jump.before]
     return _run_ssh_g([check_name(name, ssh_config), "-G", *options, "--", name], ssh_config)
 
 
 def _run_ssh_g(command: list[str], ssh_config: Path | None) -> Settings:
+    """Runs an `ssh -G` command and parses its output. Raises UsageError if it fails or times out."""
     where = str(ssh_config or "~/.ssh/config")
     try:
         result = subprocess.run(
@@ -160,14 +168,16 @@ def _run_ssh_g(command: list[str], ssh_config: Path | None) -> Settings:
         stderr = result.stderr.decode(errors="replace").strip()
         raise UsageError(stderr or f"`{shlex.join(command)}` failed", where=where)
     settings: dict[str, list[str]] = {}
-    # A config may hold any bytes, such as a path in Latin-1; as file names they come out as they went in.
+    # A config may contain any bytes, such as a path in Latin-1. `fsdecode` preserves them for use in file names.
     for line in os.fsdecode(result.stdout).split("\n"):
         keyword, _, value = line.partition(" ")
         settings.setdefault(keyword.lower(), []).append(value)
     return settings
 
 
-def _endpoint(name: str, settings: Settings, ssh_config: Path | None) -> Endpoint:
+def _endpoint(name: str, settings: Settings, ssh_config: Path | None) -> SshEndpoint:
+    """Builds an `SshEndpoint` from the output of `ssh -G`, expanding paths and tokens as OpenSSH does."""
+
     def first(keyword: str) -> str:
         value = settings.get(keyword, [""])[0]
         return "" if value.lower() == "none" else value
@@ -180,9 +190,8 @@ def _endpoint(name: str, settings: Settings, ssh_config: Path | None) -> Endpoin
     only_openssh = [
         display_name for keyword, display_name in _ONLY_OPENSSH.items() if first(keyword).lower() not in _OFF
     ]
-    if first("pubkeyauthentication") in ("no", "false") or (
-        (methods := comma_list("preferredauthentications")) and "publickey" not in methods
-    ):
+    methods = comma_list("preferredauthentications")
+    if first("pubkeyauthentication") in ("no", "false") or (methods and "publickey" not in methods):
         only_openssh.append("logging in without a public key")
 
     requested_name = settings.get("host", [name])[0]
@@ -207,7 +216,7 @@ def _endpoint(name: str, settings: Settings, ssh_config: Path | None) -> Endpoin
     command = first("proxycommand")
     if command == "-":
         only_openssh.append("ProxyCommand -")
-    return Endpoint(
+    return SshEndpoint(
         name=name,
         hostname=hostname,
         port=port,
@@ -236,10 +245,12 @@ def _endpoint(name: str, settings: Settings, ssh_config: Path | None) -> Endpoin
 
 
 def _needs_quoting(jump: Jump) -> bool:
+    """Returns True if the jump host, its user or an earlier hop contains characters that are special to the shell."""
     return any(word != shlex.quote(word) for word in (jump.host, jump.user, *jump.before.split(",")) if word)
 
 
 def _agent(settings: Settings) -> str:
+    """Returns the path of the agent socket that IdentityAgent or $SSH_AUTH_SOCK selects, or "" if there is none."""
     value = settings.get("identityagent", ["SSH_AUTH_SOCK"])[0]
     if value.lower() == "none":
         return ""
@@ -252,7 +263,7 @@ def _agent(settings: Settings) -> str:
 
 
 def parse_jump(text: str, tokens: Mapping[str, str]) -> Jump:
-    """The last hop of a ProxyJump as `ssh -G` prints it, such as `a,me@[192.0.2.1]:2222`, with its tokens expanded."""
+    """Parses a ProxyJump value such as `a,me@[192.0.2.1]:2222`, and returns its last hop with `%` tokens expanded."""
     before, _, last = text.rpartition(",")
     user, _, host_port = last.removeprefix("ssh://").rpartition("@")
     if host_port.startswith("["):
@@ -269,10 +280,10 @@ def parse_jump(text: str, tokens: Mapping[str, str]) -> Jump:
 
 
 def split_files(text: str) -> list[Path]:
-    """The files in a line of `ssh -G`, which writes names with spaces without quotes.
+    """Splits a line of `ssh -G` into file paths, which may contain spaces but are not quoted.
 
-    Of several readings the one with the longest name that exists holds.  Otherwise a word that starts neither with `/`
-    nor with `~` continues the name before it.
+    The longest sequence of words that names an existing file wins. Otherwise, a word continues the previous path unless
+    it starts with `/` or `~`.
     """
     words = text.split(" ") if text else []
     paths: list[Path] = []
@@ -286,7 +297,10 @@ def split_files(text: str) -> list[Path]:
 
 
 def expand(text: str, tokens: Mapping[str, str], *, variables: bool = False) -> str:
-    """`%` tokens, and with `variables` also `${NAME}`, in one pass.  UsageError where OpenSSH gives up too."""
+    """Expands `%` tokens in `text` in one pass, and with `variables` also `${NAME}` from the environment.
+
+    Raises UsageError for an unknown token, an unset variable or a missing brace, as OpenSSH does.
+    """
 
     def value(match: re.Match[str]) -> str:
         if match["token"] is not None:
@@ -311,22 +325,24 @@ def expand(text: str, tokens: Mapping[str, str], *, variables: bool = False) -> 
 
 
 def expand_home(text: str) -> str:
-    """`~` and `~user` at the beginning of a path: the home directory in the password database.  Raises UsageError."""
+    """Replaces a leading `~` or `~user` with the home directory from the password database. Raises UsageError."""
     if not text.startswith("~"):
         return text
     user, _, rest = text[1:].partition("/")
     try:
-        home = pwd.getpwnam(user).pw_dir if user else _me().pw_dir
+        home = pwd.getpwnam(user).pw_dir if user else _current_user().pw_dir
     except KeyError:
         raise UsageError(f"{text}: unknown user {user}") from None
     return os.path.join(home, rest.lstrip("/"))
 
 
-def _me() -> pwd.struct_passwd:
+def _current_user() -> pwd.struct_passwd:
+    """Returns the password database entry of the user who runs this process."""
     return pwd.getpwuid(os.getuid())
 
 
 def _machine_tokens() -> dict[str, str]:
+    """Returns the values of OpenSSH's `%` tokens for the local machine and user."""
     here = socket.gethostname()
-    me = _me()
+    me = _current_user()
     return {"L": here.partition(".")[0], "i": str(me.pw_uid), "l": here, "d": me.pw_dir, "u": me.pw_name}

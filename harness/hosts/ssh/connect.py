@@ -1,8 +1,8 @@
-"""paramiko's connection: from what the config says to an authenticated connection, within one deadline.
+"""Opens an authenticated SSH connection with paramiko, following the OpenSSH config, within one deadline.
 
-Socket, SSH banner, key exchange, the host's key, authentication: each has its own way to hang (a stopped listener takes
-TCP connections and says nothing), so each gets what is left of the deadline.  Whatever was opened on the way is closed
-again when a later step fails.
+Each step can hang: the TCP connection, the SSH banner, the key exchange and authentication. (A stopped sshd, for
+example, still accepts TCP connections.) So each step gets the time that remains until the deadline. If a step fails,
+everything opened so far is closed.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import IO, Any, ClassVar
 from paramiko import Channel, SSHException, Transport
 
 from onethrone.harness import ConnectionLost, DeadlinePassed, HostError, UsageError
-from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint, Jump, resolve
+from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Jump, SshEndpoint, resolve
 from onethrone.harness.hosts.ssh.connection import LOG_CHANNEL, Deadline, SshConnection, end_proxy
 from onethrone.harness.hosts.ssh.host_keys import check_host_key, prefer_known_types
 from onethrone.harness.hosts.ssh.login import log_in
@@ -29,21 +29,27 @@ _JUMPS_MAX = 8
 
 
 def connect(name: str, ssh_config: Path | None, deadline: Deadline) -> SshConnection:
-    """Connect, check the host's key, and log in.  HostError, ConnectionLost or DeadlinePassed say what went wrong.
+    """Connect, check the host's key, and log in. HostError, ConnectionLost or DeadlinePassed say what went wrong.
 
     UsageError when OpenSSH does not accept the config.
     """
-    return _connect(_supported(resolve(name, ssh_config)), deadline, depth=0)
+    return _connect(_require_supported(resolve(name, ssh_config)), deadline, depth=0)
 
 
-def _supported(endpoint: Endpoint) -> Endpoint:
+def _require_supported(endpoint: SshEndpoint) -> SshEndpoint:
+    """Returns the endpoint unchanged, or raises HostError if its config uses options that only OpenSSH supports."""
     if endpoint.only_openssh:
         problem = f"the SSH config uses {', '.join(endpoint.only_openssh)}, which only OpenSSH supports"
         raise HostError(endpoint.name, problem, remedy=OPENSSH_INSTEAD)
     return endpoint
 
 
-def _connect(endpoint: Endpoint, deadline: Deadline, depth: int) -> SshConnection:
+def _connect(endpoint: SshEndpoint, deadline: Deadline, depth: int) -> SshConnection:
+    """Connects directly, through a ProxyCommand or through jump hosts, then checks the host key and logs in.
+
+    `depth` is the number of ProxyJump hops followed so far. On failure, everything is closed, and the error names the
+    step.
+    """
     proxy: subprocess.Popen[bytes] | None = None
     proxy_errors: IO[bytes] | None = None
     jump: SshConnection | None = None
@@ -66,7 +72,7 @@ def _connect(endpoint: Endpoint, deadline: Deadline, depth: int) -> SshConnectio
         stage = "waiting for the SSH banner and key exchange"
         transport = _transport(sock, endpoint, deadline)
         transport.start_client(timeout=max(0.001, deadline.remaining_s()))
-        # paramiko returns when its time is over just as it does when the key exchange is done.
+        # `start_client` also returns normally when it times out.
         if deadline.passed:
             raise TimeoutError
         stage = "checking the host key"
@@ -79,10 +85,10 @@ def _connect(endpoint: Endpoint, deadline: Deadline, depth: int) -> SshConnectio
     except BaseException as error:
         _close_all(transport, sock, proxy, jump)
         proxy_output = _tail(proxy_errors)
-        # paramiko raises whatever a host's bytes provoke in it, and a name that is none is a ValueError.
+        # Bad data from a host can make paramiko raise any exception, and a malformed host name raises ValueError.
         if isinstance(error, (HostError, UsageError)) or not isinstance(error, Exception):
             raise
-        raise _explain(endpoint, stage, error, proxy_output, deadline) from None
+        raise _connection_error(endpoint, stage, error, proxy_output, deadline) from None
     finally:
         if proxy_errors is not None:
             proxy_errors.close()
@@ -105,7 +111,10 @@ def _close_all(
         jump.close()
 
 
-def _explain(endpoint: Endpoint, stage: str, error: Exception, proxy_output: str, deadline: Deadline) -> HostError:
+def _connection_error(
+    endpoint: SshEndpoint, stage: str, error: Exception, proxy_output: str, deadline: Deadline
+) -> HostError:
+    """Converts an exception in the connection step `stage` into a DeadlinePassed or ConnectionLost with advice."""
     if deadline.passed or isinstance(error, TimeoutError):
         return DeadlinePassed(
             endpoint.name,
@@ -123,7 +132,7 @@ def _explain(endpoint: Endpoint, stage: str, error: Exception, proxy_output: str
 
 
 class _DirectTransport(Transport):
-    """paramiko's, which knows the favorite key exchange of hardened configs by its older name alone."""
+    """paramiko's transport, plus the name `curve25519-sha256`, which hardened configs use but paramiko lacks."""
 
     _kex_info: ClassVar[dict[str, Any]] = {
         "curve25519-sha256": Transport._kex_info["curve25519-sha256@libssh.org"],  # type: ignore[attr-defined]
@@ -131,9 +140,10 @@ class _DirectTransport(Transport):
     }
 
 
-def _transport(sock: socket.socket | Channel, endpoint: Endpoint, deadline: Deadline) -> Transport:
+def _transport(sock: socket.socket | Channel, endpoint: SshEndpoint, deadline: Deadline) -> Transport:
+    """Creates a paramiko transport on `sock` with the endpoint's algorithms. The handshake is not started yet."""
     transport = _DirectTransport(sock, disabled_algorithms={"pubkeys": _unwanted_signatures(endpoint)})
-    # A little longer than start_client waits, which is to be the one that gives up.
+    # These are longer than the timeout of `start_client`, which should expire first.
     transport.banner_timeout = transport.handshake_timeout = deadline.remaining_s() + 1
     transport.set_log_channel(LOG_CHANNEL)
     _restrict(transport, endpoint)
@@ -141,8 +151,11 @@ def _transport(sock: socket.socket | Channel, endpoint: Endpoint, deadline: Dead
     return transport
 
 
-def _restrict(transport: Transport, endpoint: Endpoint) -> None:
-    """Use what the config allows, in its order.  HostError where paramiko knows none of it."""
+def _restrict(transport: Transport, endpoint: SshEndpoint) -> None:
+    """Limits the transport to the config's key exchanges, ciphers and MACs, in the config's order.
+
+    Raises HostError if paramiko supports no algorithm of one of these lists.
+    """
     options = transport.get_security_options()
     for keyword, display_name, attribute, supported in (
         ("kexalgorithms", "KexAlgorithms", "kex", _DirectTransport._kex_info),
@@ -156,13 +169,14 @@ def _restrict(transport: Transport, endpoint: Endpoint) -> None:
         setattr(options, attribute, usable)
 
 
-def _unwanted_signatures(endpoint: Endpoint) -> list[str]:
-    """The algorithms for signing with a key that PubkeyAcceptedAlgorithms leaves out."""
+def _unwanted_signatures(endpoint: SshEndpoint) -> list[str]:
+    """Returns the RSA signature algorithms that PubkeyAcceptedAlgorithms excludes."""
     accepted = endpoint.algorithms["pubkeyacceptedalgorithms"]
     return [name for name in ("rsa-sha2-512", "rsa-sha2-256") if accepted and name not in accepted]
 
 
 def _is_loopback(sock: socket.socket | Channel) -> bool:
+    """Returns True if `sock` is a direct TCP connection to a loopback address."""
     if not isinstance(sock, socket.socket):
         return False
     return ipaddress.ip_address(str(sock.getpeername()[0]).partition("%")[0]).is_loopback
@@ -171,8 +185,8 @@ def _is_loopback(sock: socket.socket | Channel) -> bool:
 # --- sockets ----------------------------------------------------------------------------------------------------------
 
 
-def _dial(endpoint: Endpoint, deadline: Deadline) -> socket.socket:
-    """The first of the host's addresses that answers, as OpenSSH tries them."""
+def _dial(endpoint: SshEndpoint, deadline: Deadline) -> socket.socket:
+    """Returns a TCP connection, with keepalives enabled, to the first of the host's addresses that accepts one."""
     problem: OSError | None = None
     for family, *_, address in socket.getaddrinfo(
         endpoint.hostname, endpoint.port, endpoint.address_family, socket.SOCK_STREAM
@@ -196,7 +210,7 @@ def _dial(endpoint: Endpoint, deadline: Deadline) -> socket.socket:
         (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE_S),
         (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 2),
         (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
-        # A black hole is noticed by this alone: paramiko's keepalive waits for no answer.
+        # Only this option detects dropped packets, because paramiko's keepalive does not wait for a reply.
         (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _TCP_USER_TIMEOUT_MS),
     ):
         sock.setsockopt(level, option, value)
@@ -204,7 +218,10 @@ def _dial(endpoint: Endpoint, deadline: Deadline) -> socket.socket:
 
 
 def _start_proxy(command: str) -> tuple[socket.socket, subprocess.Popen[bytes], IO[bytes]]:
-    """A ProxyCommand on a socket pair: paramiko.ProxyCommand polls, this does not."""
+    """Starts a ProxyCommand, and returns a socket connected to it, its process, and a file with its standard error.
+
+    We use a socket pair because `paramiko.ProxyCommand` polls.
+    """
     ours, theirs = socket.socketpair()
     errors = tempfile.TemporaryFile()  # noqa: SIM115 - the caller reads and closes it
     try:
@@ -213,7 +230,7 @@ def _start_proxy(command: str) -> tuple[socket.socket, subprocess.Popen[bytes], 
             stdin=theirs.fileno(),
             stdout=theirs.fileno(),
             stderr=errors,
-            # A group of its own, to be ended as a whole; and Ctrl-C is for the controller.
+            # In its own process group, it can be killed with its children, and does not receive Ctrl-C.
             start_new_session=True,
         )
     except BaseException:  # Ctrl-C, too: nobody else closes them
@@ -226,15 +243,17 @@ def _start_proxy(command: str) -> tuple[socket.socket, subprocess.Popen[bytes], 
 
 
 def _tail(errors: IO[bytes] | None, limit_bytes: int = 2000) -> str:
+    """Returns the last `limit_bytes` of a ProxyCommand's error file as text, or "" if there is no file."""
     if errors is None:
         return ""
     errors.seek(max(0, errors.seek(0, os.SEEK_END) - limit_bytes))
     return errors.read().decode(errors="replace").strip()
 
 
-def _connect_jump(endpoint: Endpoint, jump: Jump, deadline: Deadline, depth: int) -> SshConnection:
+def _connect_jump(endpoint: SshEndpoint, jump: Jump, deadline: Deadline, depth: int) -> SshConnection:
+    """Connects to the jump host that leads to `endpoint`. Raises HostError if there are too many hops."""
     if depth >= _JUMPS_MAX:
         raise HostError(
             endpoint.name, f"more than {_JUMPS_MAX} ProxyJump hops", remedy="Check the SSH config for a ProxyJump loop."
         )
-    return _connect(_supported(resolve(jump.host, endpoint.ssh_config, jump)), deadline, depth + 1)
+    return _connect(_require_supported(resolve(jump.host, endpoint.ssh_config, jump)), deadline, depth + 1)

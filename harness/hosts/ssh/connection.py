@@ -22,8 +22,9 @@ from paramiko.common import cMSG_CHANNEL_CLOSE
 from onethrone.harness import ConnectionLost, DeadlinePassed, HostError
 
 SESSIONS_MAX = 5
-"""Channels with a command at one time.  sshd's MaxSessions is 10, and it takes ended sessions down late: with 8 it
-refused one now and then, with 6 never; one is kept in reserve."""
+"""Maximum number of concurrent commands per connection. sshd's MaxSessions is 10, but it frees sessions late:
+with 8 it sometimes refused one, and with 6 it never did. We keep one more in reserve.
+"""
 
 _OPEN_RETRY_S = 0.05
 
@@ -36,21 +37,22 @@ _log.setLevel(logging.WARNING)  # each connection of paramiko's logs ten lines a
 _log.addFilter(lambda record: "open FAILED" not in record.getMessage())
 
 
-# paramiko measures its waits with the wall clock.  When that leaps ahead (NTP sets it, a laptop wakes up), all that it
-# waits for would be too late at once.
+# paramiko measures timeouts with the wall clock, so they would all expire when it jumps ahead (NTP sets it, or a laptop
+# wakes up). Make it use the monotonic clock instead.
 _steady = SimpleNamespace(time=time.monotonic, sleep=time.sleep)
 for _module in (auth_handler, buffered_pipe, channels, packet, transports):
     vars(_module)["time"] = _steady
 
 
 class Deadline:
-    """A point in time that a number of waits share."""
+    """A deadline that all steps of one operation share. It expires `seconds` after its creation."""
 
     def __init__(self, seconds: float) -> None:
         self.seconds = seconds
         self._until = time.monotonic() + seconds
 
     def remaining_s(self) -> float:
+        """Returns the seconds until the deadline, or 0 if it has passed."""
         return max(0.0, self._until - time.monotonic())
 
     @property
@@ -59,10 +61,10 @@ class Deadline:
 
 
 class SilentAfterClose:
-    """The transport of one channel that several threads use.  It drops whatever would follow the channel's close.
+    """Wraps the transport of a channel that several threads use, and drops any message after the channel's close.
 
-    paramiko makes a message under the channel's lock, and sends it outside.  So a close can overtake data or an end of
-    file.  sshd then receives a message for a channel that is gone, and ends the whole connection.
+    paramiko builds a message under the channel's lock, but sends it after releasing the lock. So a close can overtake
+    data or an EOF. sshd then receives a message for a channel that is gone, and drops the whole connection.
     """
 
     def __init__(self, transport: Any) -> None:
@@ -74,6 +76,7 @@ class SilentAfterClose:
         return getattr(self._transport, name)
 
     def _send_user_message(self, message: Message) -> None:
+        """Sends a message through the real transport, unless the channel's close message has already been sent."""
         with self._lock:
             if not self._is_closed:
                 self._is_closed = message.asbytes().startswith(cMSG_CHANNEL_CLOSE)
@@ -88,22 +91,24 @@ class ControlMaster(Protocol):
 
 @dataclass
 class SshConnection:
-    """One authenticated SSH connection, with all that was opened for it."""
+    """One authenticated SSH connection, with the proxy process, jump connection or OpenSSH master that it uses."""
 
     name: str
     transport: Transport
     proxy: subprocess.Popen[bytes] | None = None
     jump: SshConnection | None = None
     master: ControlMaster | None = None
-    """OpenSSH's process, where the connection is its own."""
+    """The `ssh` process, if OpenSSH made the connection."""
     sessions: threading.BoundedSemaphore = field(default_factory=lambda: threading.BoundedSemaphore(SESSIONS_MAX))
 
     @property
     def alive(self) -> bool:
-        # paramiko wakes the readers of its channels first, and only then says that it is not active any more.
+        """Whether the connection is still open, as far as this side knows."""
+        # paramiko wakes the readers of its channels before it marks the transport as inactive.
         return self.transport.is_active() and not isinstance(self.transport.saved_exception, EOFError | OSError)
 
     def close(self) -> None:
+        """Closes the connection, along with its ProxyCommand, jump connection and OpenSSH master."""
         self.transport.close()
         if self.proxy is not None:
             end_proxy(self.proxy)
@@ -113,9 +118,9 @@ class SshConnection:
             self.master.end()
 
     def open_session(self, deadline: Deadline) -> Channel:
-        """A channel for one command.  The caller releases it with `close_session`.
+        """Waits for a free session slot, and opens a channel for one command. Release it with `close_session`.
 
-        To open a channel runs nothing, so it is safe to try again when sshd says that there are too many.
+        Opening a channel runs nothing, so it is safe to retry when sshd reports too many sessions.
         """
         if not self.sessions.acquire(timeout=deadline.remaining_s()):
             raise DeadlinePassed(
@@ -133,6 +138,9 @@ class SshConnection:
             raise
 
     def _open_channel(self, deadline: Deadline) -> Channel:
+        """Opens a session channel, and retries while sshd refuses. Raises HostError if it still refuses at the
+        deadline.
+        """
         refusal = None
         while refusal is None or deadline.remaining_s() > _OPEN_RETRY_S:
             try:
@@ -153,17 +161,21 @@ class SshConnection:
         )
 
     def close_session(self, channel: Channel) -> None:
+        """Closes a channel from `open_session`, ignoring errors, and frees its session slot."""
         with contextlib.suppress(SSHException, EOFError, OSError):
             channel.close()
         self.sessions.release()
 
     def lost(self, activity: str, command: str = "") -> ConnectionLost:
-        """The error for a connection that broke while `activity` went on."""
+        """Returns the error to raise for a broken connection. `activity` says what did not work as a result."""
         remedy = "Try again. A command that was in progress may or may not have run."
         return ConnectionLost(self.name, f"the SSH connection was lost; {activity}", command=command, remedy=remedy)
 
     def failed(self, activity: str, error: BaseException | None, deadline: Deadline, command: str = "") -> HostError:
-        """The error for a failed operation: a timeout, a lost connection, or anything else."""
+        """Returns the error to raise for a failed operation: DeadlinePassed, ConnectionLost or a plain HostError.
+
+        `activity` says what did not work, such as "the command did not finish".
+        """
         reason = f": {error}" if error is not None and str(error) else ""
         if deadline.passed or isinstance(error, TimeoutError):
             return DeadlinePassed(
@@ -178,7 +190,7 @@ class SshConnection:
 
 
 def end_proxy(proxy: subprocess.Popen[bytes]) -> None:
-    """End a ProxyCommand with all that it started."""
+    """Terminates a ProxyCommand's process group, and kills it if the command has not exited after 2 s."""
     for number in (signal.SIGTERM, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(proxy.pid, number)

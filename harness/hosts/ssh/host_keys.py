@@ -1,15 +1,15 @@
-"""Whether a host's key is a known one: known_hosts files read as OpenSSH reads them, and new keys saved if wanted.
+"""Verifies host keys against known_hosts files as OpenSSH does, and saves new keys if the config allows that.
 
     [192.0.2.1]:2222,n1.lan ssh-ed25519 AAAA...     names, with * and ? and !; or one hashed name
     @revoked * ssh-ed25519 AAAA...                  never this key
     @cert-authority *.lan ssh-ed25519 AAAA...       whoever shows a certificate of this key
 
-The rules, OpenSSH's (hostfile.c, sshconnect.c):
+The rules follow OpenSSH (hostfile.c, sshconnect.c):
 
-1.  A name with any key is known.  Then another key is a changed one, whatever its type.
-2.  If the name with its port has no key, the bare name's key will do; but it is not asked for, and nothing is changed.
-3.  A host's certificate is not read here: where no plain key is known, a @cert-authority line is refused by name.
-4.  With `StrictHostKeyChecking no` OpenSSH goes on with a changed key.  That is refused here, by name.
+1.  A name that has any key is known. Any other key then counts as changed, even if it is of another type.
+2.  If `[name]:port` has no key, a key of the bare name is accepted. We do not ask for its type, and save nothing.
+3.  Host certificates are not supported. If only a @cert-authority line matches, the error says so.
+4.  With `StrictHostKeyChecking no`, OpenSSH continues despite a changed key. We refuse, and the error says so.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from dataclasses import dataclass, field
 from paramiko import HostKeys, PKey, Transport
 
 from onethrone.harness import HostError, Message
-from onethrone.harness.common import files
-from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint
+from onethrone.harness.filesystem import files
+from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, SshEndpoint
 
 LOG = logging.getLogger(__name__)
 _MARKERS = ("", "@revoked", "@cert-authority")
@@ -34,15 +34,15 @@ _MARKERS = ("", "@revoked", "@cert-authority")
 
 @dataclass(frozen=True)
 class KnownKeys:
-    """What the known_hosts files say of one name, as the keys' bytes."""
+    """The raw public keys that the known_hosts files list for one host name."""
 
     trusted: list[bytes] = field(default_factory=list)
     revoked: list[bytes] = field(default_factory=list)
     authorities: list[bytes] = field(default_factory=list)
 
 
-def known_keys(endpoint: Endpoint, name: str) -> KnownKeys:
-    """The keys under this name in the host's known_hosts files; a file that is missing knows nothing."""
+def known_keys(endpoint: SshEndpoint, name: str) -> KnownKeys:
+    """Returns the keys for `name` in the endpoint's known_hosts files. Unreadable files are skipped."""
     keys = KnownKeys()
     for path in endpoint.known_hosts:
         try:
@@ -62,7 +62,7 @@ def known_keys(endpoint: Endpoint, name: str) -> KnownKeys:
 
 
 def key_blob(kind: str, text: str) -> bytes | None:
-    """The bytes of a public key written as `kind` and Base64; None where that is not one."""
+    """Decodes a Base64 public key, and returns its bytes, or None if it is invalid or not of the type `kind`."""
     try:
         blob = base64.b64decode(text, validate=True)
     except ValueError:
@@ -71,11 +71,12 @@ def key_blob(kind: str, text: str) -> bytes | None:
 
 
 def kind_of(blob: bytes) -> str:
-    """The type of a public key, such as "ssh-ed25519", which is its first string."""
+    """Returns the type of a raw public key, such as "ssh-ed25519", which is its first length-prefixed string."""
     return blob[4 : 4 + int.from_bytes(blob[:4], "big")].decode("ascii", "replace")
 
 
 def _matches(names: str, name: str) -> bool:
+    """Returns True if `name` matches the host field `names` of a known_hosts line: a hash, or a list of patterns."""
     if names.startswith("|"):
         try:
             return HostKeys.hash_host(name, names) == names
@@ -83,7 +84,7 @@ def _matches(names: str, name: str) -> bool:
             return False
 
     def matches(pattern: str) -> bool:
-        # OpenSSH knows * and ? alone; the brackets of [host]:port are none of fnmatch's.
+        # OpenSSH's only wildcards are * and ?, so the bracket in [host]:port must be escaped for fnmatch.
         return fnmatch.fnmatchcase(name.lower(), pattern.lower().replace("[", "[[]"))
 
     patterns = names.split(",")
@@ -92,8 +93,11 @@ def _matches(names: str, name: str) -> bool:
     return any(matches(pattern) for pattern in patterns)
 
 
-def prefer_known_types(transport: Transport, endpoint: Endpoint) -> None:
-    """Ask for a key of a type that is known, in the config's order: a host has several, and shows one."""
+def prefer_known_types(transport: Transport, endpoint: SshEndpoint) -> None:
+    """Makes the transport ask first for the host key types that known_hosts has, since a host presents only one key.
+
+    Raises HostError if paramiko supports none of the config's HostKeyAlgorithms.
+    """
     options = transport.get_security_options()
     allowed = [kind for kind in endpoint.algorithms["hostkeyalgorithms"] if kind in options.key_types]
     if not allowed:
@@ -107,10 +111,11 @@ def prefer_known_types(transport: Transport, endpoint: Endpoint) -> None:
     options.key_types = tuple(known_types + [kind for kind in allowed if kind not in known_types])
 
 
-def check_host_key(endpoint: Endpoint, key: PKey, *, loopback: bool) -> None:
-    """HostError unless the key is a known one, or the config lets us save it and no other key is known.
+def check_host_key(endpoint: SshEndpoint, key: PKey, *, loopback: bool) -> None:
+    """Verifies the key that a host presented, and raises HostError if it is changed, revoked or unknown.
 
-    `loopback` says that the host was reached directly, at an address of this machine.
+    An unknown key is saved and accepted instead if the config allows that. `loopback` says whether the host was reached
+    directly at a loopback address.
     """
     if loopback and endpoint.trusts_loopback and not endpoint.host_key_alias:
         return
@@ -158,7 +163,11 @@ def check_host_key(endpoint: Endpoint, key: PKey, *, loopback: bool) -> None:
     _save_key(endpoint, name, key)
 
 
-def _save_key(endpoint: Endpoint, name: str, key: PKey) -> None:
+def _save_key(endpoint: SshEndpoint, name: str, key: PKey) -> None:
+    """Appends a host key to the user's known_hosts file. Raises HostError if none is configured.
+
+    A failure to write the file is only logged.
+    """
     path = endpoint.known_hosts_new
     if path is None:
         raise HostError(
@@ -172,5 +181,5 @@ def _save_key(endpoint: Endpoint, name: str, key: PKey) -> None:
             fcntl.flock(file, fcntl.LOCK_EX)
             host_field = HostKeys.hash_host(name) if endpoint.known_hosts_hashed else name
             file.write(f"{host_field} {key.get_name()} {key.get_base64()}\n")
-    except OSError as error:  # OpenSSH says so, and goes on
+    except OSError as error:  # OpenSSH also warns and continues
         LOG.warning("%s: could not save the host key in %s: %s", endpoint.name, path, error.strerror)

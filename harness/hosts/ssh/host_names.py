@@ -1,10 +1,10 @@
-"""The hosts that an OpenSSH config names outright, Include by Include, as OpenSSH reads its lines.
+"""Lists the literal host names in an OpenSSH config and the files that it includes.
 
     Host here other # the box in rack 4         ->  here, other
     Host "my box" *.lan !old                    ->  (my box has a space, *.lan is a pattern, old is excluded)
 
-OpenSSH itself cannot list them: `ssh -G` answers for one name.  So this reads the keywords Host and Include alone;
-whether the rest of the file is right is for `ssh -G` to say.
+OpenSSH itself cannot list them: `ssh -G` answers for one name. So we read only the keywords Host and Include, and
+leave it to `ssh -G` to validate the rest.
 """
 
 from __future__ import annotations
@@ -16,26 +16,32 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.hosts.ssh.config import expand_home
 
 _DEPTH_MAX = 16
-"""Maximum depth of Includes: OpenSSH's own."""
+"""Maximum nesting of Includes, as in OpenSSH."""
 _FILES_MAX = 1000
 
 
 def host_names(ssh_config: Path) -> list[str]:
-    """The hosts that a config names outright, without patterns, each once.  UsageError when it cannot be read."""
+    """Returns the host names that a config defines, without patterns or duplicates. Raises UsageError if it is
+    unreadable.
+    """
     file_budget = iter(range(_FILES_MAX))
     try:
         return list(dict.fromkeys(_names(ssh_config, 0, file_budget)))
     except OSError as error:
-        # Of a folder the error names only the number of the open file.
+        # For a folder, the error has a file descriptor instead of a path.
         where = error.filename if isinstance(error.filename, str) else ssh_config
         raise UsageError(f"cannot read this file: {error.strerror}", where=str(where)) from None
 
 
 def _names(path: Path, depth: int, file_budget: Iterator[int]) -> Iterator[str]:
+    """Yields the literal host names in one config file and, recursively, in its Includes.
+
+    Each file uses up one item of `file_budget`. Raises UsageError if that runs out or the nesting is too deep.
+    """
     if depth > _DEPTH_MAX or next(file_budget, None) is None:
         problem = f"the SSH config includes more than {_FILES_MAX} files, or nests Includes more than {_DEPTH_MAX} deep"
         raise UsageError(problem, where=str(path), remedy="Check the config for an Include loop.")
@@ -55,7 +61,7 @@ def _names(path: Path, depth: int, file_budget: Iterator[int]) -> Iterator[str]:
 
 
 def split_words(text: str) -> list[str]:
-    """The words of a line, as OpenSSH's argv_split: quotes of both kinds, backslashes, and # before a word."""
+    """Splits a config line into words like OpenSSH's argv_split, which handles quotes, backslashes and # comments."""
     words: list[str] = []
     at = 0
     while at < len(text):

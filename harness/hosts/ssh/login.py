@@ -1,20 +1,21 @@
-"""Logging in with the keys that an OpenSSH config and an agent offer, in OpenSSH's order.
+"""Logs in with the keys from an OpenSSH config and an SSH agent, in the order that OpenSSH would try them.
 
-The model.  A *credential* is a public key, or a certificate, with a way to sign for it: an agent, or a file.  The order
-matters, because a server hangs up after a few refused keys (MaxAuthTries).  It is (sshconnect2.c, pubkey_prepare):
+A *credential* is a public key or a certificate, together with a way to sign for it: an agent or a private key file. The
+order matters, because a server disconnects after a few refused keys (MaxAuthTries). OpenSSH's order is (sshconnect2.c,
+pubkey_prepare):
 
-1.  certificates of CertificateFile;
-2.  the agent's keys that an IdentityFile names, by its private or its public half, in the agent's order;
-3.  the agent's other keys, unless IdentitiesOnly;
-4.  the remaining IdentityFiles, each followed by the certificate beside it (FILE-cert.pub) if there is no
-    CertificateFile.
+1.  the certificates in CertificateFile;
+2.  the agent's keys that match an IdentityFile (private or public), in the agent's order;
+3.  the agent's other keys, unless IdentitiesOnly is set;
+4.  the remaining IdentityFiles, each followed by its FILE-cert.pub if there is no CertificateFile.
 
-A certificate is signed for by the first credential of the same key.  A private file that others may read is not used.
+The first credential with the same key signs for a certificate. A private key file that others can read is ignored.
 """
 
 from __future__ import annotations
 
 import base64
+import errno
 import os
 import re
 import socket
@@ -29,17 +30,17 @@ from paramiko.agent import ALGORITHM_FLAG_MAP
 
 from onethrone import harness
 from onethrone.harness import HostError
-from onethrone.harness.common import files
-from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint
+from onethrone.harness.filesystem import files
+from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, SshEndpoint
 from onethrone.harness.hosts.ssh.connection import Deadline
 from onethrone.harness.hosts.ssh.host_keys import key_blob, kind_of
 
 _CERTIFICATE = "-cert-v01@openssh.com"
 _KEY_BYTES_MAX = 1 << 20
 _KEY_STRINGS = {"ssh-rsa": 2, "ssh-dss": 4, "ssh-ed25519": 1, "sk-ssh-ed25519": 2, "sk-ecdsa-sha2-nistp256": 3}
-"""How many strings make up a public key, after its type.  An ECDSA key that is not in here has 2."""
+"""How many strings make up a public key, after its type. An ECDSA key that is not in here has 2."""
 _AGENT_KEYS_MAX = 2048
-"""OpenSSH's own bound."""
+"""Maximum number of keys that an agent may list, as in OpenSSH."""
 _AGENT_LIST, _AGENT_LISTED, _AGENT_SIGN, _AGENT_SIGNED = 11, 12, 13, 14
 
 Sign = Callable[[Any, str | None], Any]
@@ -47,22 +48,23 @@ Sign = Callable[[Any, str | None], Any]
 
 @dataclass
 class Credential:
-    """A public key or certificate.  `blob` is None where only the private file can tell it."""
+    """A public key or certificate to log in with. `blob` is None if it can only be derived from the private key."""
 
     label: str
     blob: bytes | None
     path: Path | None = None
-    """The private half's file."""
+    """The private key file, if there is one."""
     sign: Sign | None = None
-    """The agent's signature."""
+    """Signs data through the agent, if the agent has this key."""
 
     @property
-    def certifies(self) -> bool:
+    def is_certificate(self) -> bool:
+        """Whether this is a certificate rather than a plain key."""
         return self.blob is not None and kind_of(self.blob).endswith(_CERTIFICATE)
 
 
 class _SigningKey(PKey):
-    """A credential as paramiko wants it."""
+    """Adapts a public key or certificate and a signing function to paramiko's `PKey` interface."""
 
     def __init__(self, blob: bytes, sign: Sign) -> None:
         self.blob = blob
@@ -79,8 +81,8 @@ class _SigningKey(PKey):
         return self.sign(data, algorithm)
 
 
-def log_in(endpoint: Endpoint, transport: Transport, deadline: Deadline) -> None:
-    """Offer each key until the host accepts one.  HostError says which keys were tried, and what became of each."""
+def log_in(endpoint: SshEndpoint, transport: Transport, deadline: Deadline) -> None:
+    """Offers each key until the host accepts one. Otherwise raises a HostError that says why each key failed."""
     attempts: list[str] = []
     allowed: list[str] = []
     agent = _Agent(endpoint.agent, deadline)
@@ -124,18 +126,25 @@ def log_in(endpoint: Endpoint, transport: Transport, deadline: Deadline) -> None
     )
 
 
-def ordered_credentials(endpoint: Endpoint, agent: list[Credential], attempts: list[str]) -> list[Credential]:
-    """All credentials in OpenSSH's order."""
+def ordered_credentials(endpoint: SshEndpoint, agent: list[Credential], attempts: list[str]) -> list[Credential]:
+    """Returns the credentials of the config and the agent that PubkeyAcceptedAlgorithms allows, in OpenSSH's order.
+
+    Appends a note to `attempts` for each CertificateFile that is not a certificate.
+    """
     named: list[Credential] = []
     for path in endpoint.identity_files:
-        named.append(Credential(str(path), _public(path, path.with_name(path.name + ".pub")), path))
+        named.append(Credential(str(path), _read_public_key(path, path.with_name(path.name + ".pub")), path))
         beside = path.with_name(path.name + "-cert")
-        certificate = Credential(f"{beside}.pub", _public(beside, beside.with_name(beside.name + ".pub")), path)
-        if not endpoint.certificate_files and certificate.certifies:
+        certificate = Credential(
+            f"{beside}.pub", _read_public_key(beside, beside.with_name(beside.name + ".pub")), path
+        )
+        if not endpoint.certificate_files and certificate.is_certificate:
             named.append(certificate)
-    certificates = [Credential(str(path), _public(path)) for path in endpoint.certificate_files]
-    ordered = [credential for credential in certificates if credential.certifies]
-    attempts.extend(f"{credential.label}: not a certificate" for credential in certificates if not credential.certifies)
+    certificates = [Credential(str(path), _read_public_key(path)) for path in endpoint.certificate_files]
+    ordered = [credential for credential in certificates if credential.is_certificate]
+    attempts.extend(
+        f"{credential.label}: not a certificate" for credential in certificates if not credential.is_certificate
+    )
     others: list[Credential] = []
     for agent_key in agent:
         same = next((credential for credential in named if credential.blob == agent_key.blob), None)
@@ -149,30 +158,34 @@ def ordered_credentials(endpoint: Endpoint, agent: list[Credential], attempts: l
     return [
         credential
         for credential in credentials
-        if credential.blob is None or not accepted or _accepted(kind_of(credential.blob), accepted)
+        if credential.blob is None or not accepted or _is_accepted(kind_of(credential.blob), accepted)
     ]
 
 
-def _accepted(kind: str, accepted: tuple[str, ...]) -> bool:
+def _is_accepted(kind: str, accepted: tuple[str, ...]) -> bool:
+    """Returns True if a key of the type `kind` can sign with one of the `accepted` algorithms. RSA keys need SHA-2."""
     suffix = _CERTIFICATE if kind.endswith(_CERTIFICATE) else ""
-    rsa = kind.removesuffix(suffix) == "ssh-rsa"
-    return any(f"{name}{suffix}" in accepted for name in ("rsa-sha2-512", "rsa-sha2-256")) if rsa else kind in accepted
+    if kind.removesuffix(suffix) == "ssh-rsa":
+        return any(f"{name}{suffix}" in accepted for name in ("rsa-sha2-512", "rsa-sha2-256"))
+    return kind in accepted
 
 
 def _key(credential: Credential, credentials: list[Credential], attempts: list[str]) -> PKey | None:
-    """The credential as a key that signs; None, and why in `attempts`, where its private half is missing or
-    unusable."""
+    """Returns a paramiko key that signs for the credential, or None if its private key is missing or unusable.
+
+    A certificate uses the matching key in `credentials`. Reasons for failure are appended to `attempts`.
+    """
     signer = credential
-    if credential.certifies:
+    if credential.is_certificate:
         assert credential.blob is not None
-        plain = _plain(credential.blob)
+        plain = _key_in_certificate(credential.blob)
         signer = next((other for other in credentials if other.blob == plain), credential)
     if signer.sign is not None:
         return _SigningKey(credential.blob or b"", signer.sign)
     if signer.path is None:
         attempts.append(f"{credential.label}: no matching private key")
         return None
-    private = _private(signer.path, attempts)
+    private = _read_private_key(signer.path, attempts)
     if private is None:
         return None
     return _SigningKey(credential.blob or private.asbytes(), private.sign_ssh_data)
@@ -181,8 +194,8 @@ def _key(credential: Credential, credentials: list[Credential], attempts: list[s
 # --- files ------------------------------------------------------------------------------------------------------------
 
 
-def _public(*paths: Path) -> bytes | None:
-    """The public half in the first of these files that has one: a public key's line, or a private key in the clear."""
+def _read_public_key(*paths: Path) -> bytes | None:
+    """Returns the raw public key from the first of `paths` that is a public key or an OpenSSH private key, or None."""
     for path in paths:
         try:
             text = files.read(path, _KEY_BYTES_MAX).decode("ascii", "replace")
@@ -195,24 +208,26 @@ def _public(*paths: Path) -> bytes | None:
                 continue
         for line in text.splitlines():
             kind, _, rest = line.strip().partition(" ")
-            if rest and (blob := key_blob(kind, rest.split()[0] if rest.split() else "")):
+            words = rest.split()
+            if words and (blob := key_blob(kind, words[0])):
                 return blob
     return None
 
 
 def _public_of_private(data: bytes) -> bytes | None:
-    """The public key in an `openssh-key-v1`, which is in the clear even where the private one has a passphrase."""
+    """Returns the public key in `openssh-key-v1` data, which is never encrypted. Returns None unless it has one key."""
     message = Message(data.removeprefix(b"openssh-key-v1\0"))
     for _ in ("cipher", "derivation", "its options"):
         message.get_binary()
     return message.get_binary() if message.get_int() == 1 else None
 
 
-def _private(path: Path, attempts: list[str]) -> PKey | None:
+def _read_private_key(path: Path, attempts: list[str]) -> PKey | None:
+    """Loads a private key file, or returns None. Unless the file is missing, appends the reason to `attempts`."""
     try:
         status = path.stat()
     except OSError as error:
-        if error.errno != 2:
+        if error.errno != errno.ENOENT:  # most of OpenSSH's default identity files do not exist
             attempts.append(f"{path}: {error.strerror}")
         return None
     if status.st_uid == os.getuid() and status.st_mode & 0o077:
@@ -225,15 +240,15 @@ def _private(path: Path, attempts: list[str]) -> PKey | None:
         except paramiko.PasswordRequiredException:
             attempts.append(f"{path}: has a passphrase")
             return None
-        # What is in the file comes from outside, and each class fails on another's key in a way of its own.
+        # The file may contain anything, and each class raises a different exception for a key of another type.
         except Exception as error:  # noqa: BLE001
             problem = error
     attempts.append(f"{path}: not a private key that paramiko can use ({problem})")
     return None
 
 
-def _plain(certificate: bytes) -> bytes:
-    """The public key in a certificate: its strings stand after the type and the nonce."""
+def _key_in_certificate(certificate: bytes) -> bytes:
+    """Returns the raw public key inside a certificate. Its fields follow the certificate's type and nonce."""
     kind = kind_of(certificate).removesuffix(_CERTIFICATE)
     message = Message(certificate)
     message.get_binary()
@@ -249,7 +264,7 @@ def _plain(certificate: bytes) -> bytes:
 
 
 class _Agent(paramiko.agent.AgentSSH):
-    """An agent at a socket of our choice; paramiko's own knows $SSH_AUTH_SOCK alone, and waits for ever."""
+    """A client for the SSH agent at a given socket. paramiko's own supports only $SSH_AUTH_SOCK, and has no timeout."""
 
     def __init__(self, path: str, deadline: Deadline) -> None:
         super().__init__()
@@ -258,7 +273,7 @@ class _Agent(paramiko.agent.AgentSSH):
         self._socket = socket.socket(socket.AF_UNIX)
 
     def credentials(self, attempts: list[str]) -> list[Credential]:
-        """The agent's keys; none, and why in `attempts`, when it does not answer."""
+        """Returns the agent's keys. If the agent fails, appends the reason to `attempts` and returns an empty list."""
         if not self._path:
             return []
         try:
@@ -278,6 +293,8 @@ class _Agent(paramiko.agent.AgentSSH):
         return [self._credential(blob, comment) for blob, comment in keys]
 
     def _credential(self, blob: bytes, comment: bytes) -> Credential:
+        """Returns a credential for one of the agent's keys, which asks the agent to sign."""
+
         def sign(data: Any, algorithm: str | None) -> Any:
             message = Message()
             message.add_byte(bytes([_AGENT_SIGN]))

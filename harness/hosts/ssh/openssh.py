@@ -1,21 +1,21 @@
-"""OpenSSH's own connection: the system's `ssh` as a control master, and paramiko's channels over it.
+"""Connects with the system's `ssh` as a control master, and runs paramiko's channels over that connection.
 
-The model.  One `ssh` process per host connects, checks the host's key and logs in, by its own rules: security keys,
-GSSAPI, certificates, vendors' proxies, all that its config says.  Its control socket then carries the packets of the
-SSH connection protocol in the clear (PROTOCOL.mux, MUX_C_PROXY; OpenSSH 7.6 and later).  paramiko's `Transport` speaks
-that protocol from its first packet on, without the handshake.  So commands, files and forwarded connections are the
-same code over both transports, and a command starts no process here.
+One `ssh` process per host connects, checks the host key and logs in. So everything that OpenSSH supports works:
+security keys, GSSAPI, certificates and vendors' proxies. Its control socket then carries unencrypted packets of the SSH
+connection protocol (PROTOCOL.mux, MUX_C_PROXY; OpenSSH 7.6 and later). paramiko's `Transport` speaks that protocol,
+skipping the handshake. So both transports share the code for commands, files and forwarding, and a command starts no
+local process.
 
 The rules:
 
-1.  The master asks nobody anything: BatchMode, no terminal, no askpass.  It forwards nothing.
-2.  The control socket lies in a directory of its own, which nobody else may enter.
-3.  The master ends with `close`, and with this process, even if that dies by SIGKILL: a watcher in the master's group
-    reads a pipe whose other end is ours alone.  At its end it ends the group, ProxyCommands and jumps with it, and
-    removes the directory.  The parent-death signal would not do: it comes with the end of the thread that forked.
-4.  A black hole is noticed by the master's ServerAliveInterval.
+1.  The master never prompts (BatchMode, no terminal, no askpass), and forwards nothing.
+2.  The control socket is in a private directory that no other user may enter.
+3.  The master ends on `close`, and when this process dies, even by SIGKILL. A watcher in the master's process group
+    reads a pipe that only we hold open. At EOF it kills the group, including ProxyCommands and jumps, and removes the
+    directory. The parent-death signal would not work, because it fires when the thread that forked exits.
+4.  The master's ServerAliveInterval detects a connection whose packets are dropped.
 
-A ControlMaster that the user's config gives to a jump host is the user's, and stays as long as that config says.
+If the user's config gives a jump host a ControlMaster, that master belongs to the user, and lives as that config says.
 """
 
 from __future__ import annotations
@@ -68,14 +68,14 @@ exec 3<&0 </dev/null
 exec 3<&- "$@"
 """
 _DIRECTORY_LENGTH_MAX = 60
-"""A socket's path has 107 bytes at most, and OpenSSH adds 17 to it while it makes one."""
+"""Maximum length of the temporary directory's path. A socket path is limited to 107 bytes, and OpenSSH adds 17."""
 _POLL_S = 0.01
 _TERM_S = 2.0
 _KILL_S = 5.0
 _OUTPUT_TAIL_BYTES = 2000
 
 _REFUSED = r"Permission denied|[Vv]erification failed|Too many authentication failures|requested strict checking"
-"""What `ssh` says where it makes no sense to try again."""
+"""Matches the errors of `ssh` after which retrying is pointless."""
 
 _HELLO, _C_PROXY, _S_PROXY, _VERSION = 1, 0x1000000F, 0x8000000F, 4
 _MESSAGE_BYTES_MAX = 1 << 20
@@ -83,7 +83,7 @@ _MESSAGE_BYTES_MAX = 1 << 20
 
 @dataclass
 class MasterProcess:
-    """An `ssh` that holds one connection, and all that goes with it."""
+    """An `ssh` control master that holds one connection, and the directory with its socket and error output."""
 
     process: subprocess.Popen[bytes]
     directory: Path
@@ -92,26 +92,27 @@ class MasterProcess:
 
     @property
     def socket_path(self) -> Path:
+        """The path of the control socket."""
         return self.directory / "master"
 
     def stderr_tail(self) -> str:
-        """The end of what `ssh` and its ProxyCommand wrote to standard error."""
+        """Returns the end of what `ssh` and its ProxyCommand wrote to standard error."""
         with contextlib.suppress(OSError), (self.directory / "stderr").open("rb") as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - _OUTPUT_TAIL_BYTES))
             return file.read().decode(errors="replace").replace("\r", "").strip()
         return ""
 
     def end(self) -> None:
-        """End the master with all that it started.  Ending twice is allowed, and does nothing more."""
+        """Kills the master's process group, and removes its directory. Further calls do nothing."""
         with self.lock:
-            if self.ended:  # and the group's number may be somebody else's
+            if self.ended:  # by now, the group's ID may have been reused
                 return
             self.ended = True
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.process.pid, signal.SIGTERM)
         with contextlib.suppress(subprocess.TimeoutExpired):
             self.process.wait(_TERM_S)
-        # The watcher ignores SIGTERM, so the group is there until this kills it, and its number is nobody else's.
+        # The watcher ignores SIGTERM, so the group still exists, and its ID cannot have been reused.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.process.pid, signal.SIGKILL)
         with contextlib.suppress(subprocess.TimeoutExpired):  # in the kernel's hands, which will finish the kill
@@ -122,9 +123,9 @@ class MasterProcess:
 
 
 def connect(name: str, ssh_config: Path | None, deadline: Deadline) -> SshConnection:
-    """Let `ssh` connect and log in.  HostError, ConnectionLost or DeadlinePassed quote its error.
+    """Starts `ssh` as a control master, and returns the connection once it has logged in.
 
-    UsageError when OpenSSH does not accept the config.
+    Raises HostError, ConnectionLost or DeadlinePassed with the output of `ssh`, or UsageError if it rejects the config.
     """
     settings = read_settings(name, ssh_config)
     destination = f"{settings.get('hostname', [name])[0]} port {settings.get('port', ['22'])[0]}"
@@ -140,6 +141,7 @@ def connect(name: str, ssh_config: Path | None, deadline: Deadline) -> SshConnec
 
 
 def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> MasterProcess:
+    """Starts an `ssh` control master with these `-o` options, and its watcher. Does not wait for the login."""
     parent = tempfile.gettempdir()
     directory = Path(
         tempfile.mkdtemp(prefix="onethrone-ssh-", dir=parent if len(parent) <= _DIRECTORY_LENGTH_MAX else "/tmp")
@@ -147,7 +149,8 @@ def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> Ma
     try:
         command = [check_name(name, ssh_config), "-N", "-T", "-S", str(directory / "master")]
         command += [word for keyword, value in options.items() for word in ("-o", f"{keyword}={value}")]
-        command += ["-F", str(ssh_config)] if ssh_config else []
+        if ssh_config:
+            command += ["-F", str(ssh_config)]
         with (directory / "stderr").open("wb") as errors:
             process = subprocess.Popen(
                 ["/bin/sh", "-c", _WATCHED, "sh", str(directory), *command, "--", name],
@@ -155,7 +158,7 @@ def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> Ma
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
                 env={**os.environ, "SSH_ASKPASS_REQUIRE": "never"},
-                # A group of its own, to be ended as a whole; and Ctrl-C is for the controller.
+                # In its own process group, it can be killed with its children, and does not receive Ctrl-C.
                 start_new_session=True,
             )
     except BaseException:
@@ -167,7 +170,7 @@ def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> Ma
 def _attach(
     master: MasterProcess, name: str, destination: str, ssh_config: Path | None, deadline: Deadline
 ) -> Transport:
-    """Wait until the master has logged in, which is when it makes its socket, and begin to talk through that."""
+    """Waits until the master has logged in and created its control socket, and returns a transport over that socket."""
     sock = socket.socket(socket.AF_UNIX)
     try:
         while True:
@@ -184,7 +187,8 @@ def _attach(
                 refused = re.search(_REFUSED, output)
                 problem = f"OpenSSH could not {'log in to' if refused else 'connect to'} {destination}"
                 remedy = f"Try: {login_command(name, ssh_config)}"
-                raise (HostError if refused else ConnectionLost)(name, problem, output=output, remedy=remedy)
+                error_type = HostError if refused else ConnectionLost
+                raise error_type(name, problem, output=output, remedy=remedy)
             time.sleep(min(_POLL_S, deadline.remaining_s()))
         _request_proxy(sock)
         return _MasterTransport(sock)
@@ -210,7 +214,7 @@ def _attach(
 
 
 def _request_proxy(sock: socket.socket) -> None:
-    """The two messages after which the socket carries packets of the SSH connection protocol."""
+    """Switches the control socket to proxy mode, in which it carries SSH packets. Raises OSError if that fails."""
     sock.sendall(struct.pack(">III", 8, _HELLO, _VERSION))
     sock.sendall(struct.pack(">III", 8, _C_PROXY, 0))
     kind, version = struct.unpack(">II", _receive(sock)[:8])
@@ -222,13 +226,15 @@ def _request_proxy(sock: socket.socket) -> None:
 
 
 def _receive(sock: socket.socket) -> bytes:
-    (size,) = struct.unpack(">I", _exactly(sock, 4))
+    """Reads one length-prefixed message from the control socket. Raises OSError or EOFError."""
+    (size,) = struct.unpack(">I", _receive_exactly(sock, 4))
     if not 8 <= size <= _MESSAGE_BYTES_MAX:
         raise OSError(f"invalid message size: {size} bytes")
-    return _exactly(sock, size)
+    return _receive_exactly(sock, size)
 
 
-def _exactly(sock: socket.socket, size: int) -> bytes:
+def _receive_exactly(sock: socket.socket, size: int) -> bytes:
+    """Reads exactly `size` bytes. Raises EOFError if the socket is closed first."""
     data = b""
     while len(data) < size:
         part = sock.recv(size - len(data))
@@ -239,7 +245,7 @@ def _exactly(sock: socket.socket, size: int) -> bytes:
 
 
 class _PlainPackets(Packetizer):
-    """Packets as MUX_C_PROXY has them: a length, an empty padding, the message.  The master does all the rest."""
+    """Frames packets for proxy mode: a length, a padding length of 0, and the message. The master encrypts them."""
 
     def send_message(self, data: Any) -> None:
         message = data.asbytes()
@@ -257,14 +263,14 @@ class _PlainPackets(Packetizer):
         return data[0], message
 
     def write_all(self, out: Any) -> None:
-        """What paramiko writes beside messages is its banner, and the master has exchanged those."""
+        """Discards raw writes. paramiko uses them only for its banner, and the master has already exchanged banners."""
 
     def start_handshake(self, timeout: float) -> None:
-        """There is none."""
+        """Does nothing, because the master has already done the handshake."""
 
 
 class _MasterTransport(Transport):
-    """paramiko's transport after the handshake and the login, which were the master's."""
+    """A paramiko transport over the control socket. It skips the handshake and the login, which the master has done."""
 
     def __init__(self, sock: socket.socket) -> None:
         super().__init__(sock)
@@ -277,10 +283,13 @@ class _MasterTransport(Transport):
         self.start()
 
     def _check_banner(self) -> None:
+        """Does nothing, because the master has already read the server's banner."""
         pass
 
     def _send_kex_init(self) -> None:
+        """Does nothing, because the master handles the key exchange."""
         pass
 
     def _expect_packet(self, *kinds: Any) -> None:
+        """Does nothing, so that paramiko does not wait for key exchange packets."""
         pass

@@ -1,4 +1,4 @@
-"""A long-running command on a host with line-based input and output, and how any command's channel is read."""
+"""Reads the output of SSH channels, and runs long-lived remote commands with line-based input and output."""
 
 from __future__ import annotations
 
@@ -19,17 +19,25 @@ _CLOSE_S = 2.0
 
 
 class _Wake(threading.Event):
-    """Set when a channel has something new.  paramiko clears it when a stream is empty, though the other may not be."""
+    """An event that is set when a channel has new data, and that paramiko cannot clear.
+
+    paramiko clears its event when one stream is empty, although the other stream may still have data.
+    """
 
     def clear(self) -> None:
-        """Only the reader may clear it."""
+        """Ignores paramiko's attempt to clear the event. The reader calls `reset` instead."""
 
     def reset(self) -> None:
+        """Clears the event."""
         super().clear()
 
 
 class Streams:
-    """What a channel received.  (Channel.fileno() closes its pipe while another thread may be about to write to it.)"""
+    """Reads a channel's standard output and standard error without blocking, and waits for data on either.
+
+    We cannot use `select`: the pipe behind `Channel.fileno()` may be closed while another thread is about to write to
+    it.
+    """
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
@@ -38,7 +46,7 @@ class Streams:
         channel.in_stderr_buffer.set_event(self._wake)
 
     def drain(self) -> tuple[bytes, bytes, bool]:
-        """Everything that is there now, of both streams, and whether that was the end."""
+        """Returns the available standard output, the available standard error, and whether the output has ended."""
         self._wake.reset()
         at_eof = bool(self._channel.eof_received) or self._channel.closed
         out, err = bytearray(), bytearray()
@@ -49,17 +57,18 @@ class Streams:
         return bytes(out), bytes(err), at_eof
 
     def wait(self, seconds: float) -> None:
+        """Waits up to `seconds` for data or an EOF that arrived since the last `drain`."""
         self._wake.wait(seconds)
 
 
 class RemoteProcess:
-    """A long-running command with line-based input and output.  One thread reads; any number may send.
+    """A long-running command with line-based input and output. One thread reads; any number may send.
 
-    `close` closes the channel, which the command sees as the end of its input.  It may keep running.
+    `close` closes the channel, which the command sees as the end of its input. It may keep running.
     """
 
     def __init__(self, connection: SshConnection, channel: Channel, command: str, marker: bytes = b"") -> None:
-        """What comes before the line that ends with `marker`, and that line, is not the command's."""
+        """Wraps a command's channel. Output is skipped through the first line that ends with `marker`, if given."""
         self.command = command
         self._marker = marker
         self._connection = connection
@@ -75,7 +84,7 @@ class RemoteProcess:
 
     @property
     def alive(self) -> bool:
-        """Whether the channel is open: neither has the command ended nor the connection broken."""
+        """Whether the channel is open: the command has not ended, and the connection has not broken."""
         return (
             not self._closed and not self._channel.closed and not self._channel.eof_received and self._connection.alive
         )
@@ -87,7 +96,9 @@ class RemoteProcess:
         return None if status < 0 else status
 
     def wait(self, deadline_s: float) -> int | None:
-        """Wait for the command's end: its exit status, or None when it is unknown.  It may come after the last line."""
+        """Waits for the command to exit, and returns its exit status, or None if that is unknown. Raises
+        DeadlinePassed.
+        """
         if not self._channel.status_event.wait(deadline_s):
             deadline = Deadline(deadline_s)
             raise self._connection.failed("the command did not finish", TimeoutError(), deadline, self.command)
@@ -99,7 +110,10 @@ class RemoteProcess:
         return self._stderr.decode(errors="replace").strip()
 
     def send_line(self, line: bytes, deadline_s: float = 10.0) -> None:
-        """Send a line; a newline is added.  After a DeadlinePassed, close the process: a part may be sent."""
+        """Sends a line, with a newline, to the command. Raises HostError.
+
+        After a DeadlinePassed, close the process, because part of the line may have been sent.
+        """
         deadline = Deadline(deadline_s)
         if not self._send_lock.acquire(timeout=deadline_s):
             raise self._connection.failed("could not send input to the command", TimeoutError(), deadline, self.command)
@@ -118,7 +132,7 @@ class RemoteProcess:
             self._send_lock.release()
 
     def has_line(self, deadline_s: float) -> bool:
-        """Whether a line comes in time.  It is left for `read_line`."""
+        """Returns True if a line of output arrives within `deadline_s`. The line stays queued for `read_line`."""
         try:
             line = self.read_line(deadline_s)
         except HostError:
@@ -128,9 +142,10 @@ class RemoteProcess:
         return line is not None
 
     def read_line(self, deadline_s: float) -> bytes | None:
-        """The next line, without its newline; None when the command has ended its output.
+        """Returns the next line of output without its newline, or None once the output has ended.
 
-        DeadlinePassed when none came in time (nothing is lost: call again), ConnectionLost when the connection broke.
+        Raises DeadlinePassed if no line arrives in time (nothing is lost, so you may call again), and ConnectionLost if
+        the connection broke.
         """
         deadline = Deadline(deadline_s)
         while not self._lines:
@@ -145,9 +160,7 @@ class RemoteProcess:
             out, err, self._at_eof = self._streams.drain()
             self._stderr = (self._stderr + err)[-_STDERR_TAIL_BYTES:]
             if out:
-                *lines, rest = (bytes(self._partial) + out if b"\n" in out else out).split(b"\n")
-                self._partial = bytearray(rest) if lines else self._partial + rest
-                self._lines.extend(self._after_marker(lines))
+                self._buffer_output(out)
                 if len(self._partial) > LINE_MAX_BYTES:
                     self.close()
                     raise HostError(
@@ -163,7 +176,17 @@ class RemoteProcess:
                 self._streams.wait(deadline.remaining_s())
         return self._lines.popleft()
 
+    def _buffer_output(self, output: bytes) -> None:
+        """Queues the lines that new output completes, and keeps the unterminated rest for later."""
+        if b"\n" not in output:
+            self._partial += output
+            return
+        *lines, rest = (bytes(self._partial) + output).split(b"\n")
+        self._partial = bytearray(rest)
+        self._lines.extend(self._after_marker(lines))
+
     def _after_marker(self, lines: list[bytes]) -> Iterator[bytes]:
+        """Yields the lines that follow the marker, dropping whatever the login shell printed before it."""
         for line in lines:
             if not self._marker:
                 yield line
@@ -171,7 +194,7 @@ class RemoteProcess:
                 self._marker = b""
 
     def close(self) -> None:
-        """Close the channel.  Closing twice is allowed."""
+        """Close the channel. Closing twice is allowed."""
         with self._close_lock:
             if self._closed:
                 return
@@ -181,7 +204,7 @@ class RemoteProcess:
 
 
 def send_some(channel: Channel, data: bytes) -> int:
-    """Sends input, and returns how many bytes were taken: none if the command has just ended without reading it all."""
+    """Sends part of `data`, and returns the number of bytes sent. Returns 0 if the command has just exited."""
     try:
         return channel.send(data)
     except OSError:
@@ -192,9 +215,10 @@ def send_some(channel: Channel, data: bytes) -> int:
 
 @contextlib.contextmanager
 def enforce_deadline(connection: SshConnection, channel: Channel, deadline: Deadline) -> Iterator[None]:
-    """Bound what paramiko does not: at the deadline close the channel; when that does not free the caller, close all.
+    """Interrupts a blocked paramiko call in the `with` block by closing the channel at the deadline.
 
-    A stopped peer holds a sender in its socket's buffer, and the closer of the channel behind it.
+    If the block still does not finish, closes the whole connection. That is needed when a stopped peer blocks a sender
+    on a full socket buffer, because closing the channel then blocks too.
     """
     finished = threading.Event()
 
@@ -213,5 +237,6 @@ def enforce_deadline(connection: SshConnection, channel: Channel, deadline: Dead
 
 
 def _close_quietly(channel: Channel) -> None:
+    """Closes a channel, and ignores connection errors."""
     with contextlib.suppress(SSHException, EOFError, OSError):
         channel.close()

@@ -1,4 +1,4 @@
-"""Commands, files and connections on a host, over one SSH connection that cannot hang its caller.
+"""Runs commands, transfers files and forwards ports on a host, over one SSH connection that never hangs its caller.
 
     remote = Remote("n3", ssh_config=lab.ssh_config)
     remote.connect()
@@ -8,27 +8,28 @@
     injector.send_line(b'{"id": 1, "do": "hello"}')
     injector.read_line(deadline_s=5)
 
-The rules, each learned from a failure (paramiko 5.1, OpenSSH 9.2; tests/harness/hosts/ssh/ holds them):
+Each of these rules comes from a real failure (paramiko 5.1, OpenSSH 9.2), and is tested in tests/harness/hosts/ssh/:
 
-1. We make the socket: TCP_NODELAY (a command takes 3 ms instead of 46), TCP_USER_TIMEOUT (a black hole is noticed).
-2. Everything has a deadline: TCP, banner, authentication, opening a channel, starting a command (for whose answer
-   paramiko waits for ever), the command, its exit status.
-3. At most five commands at a time per connection; sshd refuses more, and takes ended sessions down late.
-4. Both streams are read while the command runs: more than 2 MiB in the unread one stops the command.
-5. A command has its deadline on the host as well (`timeout -k`): to close a channel ends nothing there.
-6. Never an EOF on a connection that others use: paramiko may send it after its CLOSE, and OpenSSH then drops the whole
-   connection.  A command reads /dev/null, or exactly the bytes it is given (`head -c`).  Only a forwarded channel
-   may send one, since it sends nothing after its CLOSE (`SilentAfterClose`).
-7. A host key that is not known, or has changed, is refused.
-8. The config is OpenSSH's (`config.py`, `login.py`, `host_keys.py`), or `ssh` itself connects (`openssh.py`).
-   Everything else is the same over both transports.
-9. A file is put beside its place, synced, renamed; or not sent at all when the host has it already.  It is sent again
-    when the connection is lost.
-10. What a login shell prints of itself (an `echo` in .bashrc) is no output of the command: a marker stands between
-    them, and `exec` lets nothing come after.  Files go the same way, as such a shell also spoils what an sftp-server
-    says.
-11. The deadlines of logins, commands and files are those of a quick host.  Once a host is measured, they are multiplied
-    by its `slowness`.  Those of `spawn`, `revives` and `forward` are not: heartbeats and clients depend on them.
+1.  We create the socket ourselves, with TCP_NODELAY (a command takes 3 ms instead of 46) and TCP_USER_TIMEOUT (to
+    detect dropped packets).
+2.  Every step has a deadline: TCP, the banner, authentication, opening a channel, starting a command (paramiko would
+    wait forever), the command itself, and its exit status.
+3.  A connection runs at most five commands at a time. sshd limits sessions, and frees them late.
+4.  Both output streams are read while a command runs. More than 2 MiB in an unread stream would block the command.
+5.  A command also has a timeout on the host (`timeout -k`), because closing a channel does not end it.
+6.  We never send an EOF on a shared connection. paramiko may send it after its CLOSE, and OpenSSH then drops the whole
+    connection. So a command reads /dev/null, or exactly the bytes that it is given (`head -c`). Only a forwarded
+    channel may send an EOF, since it sends nothing after its CLOSE (`SilentAfterClose`).
+7.  An unknown or changed host key is refused.
+8.  Either we follow the OpenSSH config (`config.py`, `login.py`, `host_keys.py`), or `ssh` itself connects
+    (`openssh.py`). Everything else is the same for both transports.
+9.  An upload goes to a temporary file, which is synced and renamed. It is skipped if the host already has the file, and
+    retried if the connection is lost.
+10. What a login shell prints (an `echo` in .bashrc) is not part of a command's output: a marker separates the two, and
+    `exec` prevents output afterward. Files are transferred by commands too, because such a shell breaks SFTP.
+11. The timeouts of logins, commands and transfers assume a fast host, and are multiplied by the host's `slowness` once
+    it is measured. Those of `spawn`, `reconnect_unless_responsive` and `forward` are not, because heartbeats and
+    clients depend on them.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ from pathlib import Path
 from paramiko import Channel, ChannelException, SSHException
 
 from onethrone.harness import ConnectionLost, ConnectionRefused, DeadlinePassed, HostError, UsageError
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.hosts.ssh import SshTransport, connect, openssh
 from onethrone.harness.hosts.ssh.connection import Deadline, SilentAfterClose, SshConnection
 from onethrone.harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, enforce_deadline, send_some
@@ -57,10 +58,10 @@ from onethrone.harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Stre
 _CONNECT = {"paramiko": connect.connect, "openssh": openssh.connect}
 
 CONNECTING_AT_ONCE = 10
-"""sshd's MaxStartups turns connections away at random from the eleventh on; hosts may share one jump host."""
+"""Maximum concurrent logins. sshd's MaxStartups randomly drops those beyond ten, and hosts may share a jump host."""
 
 UNREACHABLE = (HostError, UsageError)
-"""What every use of a host may raise.  A UsageError: a new connection was needed, and the ssh_config is gone."""
+"""The errors that any use of a host may raise. UsageError means that we had to reconnect and the SSH config is gone."""
 
 GRACE_S = 5.0
 """Seconds that we wait beyond a command's deadline on the host, so that the host can report the timeout."""
@@ -69,7 +70,7 @@ REVIVAL_S = 0.2
 """Seconds to wait for output of a silent process, once its host has accepted a new connection."""
 
 QUICK_S = 0.5
-"""A host that starts Python for us within this time is not slow."""
+"""A host that starts Python over SSH within this many seconds has a slowness of 1."""
 SLOWNESS_MAX = 8.0
 
 OUTPUT_MAX_BYTES = 64 << 20
@@ -78,8 +79,8 @@ PART_BYTES = 16 * BLOCK_BYTES
 """Maximum bytes of a file that are fetched by one command."""
 
 
-# Each process has a file of its own: one whose connection was lost may still be there.  It reads the end of its input
-# too early, and must not put what it has in the place of the file.
+# An upload whose connection was lost may still be running, so each process has its own temporary file. Such an upload
+# sees EOF too early, and the size check keeps it from replacing the destination.
 PUT = """
 test ! -d "$1" || { echo "$1: Is a directory" >&2; exit 1; }
 new=$2.$$.tmp
@@ -90,7 +91,7 @@ cat > "$new" && test "$(wc -c < "$new")" -eq "$4" && chmod "$3" -- "$new" && syn
 
 @dataclass(frozen=True)
 class Completed:
-    """A command that ended: its output, and its exit status."""
+    """The output and the exit status of a finished command."""
 
     stdout: bytes
     stderr: bytes
@@ -103,7 +104,7 @@ class Completed:
 
 
 class Remote:
-    """A host.  Threads may share it.  It connects at first use, and again after the connection broke."""
+    """A host that is reached over SSH. It connects on first use, and reconnects when needed. Thread-safe."""
 
     def __init__(
         self,
@@ -118,7 +119,7 @@ class Remote:
         self.ssh = ssh
         self.connect_deadline_s = connect_deadline_s
         self.slowness = 1.0
-        """How many times as long as a quick host it may take for everything."""
+        """The factor, from 1 to `SLOWNESS_MAX`, by which timeouts are stretched for this host. `measure` sets it."""
         self._connection: SshConnection | None = None
         self._lock = threading.Lock()
 
@@ -134,30 +135,37 @@ class Remote:
         return self._connection is not None and self._connection.alive
 
     def connect(self) -> None:
-        """Connect and log in; nothing happens when that is done already."""
+        """Connects and logs in, unless already connected."""
         self._connected(Deadline(self.connect_deadline_s * self.slowness))
 
     def measure(self) -> None:
-        """Connect, and find out the host's `slowness`."""
+        """Connects, and sets `slowness` from the time that the host takes to start Python."""
         self.connect()
         began = time.monotonic()
         self.run("python3 -c pass", deadline_s=60, check=False, idempotent=True)
         self.slowness = round(min(SLOWNESS_MAX, max(1.0, (time.monotonic() - began) / QUICK_S)), 1)
 
     def limited(self, deadline_s: float, *argv: str) -> str:
-        """Wrap a command in its own timeout, which it needs under sudo, and pass it the host's slowness."""
+        """Returns a shell command that runs `argv` under `timeout`, with the host's slowness in its environment.
+
+        A command under sudo needs this, because a timeout outside sudo cannot kill it. `deadline_s` is scaled by the
+        slowness.
+        """
         timeout = ("timeout", "-k", "2", f"{deadline_s * self.slowness:.3f}")
         return shlex.join([*timeout, "env", f"ONETHRONE_SLOWNESS={self.slowness:g}", *argv])
 
     def reconnect(self) -> None:
-        """Give up the connection, with all of its channels, and make a new one."""
+        """Closes the connection with all its channels, and opens a new one."""
         self.close()
         self.connect()
 
-    def revives(self, silent: RemoteProcess | None, deadline_s: float) -> bool:
-        """Reconnect, unless this process sends output before the new connection is up.  Returns True if it did.
+    def reconnect_unless_responsive(self, silent: RemoteProcess | None, deadline_s: float) -> bool:
+        """Replaces the connection, unless the process `silent` produces output while we reconnect.
 
-        The old connection stays in use meanwhile, since a host that was only frozen answers there first.
+        Returns True if the process responded and the old connection was kept, and False if it was replaced. The old
+        connection stays in use meanwhile, because a host that was only frozen answers there first. Raises HostError if
+        neither
+        works.
         """
         try:
             new = self._connect(Deadline(deadline_s))
@@ -173,16 +181,18 @@ class Remote:
         return False
 
     def close(self) -> None:
-        """Close the connection.  Processes on the host go on; `run` and `connect` make a new connection."""
+        """Closes the connection. Processes on the host keep running, and the next use reconnects."""
         self._replace(None)
 
     def _replace(self, new: SshConnection | None) -> None:
+        """Makes `new` the current connection, and closes the previous one."""
         with self._lock:
             connection, self._connection = self._connection, new
         if connection is not None:
             connection.close()
 
     def _connected(self, deadline: Deadline) -> SshConnection:
+        """Returns the current connection, after reconnecting if it is missing or broken."""
         if not self._lock.acquire(timeout=deadline.remaining_s()):
             raise DeadlinePassed(
                 self.name, f"timed out after {deadline.seconds:g} s waiting for another thread to connect"
@@ -198,6 +208,7 @@ class Remote:
             self._lock.release()
 
     def _connect(self, deadline: Deadline) -> SshConnection:
+        """Opens and returns a new connection with the configured SSH client, without making it the current one."""
         return _CONNECT[self.ssh](self.name, self.ssh_config, deadline)
 
     # --- commands -----------------------------------------------------------------------------------------------------
@@ -211,21 +222,23 @@ class Remote:
         check: bool = True,
         idempotent: bool = False,
     ) -> Completed:
-        """Run a command (an argv, or a string for the host's `sh`) to its end.
+        """Runs a command (an argv, or a string for the host's `sh`), and returns its output and exit status.
 
-        It reads `input`, or nothing.  After `deadline_s` the host ends it; the call returns within GRACE_S more.  With
-        `check`, an exit status other than 0 is a HostError.  `idempotent` says that it may run twice: then it is run
-        again, on a new connection, when the connection is lost, until its deadline has passed.
+        Its standard input is `input`, or empty. The host kills the command after `deadline_s` times its slowness, and
+        the call ends at most GRACE_S later. With `check`, a nonzero exit status raises HostError. With `idempotent`,
+        the command is retried until the deadline if the connection is lost.
         """
         text = command if isinstance(command, str) else shlex.join(command)
         deadline_s *= self.slowness
-        deadline, was_lost = Deadline(deadline_s + GRACE_S), False
+        deadline = Deadline(deadline_s + GRACE_S)
+        was_lost = False
         while True:
             try:
                 completed = self._run_once(text, deadline_s, deadline, input)
                 break
             except (ConnectionLost, DeadlinePassed) as error:  # a frozen host accepts no new connection either
-                was_lost |= isinstance(error, ConnectionLost)
+                if isinstance(error, ConnectionLost):
+                    was_lost = True
                 if not (idempotent and was_lost) or deadline.remaining_s() < GRACE_S:
                     raise
                 time.sleep(random.uniform(0.05, 0.2))
@@ -237,6 +250,10 @@ class Remote:
         return completed
 
     def _run_once(self, text: str, deadline_s: float, deadline: Deadline, stdin: bytes | None) -> Completed:
+        """Runs a shell command once, and returns its result whatever the exit status. Raises HostError.
+
+        `deadline_s` is the timeout on the host, and `deadline` limits how long we wait here.
+        """
         connection = self._connected(Deadline(min(self.connect_deadline_s * self.slowness, deadline.remaining_s())))
         timed = f"timeout -k 2 {max(0.001, deadline_s):.3f} sh -c {shlex.quote(text)}"
         marker = secrets.token_hex(8)
@@ -258,6 +275,7 @@ class Remote:
         if status < 0:
             # Either the connection broke, or sshd reported a signal, which paramiko does not read.
             raise connection.failed("the command ended without an exit status", None, deadline, text)
+        # `timeout` exits with 124, or with 137 if it had to send SIGKILL. The command itself may use these too.
         if status in (124, 137) and time.monotonic() - started >= deadline_s:
             raise DeadlinePassed(
                 self.name,
@@ -275,7 +293,7 @@ class Remote:
     def _exchange(
         self, channel: Channel, streams: Streams, stdin: bytes, deadline: Deadline, command: str
     ) -> tuple[bytes, bytes]:
-        """Send the command its input, and read its standard output and error to their end."""
+        """Sends `stdin` to a running command while reading its output. Returns its whole standard output and error."""
         out, err, sent = bytearray(), bytearray(), 0
         while True:
             new_out, new_err, at_eof = streams.drain()
@@ -316,16 +334,16 @@ class Remote:
         return process
 
     def count_sessions(self, up_to: int, *, deadline_s: float = 15.0) -> int:
-        """How many sessions sshd lets one connection have at once, found by opening them on a connection of its own."""
+        """Returns how many concurrent sessions sshd allows, at most `up_to`, by trying on a separate connection."""
         deadline = Deadline(deadline_s * self.slowness)
         connection = self._connect(deadline)
-        # Held: paramiko closes a channel that nobody refers to.
+        # Keep references, because paramiko closes a channel when it is garbage-collected.
         opened: list[Channel] = []
         try:
             while len(opened) < up_to:
                 opened.append(connection.transport.open_session(timeout=max(0.001, deadline.remaining_s())))
         except ChannelException:
-            pass
+            pass  # sshd refused another session, so we have found its limit
         except (SSHException, EOFError, OSError) as error:
             raise connection.failed("could not count the allowed SSH sessions", error, deadline) from None
         finally:
@@ -335,12 +353,12 @@ class Remote:
     # --- files --------------------------------------------------------------------------------------------------------
 
     def put(self, source: Path | str | bytes, path: str, mode: int = 0o644, *, deadline_s: float = 60.0) -> bool:
-        """Put a file (or these bytes) at `path`, making its directory.  False when the host had it already.
+        """Uploads a local file, or bytes, to `path`, creating its directory. Returns False if the host already had it.
 
-        Readers of `path` see the old file or the new one, whole, even across a crash of the host.
+        The file is replaced atomically: readers see the complete old or new file, even if the host crashes.
         """
         deadline = Deadline(deadline_s * self.slowness)
-        with _source(source) as file:
+        with _open_source(source) as file:
             digest = hashlib.file_digest(file, "sha256").hexdigest()
             file.seek(0)
             quoted, parent = shlex.quote(path), shlex.quote(os.path.dirname(path) or ".")
@@ -354,7 +372,7 @@ class Remote:
         return True
 
     def get(self, path: str, local: Path | str, *, deadline_s: float = 60.0) -> None:
-        """Fetch the file at `path`.  `local` appears when it is whole."""
+        """Downloads the host's file at `path` to `local`, which appears only once it is complete."""
         deadline = Deadline(deadline_s * self.slowness)
         with files.replacing(Path(local)) as partial_path, partial_path.open("wb") as sink:
             while True:
@@ -365,15 +383,15 @@ class Remote:
                     break
 
     def _transfer(self, command: str, deadline: Deadline, content: bytes | None = None) -> Completed:
-        """One step of a transfer, whose deadline is stretched already."""
+        """Runs one idempotent command of a file transfer. `deadline` already includes the host's slowness."""
         return self.run(command, input=content, deadline_s=deadline.remaining_s() / self.slowness, idempotent=True)
 
     # --- connections --------------------------------------------------------------------------------------------------
 
     def forward(self, host: str, port: int, deadline_s: float = 10.0) -> Channel:
-        """A TCP connection from the host to `host`:`port`, to be used like a socket.
+        """Opens a TCP connection from this host to `host`:`port`, and returns it as a socket-like SSH channel.
 
-        ConnectionRefused when nothing listens there, DeadlinePassed when nothing answers.
+        Raises ConnectionRefused if nothing listens there, and DeadlinePassed if nothing answers.
         """
         deadline = Deadline(deadline_s)
         connection = self._connected(deadline)
@@ -382,7 +400,7 @@ class Remote:
                 "direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=max(0.001, deadline.remaining_s())
             )
         except ChannelException as error:
-            if error.code == 1:
+            if error.code == 1:  # SSH_OPEN_ADMINISTRATIVELY_PROHIBITED
                 raise HostError(
                     self.name,
                     "sshd does not allow port forwarding",
@@ -398,17 +416,18 @@ class Remote:
 
 
 def _with_marker(marker: str, command: str) -> str:
-    """A command for a login shell of any kind, with the marker before its output."""
+    """Returns a command line, valid in any login shell, that prints `marker` and then runs `command` in `sh`."""
     return f"exec sh -c {shlex.quote(f'echo {marker}; {command}')}"
 
 
 @contextlib.contextmanager
-def _source(source: Path | str | bytes) -> Iterator[io.BytesIO | io.BufferedReader]:
+def _open_source(source: Path | str | bytes) -> Iterator[io.BytesIO | io.BufferedReader]:
+    """Opens a local file, or wraps bytes, as a binary file. Raises UsageError if the file cannot be opened."""
     if isinstance(source, bytes):
         yield io.BytesIO(source)
         return
     try:
-        file = Path(source).open("rb")  # noqa: SIM115 - an error of opening is not one of what is done with it
+        file = Path(source).open("rb")  # noqa: SIM115 - only errors of opening it become a UsageError
     except OSError as error:
         raise UsageError(f"cannot read this file: {error.strerror}", where=str(source)) from None
     with file:

@@ -1,16 +1,17 @@
-"""What the story of a violation is made of.
+"""Finds the events for the "What happened" explanation of a violation.
 
-A history shows what happened, and seldom why.  So a story states only events: those of the violation's proof, and the
-faults that hit its servers in that time.  The modules that read a proof name no fault.  They say which servers and
-which time matter, and one rule chooses the faults.
+A history shows what happened, but rarely why. So an explanation only states events: those in the violation's *proof*
+(the ops that the checker cites as evidence), and the faults that hit the servers involved at that time. The modules
+`writes`, `servers` and `waits` do not name faults themselves. They return a `Scope`, which says which servers and which
+period matter, and `circumstances` picks the faults.
 
     record          what the servers, the clients and the faults did
-    lines           the lines of a story, and the phrases that they share
-    writes          the proofs of lost, diverged and duplicated writes, and of wrong reads
-    servers         the proofs of two leaders, forgotten votes and epochs, and crashes
-    waits           the proofs of missed bounds
-    circumstances   the rule that adds the faults, the new leaders and the repeated error to any of those
-    leases          candidates that acted at once or too late, nobody who took over, and bad tokens
+    lines           the types that make up an explanation, and shared phrases
+    writes          lost, diverged and duplicated writes, and wrong reads
+    servers         two leaders, forgotten votes and epochs, and crashes
+    waits           missed deadlines
+    circumstances   adds the faults, the new leaders and the most frequent error to any of the last three
+    leases          overlapping leaders, work after a lease expired, late failovers, and bad fencing tokens
 
-`harness.report.explanation` puts them together.  Nothing here changes a verdict.
+`harness.report.explanation` combines these modules. Nothing here changes a verdict.
 """

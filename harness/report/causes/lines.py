@@ -1,46 +1,46 @@
-"""The lines of a story, and the phrases that all kinds of cause share."""
+"""The types that make up a "What happened" explanation, and the phrases that all explanations share."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.common.roster import RecordedChange
-from onethrone.harness.common.timeline import InjectedFault
-from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.causes.record import Group
 from onethrone.harness.report.election_text import describe_leadership
 from onethrone.harness.report.faults import describe_isolation, fault_name, fault_noun, sides, style
 from onethrone.harness.report.formatting import duration, truncate
+from onethrone.harness.timeline.leaders import Leadership
+from onethrone.harness.timeline.membership import RecordedChange
+from onethrone.harness.timeline.timeline import InjectedFault
+from onethrone.harness.timeline.transitions import ServerTransition
 from onethrone.nemesis.fault_types.interface import on_port
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.formatting import join_names
 
 LINES_MAX = 7
-"""Maximum number of lines in a story."""
+"""Maximum number of lines in an explanation."""
 QUOTE_MAX = 90
-"""Maximum length of a server's own words in a line."""
+"""Maximum length of a quoted server or client message, in characters."""
 
 
 class ExplanationLine(NamedTuple):
-    """One event in the story of a violation."""
+    """One event in a "What happened" explanation."""
 
     time: int
-    """When it happened, in nanoseconds of the run.  For a fault, when it took effect."""
+    """When the event happened, in nanoseconds since the run began. For a fault, when it took effect."""
     text: str
     op: int | None = None
-    """The index of the op that shows it."""
+    """The index of the op that shows the event."""
     host: str | None = None
-    """The server that it is about."""
+    """The server that the event is about."""
     fault: str | None = None
-    """The id of the fault that it names."""
+    """The ID of the fault that the line names."""
     inferred: bool = False
-    """Whether it is a conclusion, which the history suggests and does not show."""
+    """True if the history suggests the event but does not prove it."""
 
 
 class Scope(NamedTuple):
-    """Where and when the faults behind a violation must have struck.  Times are nanoseconds of the run."""
+    """The servers and the period in which to look for a violation's faults. Times are in nanoseconds."""
 
     hosts: Sequence[str]
     since: int
@@ -48,23 +48,27 @@ class Scope(NamedTuple):
 
 
 class Diagnosis(NamedTuple):
-    """What a proof shows.  Its sentences have no period yet."""
+    """The draft of an explanation, before its lines are selected, sorted and escaped.
+
+    Its sentences do not end with a period yet.
+    """
 
     why: str
+    """The summary that introduces the lines."""
     lines: Sequence[ExplanationLine | None]
-    """The most important first.  There may be more than a story has room for."""
+    """The events, the most important first. None is skipped, and lines beyond `LINES_MAX` are dropped."""
     moment: tuple[int, int]
-    """When the harm was done, in nanoseconds of the run."""
+    """When the harm began and ended, in nanoseconds since the run began."""
     servers: Sequence[str] = ()
-    """The servers to inspect, if they are not those of the violation."""
+    """The servers to inspect. If empty, the violation's servers are used."""
     scope: Scope | None = None
-    """None if the lines name the faults already."""
+    """Where to look for faults to add. None if the lines already name the faults."""
     faults: Sequence[str] = ()
-    """The ids of its faults, if a line stands for several."""
+    """The IDs of the listed faults, including repetitions that share one line."""
 
 
 def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
-    """The start or the end of a fault: "n2 is killed", "n3 is isolated from n1 and n2"."""
+    """Describes the start of a fault, such as "n2 is killed", or its end if `begins` is False."""
     if not _can_describe(fault) or (fault.links and not begins):
         return f"the {fault_noun(fault) if fault.links else fault_name(fault)} {'begins' if begins else 'ends'}"
     hosts = sorted(fault.links)
@@ -80,18 +84,18 @@ def fault_clause(fault: InjectedFault, begins: bool = True) -> str:
 
 
 def _can_describe(fault: InjectedFault) -> bool:
-    """Whether this version knows the kind, and the history has the links or the servers that its clause needs."""
+    """Returns True if the fault type is known, and the history has the links or hosts that its text needs."""
     return fault.type in FAULT_TYPES and bool(fault.links if FAULT_TYPES[fault.type].shaped else _targets(fault))
 
 
 def _targets(fault: InjectedFault) -> list[str]:
-    """A history that another tool wrote may name them only in the effects."""
+    """Returns the fault's target hosts. A history written by another tool may name them only in the effects."""
     in_effects = (hosts for effect in fault.effects for hosts in effect.values() if isinstance(hosts, list))
     return fault.targets or [str(host) for hosts in in_effects for host in hosts]
 
 
-def subjects(fault: InjectedFault) -> list[str]:
-    """The servers that are the subject of a fault's clause."""
+def fault_subjects(fault: InjectedFault) -> list[str]:
+    """Returns the hosts that are the grammatical subject of `fault_clause(fault)`, or [] if it has none."""
     if not _can_describe(fault):
         return []
     if not fault.links:
@@ -100,7 +104,7 @@ def subjects(fault: InjectedFault) -> list[str]:
 
 
 def change_line(change: RecordedChange, time: int) -> ExplanationLine:
-    """The line for the start of a change of members, with what had become of it at `time`."""
+    """Returns the line for the start of a membership change, which says whether it was pending at `time`."""
     outcome = "and is never confirmed"
     if change.decided is not None:
         after = duration(change.decided - change.requested)
@@ -111,13 +115,16 @@ def change_line(change: RecordedChange, time: int) -> ExplanationLine:
 
 
 def elected_line(group: Group, leadership: Leadership, detail: str = "") -> ExplanationLine:
-    """The line for the start of a leadership."""
+    """Returns a line such as "n1 becomes the leader of term 3", with `detail` appended."""
     text = f"{leadership.host} becomes {describe_leadership(leadership, group.words)}{detail}"
     return ExplanationLine(leadership.since, text, leadership.op, leadership.host)
 
 
-def persistence(group: Group, host: str, successor: Leadership | None, time: int) -> str:
-    """How an old leader stood at `time`, after its successor had begun: it "had never stepped down"."""
+def describe_lingering_leader(group: Group, host: str, successor: Leadership | None, time: int) -> str:
+    """Says why `host` is leader at `time` despite its successor: it "had never stepped down", or won again.
+
+    Returns "" if the host is not a leader at that time, or if there is no successor.
+    """
     leadership = group.leading_at(time, host)
     if leadership is None or successor is None:
         return ""
@@ -125,10 +132,10 @@ def persistence(group: Group, host: str, successor: Leadership | None, time: int
 
 
 def in_quotes(text: str, length_max: int = QUOTE_MAX) -> str:
-    """A server's or a client's own words, on one line."""
+    """Returns the text in double quotes, on one line and truncated to `length_max` characters."""
     return f'"{truncate(" ".join(text.split()), length_max)}"'
 
 
-def quote(state: Transition | None) -> str:
-    """A server's own reason for a state, in parentheses; empty if it gave none."""
+def reason_suffix(state: ServerTransition | None) -> str:
+    """Returns the server's own reason for a state as a suffix, ` ("reason")`, or "" if it gave none."""
     return f" ({in_quotes(state.reason)})" if state and state.is_report and state.reason.strip() else ""

@@ -1,7 +1,7 @@
-"""What the servers, the clients and the faults of a run did, arranged for the stories of its violations.
+"""Collects what the servers, the clients and the faults of a run did, for explaining its violations.
 
-A *regression* is a report of less than the server had reported before, of what it must never forget: its epoch, its
-vote, or its log.  All times are nanoseconds of the run.
+A *regression* is a state report in which a server has lost something that it must never forget: its epoch, its vote, or
+log entries. All times are in nanoseconds since the run began.
 """
 
 from __future__ import annotations
@@ -14,18 +14,19 @@ from functools import cached_property
 from typing import Literal, NamedTuple
 
 from onethrone.checker.history import Op, ordered
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
-from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.fault_index import FaultIndex
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.report.outages import Stretches
+from onethrone.harness.report.outages import OutageAnalyzer
+from onethrone.harness.timeline.leaders import Leadership
+from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.timeline.transitions import ServerTransition
 
 SLACK_NS = 100_000_000
-"""Two events that are this close may have happened in either order, or be two reports of one thing."""
+"""Two events that are this close may have happened in either order, or may be two reports of one event."""
 FOREVER = 1 << 62
+"""A time after the end of any run."""
 
 
 class Error(NamedTuple):
@@ -34,39 +35,40 @@ class Error(NamedTuple):
     op: Op
     text: str
     signature: str
-    """What its repetitions have in common."""
+    """The text that all repetitions of the error share."""
     waited_ns: int = 0
-    """For how long the client had waited."""
+    """How long the client had waited for the response. 0 for an error that a server logged."""
 
 
 class Regression(NamedTuple):
-    """A server reported less than before.  `down` is when it went down in between, if it did."""
+    """Two state reports of one server, of which the later shows an older epoch, vote or log."""
 
     what: Literal["epoch", "vote", "log"]
-    before: Transition
-    after: Transition
-    down: Transition | None
+    before: ServerTransition
+    after: ServerTransition
+    down: ServerTransition | None
+    """The server's last stop between the two reports, or None if it kept running."""
 
 
-def settled(state: Transition | None) -> bool:
-    """Whether the server is an established leader, or follows one and has caught up."""
+def is_settled(state: ServerTransition | None) -> bool:
+    """Returns True if the server is an established leader, or is a follower or observer that has caught up."""
     if state is None or state.role not in ("LEADING", "FOLLOWING", "OBSERVING"):
         return False
     return state.established or state.phase in ("broadcast", None)
 
 
-class RunRecord:
-    """Collects what the causes of these violations need, while it feeds the ops of a history to `timeline`."""
+class RunEvidence:
+    """Collects the ops needed to explain the given violations, and passes every op on to `timeline`."""
 
-    def __init__(self, timeline: Timeline, violations: Sequence[Violation], is_shrunk: bool = False) -> None:
+    def __init__(self, timeline: Timeline, violations: Sequence[ViolationRecord], is_shrunk: bool = False) -> None:
         self.timeline = timeline
         self.violations = violations
         self.is_shrunk = is_shrunk
-        """Whether `shrink` made the run, so that all of its faults belong to the story."""
+        """True if `shrink` produced the run, in which case an explanation lists all of its faults."""
         self.ops: dict[int, Op] = {}
         """The ops that prove the violations, by index."""
         self.writes: defaultdict[int, dict[str, Op]] = defaultdict(dict)
-        """If a violation is about values: the ops of each `create`, by value and type."""
+        """The ops of each write, by value and op type. Only collected if a violation is about written values."""
         self.listings: dict[str, Op] = {}
         """The last `read-all` that each server answered."""
         self.errors: list[Error] = []
@@ -74,18 +76,18 @@ class RunRecord:
         self.served: defaultdict[str | None, list[int]] = defaultdict(list)
         """When each server answered a client with `ok`."""
         self._sent: dict[int, int] = {}
-        """By client, when it sent its last request."""
+        """When each client sent its last request."""
         self._indexes = {index for violation in violations for index in violation.ops}
         self._has_values = any("first" in violation.numbers for violation in violations)
-        self._transitions: dict[str | None, list[Transition]] = {violation.group: [] for violation in violations}
-        """Of each group that has a violation, with the starts and stops of the servers."""
+        self._transitions: dict[str | None, list[ServerTransition]] = {violation.group: [] for violation in violations}
+        """The state changes in each group that has a violation, including server starts and stops."""
         self._written: str | None = None
         """The group that clients write to: the last one that was created before the first phase."""
         self._groups: dict[str | None, Group] = {}
 
     @classmethod
-    def of(cls, ops: Iterable[Op], violations: Sequence[Violation], is_shrunk: bool = False) -> RunRecord:
-        """The record of a whole history, whose ops may be in the order of the file."""
+    def of(cls, ops: Iterable[Op], violations: Sequence[ViolationRecord], is_shrunk: bool = False) -> RunEvidence:
+        """Builds the evidence from a whole history. The ops may be in file order instead of time order."""
         record = cls(Timeline(), violations, is_shrunk)
 
         def without_clients() -> Iterator[Op]:
@@ -100,7 +102,7 @@ class RunRecord:
         return record
 
     def feed(self, op: Op) -> None:
-        """Applies the next op.  Those of clients may come out of order."""
+        """Processes the next op. Ops must arrive in time order, except for client ops."""
         if op.index in self._indexes:
             self.ops[op.index] = op
         if self.violations:
@@ -109,12 +111,21 @@ class RunRecord:
         if op.f == "group" and None in self._transitions and self.timeline.members and not self.timeline.phases:
             self._written = next(reversed(self.timeline.members))
             self._transitions.setdefault(self._written, list(self._transitions[None]))
-        for event in events if self._transitions else ():
-            if isinstance(event, Transition):
-                for group in self._transitions if event.group is None else {event.group} & self._transitions.keys():
-                    self._transitions[group].append(event)
+        if self._transitions:
+            for event in events:
+                if isinstance(event, ServerTransition):
+                    self._note_transition(event)
+
+    def _note_transition(self, transition: ServerTransition) -> None:
+        """Records a state change for its group. A change without a group, such as a restart, applies to all groups."""
+        if transition.group is None:
+            for transitions in self._transitions.values():
+                transitions.append(transition)
+        elif transition.group in self._transitions:
+            self._transitions[transition.group].append(transition)
 
     def _note(self, op: Op) -> None:
+        """Records the op if it is a client's op, a logged error, or a snapshot installation."""
         if isinstance(op.process, int):
             self._note_request(op.process, op)
         elif op.f == "complaint" and (signature := as_dict(op.value).get("signature")):
@@ -125,6 +136,7 @@ class RunRecord:
             self.snapshots.append(op)
 
     def _note_request(self, client: int, op: Op) -> None:
+        """Records a client's op in `writes`, `listings`, `served` or `errors`, as applicable."""
         if self._has_values and op.f == "create" and type(op.value) is int:
             self.writes[op.value].setdefault(op.type, op)
         if op.type == "invoke":
@@ -136,13 +148,17 @@ class RunRecord:
         elif op.error and op.f != "read-all":
             self.errors.append(Error(op, op.error, op.error, op.time - self._sent.get(client, op.time)))
 
-    def proof(self, violation: Violation) -> list[Op]:
-        """The ops that prove a violation, in the order of time."""
+    def proof(self, violation: ViolationRecord) -> list[Op]:
+        """Returns the ops that the checker cites as evidence of the violation, in time order."""
         ops = (self.ops[index] for index in violation.ops if index in self.ops)
         return sorted(ops, key=lambda op: (op.time, op.index))
 
-    def group_of(self, violation: Violation) -> Group:
-        """What happened in a violation's group.  If that is not known, only the starts and stops of the servers."""
+    def group_of(self, violation: ViolationRecord) -> Group:
+        """Returns what happened in the violation's group.
+
+        For a violation without a group in a run with groups, this is the group that clients write to. If that group is
+        unknown, the result has only server starts and stops.
+        """
         name = self._written if violation.group is None else violation.group
         if name not in self._groups:
             self._groups[name] = Group(self, name, self._transitions[name])
@@ -150,19 +166,19 @@ class RunRecord:
 
     @cached_property
     def faults(self) -> FaultIndex:
-        """Call it after the last op."""
+        """The index of the run's faults. It is cached, so read it only after the last op was fed."""
         return FaultIndex(self.timeline)
 
 
 class Group:
-    """What the servers of one group did."""
+    """The state changes and leaderships of one group of servers, or of the whole cluster if it has no groups."""
 
-    def __init__(self, record: RunRecord, name: str | None, transitions: Iterable[Transition]) -> None:
+    def __init__(self, record: RunEvidence, name: str | None, transitions: Iterable[ServerTransition]) -> None:
         timeline = record.timeline
         self.record = record
         self.words = timeline.words
         self.run = timeline.run or RunOp({}, EnsembleSettings())
-        self.states: defaultdict[str, list[Transition]] = defaultdict(list)
+        self.states: defaultdict[str, list[ServerTransition]] = defaultdict(list)
         for state in transitions:
             self.states[state.host].append(state)
         self.timeline = copy.copy(timeline)
@@ -170,25 +186,30 @@ class Group:
         self.timeline.group, self.timeline.transitions = name, self.states
         self.voters = self.timeline.voters
         self.has_one_leader = timeline.lease is None and len(timeline.members) <= 1
-        """Whether "the leader" is clear in this run."""
+        """True if "the leader" is unambiguous: the run has no lease, and at most one group."""
         self.leaderships = self.timeline.leaderships_of(self.timeline.group)
 
-    def state_at(self, host: str, time: int) -> Transition | None:
-        """The last transition of a server up to `time`."""
+    def state_at(self, host: str, time: int) -> ServerTransition | None:
+        """Returns the server's last state change up to `time`, or None if there is none yet."""
         return self.timeline.state_at(host, time)
 
-    def between(self, host: str, since: int, until: int = FOREVER) -> Iterator[Transition]:
-        """The transitions of a server from `since` to `until`, both included."""
+    def between(self, host: str, since: int, until: int = FOREVER) -> Iterator[ServerTransition]:
+        """Yields the server's state changes from `since` to `until`, inclusive."""
         states = self.states[host]
         for position in range(bisect_left(states, since, key=lambda state: state.time), len(states)):
             if states[position].time > until:
                 break
             yield states[position]
 
-    def leader_of(self, state: Transition | None) -> str | None:
-        """The server that leads in this state, or that it follows, as far as it says."""
-        if state is None or state.role == "LEADING":
-            return state.host if state else None
+    def leader_of(self, state: ServerTransition | None) -> str | None:
+        """Returns the host that a server in this state regards as leader (possibly itself), or None.
+
+        A follower that does not name its leader is assumed to follow the latest one.
+        """
+        if state is None:
+            return None
+        if state.role == "LEADING":
+            return state.host
         if state.role not in ("FOLLOWING", "OBSERVING"):
             return None
         if state.leader is not None:
@@ -197,49 +218,56 @@ class Group:
         return leadership.host if leadership and leadership.host != state.host else None
 
     def leadership_at(self, time: int, host: str | None = None) -> Leadership | None:
-        """The last leadership that began up to `time`, of one server or of any."""
+        """Returns the last leadership (of `host`, if given) that began by `time`, even if it has ended."""
         count = bisect_right(self.leaderships, time, key=lambda leadership: leadership.since)
         latest_first = (self.leaderships[position] for position in reversed(range(count)))
         return next((leadership for leadership in latest_first if host in (None, leadership.host)), None)
 
     def leading_at(self, time: int, host: str | None = None) -> Leadership | None:
-        """The same, unless it had ended by then."""
+        """Returns the last leadership (of `host`, if given) that began by `time`, or None if it had ended."""
         leadership = self.leadership_at(time, host)
         return leadership if leadership and self.timeline.until(leadership) >= time else None
 
     def is_over(self, time: int) -> bool:
-        """Whether the run had reached its last phase, in which it shuts the servers down."""
+        """Returns True if the run had begun to shut the servers down by `time`."""
         return self.timeline.shutdown <= min(time, self.timeline.now)
 
     @cached_property
     def _regressions(self) -> list[Regression]:
+        """All cases in which a server of the group lost its epoch, vote or log entries, in time order."""
         regressions = (regression for states in self.states.values() for regression in _regressions(states))
         return sorted(filter(self._is_of_one_server, regressions), key=lambda regression: regression.after.time)
 
     def _is_of_one_server(self, regression: Regression) -> bool:
-        """A server that has joined with empty data is a new one, and has forgotten nothing."""
+        """Returns False if the host rejoined with empty data between the regression's two reports.
+
+        It then counts as a new server, which has not forgotten anything.
+        """
         before, after = regression.before, regression.after
-        joins = (change for change in self.timeline.roster.changes.values() if change.step.empty)
+        joins = (change for change in self.timeline.membership_history.changes.values() if change.step.empty)
         return not any(join.step.host == after.host and before.time <= join.requested <= after.time for join in joins)
 
     def regressions(self, since: int, until: int) -> list[Regression]:
-        """The regressions of all servers that showed from `since` to `until`, in the order of time."""
+        """Returns the cases of lost epochs, votes or log entries that were reported from `since` to `until`."""
         first = bisect_left(self._regressions, since, key=lambda regression: regression.after.time)
         return self._regressions[
             first : bisect_right(self._regressions, until, key=lambda regression: regression.after.time)
         ]
 
-    def went_down(self, host: str, since: int, until: int = FOREVER) -> Transition | None:
-        """The first time from `since` to `until` that a server went down."""
+    def went_down(self, host: str, since: int, until: int = FOREVER) -> ServerTransition | None:
+        """Returns the server's first change to "down" from `since` to `until`, or None if there is none."""
         return next((state for state in self.between(host, since, until) if state.role == "down"), None)
 
     @cached_property
-    def stretches(self) -> Stretches:
-        """What each server was doing, and waiting for."""
-        return Stretches(self.timeline)
+    def outage_analyzer(self) -> OutageAnalyzer:
+        """The analyzer that tells what each server was doing and waiting for during an outage."""
+        return OutageAnalyzer(self.timeline)
 
-    def unrest_before(self, time: int) -> int:
-        """When the faults began that lead up to `time`, with no pause in which the system had to recover."""
+    def start_of_faults_before(self, time: int) -> int:
+        """Returns when the unbroken series of faults that leads up to `time` began, or `time` if none does.
+
+        A pause longer than the failover deadline breaks the series, because the system must have recovered by then.
+        """
         faults = (fault for fault in self.timeline.faults.values() if fault.counts and fault.took_effect < time)
         for fault in sorted(faults, key=self.timeline.until, reverse=True):
             if self.timeline.until(fault) + self.run.convergence_ns >= time:
@@ -247,16 +275,17 @@ class Group:
         return time
 
 
-def _regressions(states: Sequence[Transition]) -> Iterator[Regression]:
-    """A log may get shorter while its server runs, since a leader may truncate it.
+def _regressions(states: Sequence[ServerTransition]) -> Iterator[Regression]:
+    """Yields each case in one server's state reports where its epoch, vote or log went backward.
 
-    Of a server that never reports its epoch, leaderships and votes show it.  They may be reported out of order, so
-    they too count only across a restart.
+    A shorter log counts only across a restart, because a leader may truncate the log of a running server. If a server
+    never reports its accepted epoch, the epoch is taken from its leaderships and votes. Those may be reported out of
+    order, so they also count only across a restart.
     """
     has_epochs = any(state.accepted_epoch is not None for state in states)
     only_at_restart = ("log",) if has_epochs else ("log", "epoch")
-    last: dict[str, tuple[Transition, int | Granted]] = {}
-    down: Transition | None = None
+    last: dict[str, tuple[ServerTransition, int | Granted]] = {}
+    down: ServerTransition | None = None
     for state in states:
         down = state if state.role == "down" else down
         # A zxid whose counter is 0 only marks the start of an epoch, and is in no log.
@@ -274,6 +303,7 @@ def _regressions(states: Sequence[Transition]) -> Iterator[Regression]:
 
 
 def _is_less(value: int | Granted, old: int | Granted) -> bool:
+    """Returns True if `value` is a lower number than `old`, or is a vote that does not preserve the `old` vote."""
     if isinstance(value, Granted) and isinstance(old, Granted):
         return not value.keeps(old)
     return isinstance(value, int) and isinstance(old, int) and value < old

@@ -1,4 +1,4 @@
-"""The proofs against servers: two leaders, a leader that should not be, forgotten votes and epochs, and crashes."""
+"""Explains violations by servers: two leaders, an illegitimate leader, forgotten votes and epochs, and crashes."""
 
 from __future__ import annotations
 
@@ -6,30 +6,30 @@ import msgspec
 
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import Granted, Stopped
-from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.common.transitions import typed
 from onethrone.harness.report.causes.lines import (
     Diagnosis,
     ExplanationLine,
     Scope,
+    describe_lingering_leader,
     elected_line,
     in_quotes,
-    persistence,
-    quote,
+    reason_suffix,
 )
-from onethrone.harness.report.causes.record import SLACK_NS, Group, settled
+from onethrone.harness.report.causes.record import SLACK_NS, Group, is_settled
 from onethrone.harness.report.formatting import as_dict, timestamp
 from onethrone.harness.report.narrative import describe_op
+from onethrone.harness.timeline.leaders import Leadership
+from onethrone.harness.timeline.transitions import typed
 from onethrone.nemesis.formatting import join_names
 
 OUTPUT_MAX = 200
-"""Maximum length of a line of a crashed server's output."""
+"""Maximum length of a quoted line from a crashed server's output, in characters."""
 
 
-def any_proof(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """The ops of a violation whose meaning we do not know, such as one of a custom promise."""
+def generic_diagnosis(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Returns a generic diagnosis that just lists the proof's ops, such as for a custom guarantee."""
     lines = [
         ExplanationLine(op.time, describe_op(op, group.words), op.index, op.server) for op in proof[-1:] + proof[:-1]
     ]
@@ -42,8 +42,11 @@ def any_proof(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
 # ---- leaders ---------------------------------------------------------------------------------------------------------
 
 
-def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
-    """An epoch with two leaders, or with the same one twice."""
+def second_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis | None:
+    """Explains an epoch that had two leaders, or the same leader twice.
+
+    Returns None if the proof does not identify two different leaderships.
+    """
     first, second = (_leadership(group, op) for op in (proof[0], proof[-1]))
     if first is None or second is None or first is second:
         return None
@@ -64,24 +67,28 @@ def second_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagno
     return Diagnosis(why, lines, (second.elected, second.since), scope=scope)
 
 
-def two_primaries(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """The proof has the new primary's first write, and the old one's first and last after that."""
+def two_primaries(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains how an old primary kept acknowledging writes after a new primary took over.
+
+    The proof has the new primary's first write, followed by the old primary's first and last writes after that.
+    """
     first, stale, last = proof[0], proof[1], proof[-1]
     new, old = str(first.server), str(last.server)
     winner = group.leadership_at(first.time, new)
-    stance = persistence(group, old, winner, stale.time)
+    stance = describe_lingering_leader(group, old, winner, stale.time)
     lines = [
         ExplanationLine(first.time, f"{new} acknowledges its first write", first.index, new),
         ExplanationLine(last.time, f"{old} acknowledges its last write", last.index, old),
         elected_line(group, winner) if winner else None,
     ]
-    why = f"{old} {f'{stance} and ' if stance else ''}kept acknowledging writes after {new} took over"
+    stance_and = f"{stance} and " if stance else ""
+    why = f"{old} {stance_and}kept acknowledging writes after {new} took over"
     scope = Scope([old, new], winner.since if winner else first.time, stale.time)
     return Diagnosis(why, lines, (first.time, last.time), scope=scope)
 
 
-def wrong_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """A leader whose log is behind those of its quorum, or that showed too few votes."""
+def wrong_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a leader that was elected with an outdated log, or without showing enough votes."""
     op, numbers = proof[-1], violation.numbers
     host = violation.leader or str(op.process)
     flaw = "without reporting which servers voted for it"
@@ -97,12 +104,12 @@ def wrong_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnos
         else ExplanationLine(op.time, f"{host} wins an election", op.index, host)
     )
     moment = min(line.time, op.time), op.time
-    scope = Scope(group.voters, group.unrest_before(moment[0]), op.time)
+    scope = Scope(group.voters, group.start_of_faults_before(moment[0]), op.time)
     return Diagnosis(f"{host} became the {group.words.leader} {flaw}", [line], moment, servers=[host], scope=scope)
 
 
 def _leadership(group: Group, op: Op) -> Leadership | None:
-    """The leadership that an op established, or else the one that it belongs to."""
+    """Returns the leadership that the op established, or else the latest one of the op's server, or None."""
     exact = (leadership for leadership in group.leaderships if leadership.op == op.index)
     return next(exact, None) or group.leadership_at(op.time + SLACK_NS, str(op.process))
 
@@ -110,8 +117,8 @@ def _leadership(group: Group, op: Op) -> Leadership | None:
 # ---- a server contradicts itself -------------------------------------------------------------------------------------
 
 
-def contradiction(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """Two reports of one server, or a report and its disk: an epoch or a vote that changed or vanished."""
+def contradiction(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains an epoch or vote that changed or vanished between two reports, or between report and disk."""
     first, second = proof[0], proof[-1]
     host, epoch = str(second.process), group.words.epoch
     deed = {
@@ -130,7 +137,7 @@ def contradiction(group: Group, violation: Violation, proof: list[Op]) -> Diagno
         occasion = " after a restart"
     elif end and end.is_report and abs(end.time - second.time) <= SLACK_NS:
         occasion = " when it stepped down"
-        lines.append(ExplanationLine(end.time, f"{host} steps down{quote(end)}", end.op, host))
+        lines.append(ExplanationLine(end.time, f"{host} steps down{reason_suffix(end)}", end.op, host))
     else:
         occasion = ", without a restart"
     since = first.time if occasion != ", without a restart" else min(first.time, second.time - group.run.detection_ns)
@@ -138,8 +145,8 @@ def contradiction(group: Group, violation: Violation, proof: list[Op]) -> Diagno
     return Diagnosis(f"{host} {deed}{occasion}", lines, (second.time, second.time), scope=scope)
 
 
-def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """A current epoch above the accepted one."""
+def epoch_not_accepted(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a server whose current epoch is higher than the epoch that it has accepted."""
     op, numbers, epoch = proof[-1], violation.numbers, group.words.epoch
     host = str(op.process)
     current, accepted = numbers.get("current_epoch"), numbers.get("accepted_epoch")
@@ -148,15 +155,20 @@ def epoch_not_accepted(group: Group, violation: Violation, proof: list[Op]) -> D
     return Diagnosis(why, [ExplanationLine(op.time, text, op.index, host)], (op.time, op.time), scope=scope)
 
 
-def _report_line(group: Group, violation: Violation, op: Op, is_first: bool) -> ExplanationLine:
+def _report_line(group: Group, violation: ViolationRecord, op: Op, is_first: bool) -> ExplanationLine:
+    """Returns a line that gives the epoch or the vote in one of two contradicting ops.
+
+    The op is a state report or a reading of the server's disk. `is_first` is True for the earlier of the two.
+    """
     host, value, numbers = str(op.process), as_dict(op.value), violation.numbers
     if violation.code in ("epoch-decreased", "epoch-not-stored"):
         known = numbers.get("previous_epoch", numbers.get("epoch")) if is_first else None
         if not is_first and violation.code == "epoch-decreased":
             known = numbers.get("epoch")
-        epochs = (value.get(field) for field in ("accepted_epoch", "current_epoch"))
-        lowest = min((epoch for epoch in epochs if type(epoch) is int), default=None) if known is None else known
-        what = f"no {group.words.epoch}" if lowest is None else f"{group.words.epoch} {lowest}"
+        if known is None:
+            epochs = (value.get(field) for field in ("accepted_epoch", "current_epoch"))
+            known = min((epoch for epoch in epochs if type(epoch) is int), default=None)
+        what = f"no {group.words.epoch}" if known is None else f"{group.words.epoch} {known}"
     elif vote := msgspec.convert(value.get("granted"), Granted | None):
         whom = "no vote" if isinstance(vote.to, str) else f"a vote for {group.run.host(vote.to)}"
         what = f"{whom} in {group.words.epoch} {vote.epoch}"
@@ -170,12 +182,15 @@ def _report_line(group: Group, violation: Violation, op: Op, is_first: bool) -> 
 # ---- crashes ---------------------------------------------------------------------------------------------------------
 
 
-def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """An exit, and the server's last lines.  One that cannot start has been broken since it last served."""
+def crash(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a server that crashed or cannot start, and quotes its last output.
+
+    For a server that cannot start, the relevant faults are those around its first outage after it last served.
+    """
     op, host = proof[0], violation.servers[0]
     states = [state for state in group.between(host, 0, op.time) if state.time < op.time or state.is_report]
-    served = max((state.time for state in states if settled(state)), default=0)
-    if op.f == "complaint":  # its agent stays up, so there is no exit to show
+    served = max((state.time for state in states if is_settled(state)), default=0)
+    if op.f == "complaint":  # The server's agent stays up, so there is no exit to show.
         line = str(as_dict(op.value).get("line") or as_dict(op.value).get("signature"))
         lines = [
             ExplanationLine(op.time, f"{host} logs the error again: {in_quotes(line, OUTPUT_MAX)}", op.index, host)
@@ -186,10 +201,10 @@ def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
             "LEADING": f" while it was the {group.words.leader}",
             "FOLLOWING": f" while it was a {group.words.follower}",
         }.get(states[-1].role if states else "", "")
-        lines, why = _exit(op, host, role)
+        lines, why = _describe_exit(op, host, role)
     if violation.code == "crash":
-        since = op.time if states and settled(states[-1]) and group.record.faults.during(op.time, op.time) else None
-        scope = Scope([host], since or group.unrest_before(op.time), op.time)
+        since = op.time if states and is_settled(states[-1]) and group.record.faults.during(op.time, op.time) else None
+        scope = Scope([host], since or group.start_of_faults_before(op.time), op.time)
         return Diagnosis(why, lines, (op.time, op.time), scope=scope)
     down = group.went_down(host, served, op.time) or next(group.between(host, served + 1), None)
     since = down.time if down else served
@@ -199,14 +214,18 @@ def crash(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     return Diagnosis(why, lines, (since, op.time), scope=Scope([host], since - SLACK_NS, min(restart, op.time)))
 
 
-def _exit(op: Op, host: str, role: str) -> tuple[list[ExplanationLine], str]:
+def _describe_exit(op: Op, host: str, role: str) -> tuple[list[ExplanationLine], str]:
+    """Returns the lines and the summary for a process's unexpected exit, quoting its last output.
+
+    `role` is a suffix such as " while it was the leader", or "".
+    """
     stopped = typed(as_dict(op.value), Stopped)
     output = [str(stopped.reason)] if stopped.reason else [*stopped.last_lines[:1], *stopped.last_lines[1:][-2:]]
     quotes = [in_quotes(line, OUTPUT_MAX) for line in output]
     who = host if op.f == "stopped" else f"a child process of {host}'s server"
     ending = f": {quotes[0]}" if quotes else ", with no output"
     lines = [ExplanationLine(op.time, f"{who} {stopped.describe()}{role}{ending}", op.index, host)]
-    if quotes[1:]:
+    if len(quotes) > 1:
         lines.append(
             ExplanationLine(op.time, f"{host}'s last output includes {' and '.join(quotes[1:])}", op.index, host)
         )

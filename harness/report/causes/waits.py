@@ -1,7 +1,7 @@
-"""The proofs of missed bounds: no leader, no write, a member that stays behind, and a leader without a quorum.
+"""Explains missed deadlines: no leader, no successful write, a lagging member, and a leader without a quorum.
 
-The faults that matter are those in force from the start of a wait until its bound runs out.  If none is left by then,
-they are the faults that led up to it.
+The relevant faults are those that were active from the start of the wait until its deadline. If no fault lasted that
+long, the faults that led up to the wait are relevant too.
 """
 
 from __future__ import annotations
@@ -12,35 +12,45 @@ from onethrone.checker import gray_faults
 from onethrone.checker.guarantees.convergence import describe_obstacle
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Violation
-from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, elected_line, quote
-from onethrone.harness.report.causes.record import SLACK_NS, Group, settled
+from onethrone.checker.results import ViolationRecord
+from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, elected_line, reason_suffix
+from onethrone.harness.report.causes.record import SLACK_NS, Group, is_settled
 from onethrone.harness.report.election_text import describe_activity
 from onethrone.harness.report.formatting import duration
 from onethrone.nemesis.formatting import join_names
 
 
-def _span(violation: Violation) -> tuple[int, int]:
+def _span(violation: ViolationRecord) -> tuple[int, int]:
+    """Returns when the violation's wait began and ended. A missing time is replaced with the violation's time."""
     since, until = (violation.time if time is None else time for time in (violation.since, violation.until))
     return since, until
 
 
-def _scope(group: Group, violation: Violation, hosts: list[str] | None = None) -> Scope:
+def _scope(group: Group, violation: ViolationRecord, hosts: list[str] | None = None) -> Scope:
+    """Returns where to look for the faults behind a missed deadline: on `hosts` (default: all voters).
+
+    The period is the wait up to the deadline. It also covers the preceding faults, unless the violation names a gray
+    failure, or a kill, pause or partition lasted for the whole period.
+    """
     since, deadline = _span(violation)[0], violation.time
     lasting = [impact for impact in group.record.faults.during(deadline, deadline) if impact.since <= since + SLACK_NS]
-    is_hard = any(impact.down or impact.paused or impact.cut_links for impact in lasting)
+    is_hard = any(impact.down or impact.paused or impact.blocked_links for impact in lasting)
     is_gray = any("class" in fault for fault in violation.faults)
-    return Scope(hosts or group.voters, since if is_hard or is_gray else group.unrest_before(since), deadline)
+    return Scope(hosts or group.voters, since if is_hard or is_gray else group.start_of_faults_before(since), deadline)
 
 
-def _leaders(group: Group, violation: Violation) -> list[str]:
+def _leaders(group: Group, violation: ViolationRecord) -> list[str]:
+    """Returns those of the violation's servers that were leader when the deadline passed."""
     return [host for host in violation.servers if group.leading_at(violation.time, host)]
 
 
-def _ending(group: Group, violation: Violation, outcome: str) -> ExplanationLine:
-    """The end of a wait is often no recovery: the faults changed, or the run was over."""
+def _ending_line(group: Group, violation: ViolationRecord, outcome: str | None) -> ExplanationLine:
+    """Returns the line for the end of a wait, with its duration, its deadline and `outcome`.
+
+    If `outcome` is None, the line says that there was no recovery: the run ended, or the faults changed.
+    """
     since, until = _span(violation)
-    if not outcome:
+    if outcome is None:
         is_over = group.is_over(until + SLACK_NS) or until >= group.timeline.now - SLACK_NS
         outcome = f"the {'run' if is_over else 'checked period'} ends without a recovery"
     deadline = f" (deadline: {violation.numbers['deadline_s']:g} s)" if "deadline_s" in violation.numbers else ""
@@ -50,48 +60,59 @@ def _ending(group: Group, violation: Violation, outcome: str) -> ExplanationLine
 # ---- no leader -------------------------------------------------------------------------------------------------------
 
 
-def no_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """A healthy majority without a common leader, or replicas that nobody promoted."""
+def no_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains why a healthy majority did not agree on a leader in time, or why no replica was promoted."""
     (since, until), hosts, leader = _span(violation), join_names(violation.servers), group.words.leader
     leaders = _leaders(group, violation)
     states = {host: group.state_at(host, violation.time) for host in violation.servers}
-    stuck = [host for host, state in states.items() if not (settled(state) and group.leader_of(state) in leaders)]
-    stuck = leaders if leaders[1:] else stuck or violation.servers
+    stuck = [host for host, state in states.items() if not (is_settled(state) and group.leader_of(state) in leaders)]
+    if len(leaders) > 1:
+        stuck = leaders
+    elif not stuck:
+        stuck = violation.servers
     start = f"From here on, {hosts} are a healthy majority"
-    if group.timeline.has_roster:
+    if group.timeline.shows_membership:
         start += f" (the voters are {join_names(group.timeline.voters_at(violation.time))})"
     if violation.leader:
         obstacle = describe_obstacle(violation.numbers)
         why = f"No replica took over from {violation.leader}"
         if "recovered_s" in violation.numbers:
             why += " before the deadline"
-        why += f". The configuration makes a failover impossible: {obstacle}" if obstacle else ""
-        start = f"From here on, {hosts} {'are' if violation.servers[1:] else 'is'} healthy, so a failover should happen"
+        if obstacle:
+            why += f". The configuration makes a failover impossible: {obstacle}"
+        verb = "are" if len(violation.servers) > 1 else "is"
+        start = f"From here on, {hosts} {verb} healthy, so a failover should happen"
     elif "replicas" in violation.numbers:
-        why, start = _stall(group, violation, leaders, stuck), f"From here on, {hosts} can reach each other"
+        why, start = _describe_stall(group, violation, leaders, stuck), f"From here on, {hosts} can reach each other"
     else:
-        why = _stall(group, violation, leaders, stuck)
-    winner = group.leadership_at(until + SLACK_NS) if "recovered_s" in violation.numbers else None
-    outcome = f"there is a {leader} again" if "recovered_s" in violation.numbers else ""
-    outcome += f" ({winner.host})" if winner and group.timeline.until(winner) >= until else ""
-    lines = [ExplanationLine(since, start), _ending(group, violation, outcome)]
+        why = _describe_stall(group, violation, leaders, stuck)
+    outcome = None
+    if "recovered_s" in violation.numbers:
+        outcome = f"there is a {leader} again"
+        winner = group.leadership_at(until + SLACK_NS)
+        if winner and group.timeline.until(winner) >= until:
+            outcome += f" ({winner.host})"
+    lines = [ExplanationLine(since, start), _ending_line(group, violation, outcome)]
     activity = None if violation.leader else _activity_line(group, stuck[0], since, violation.time, until)
     return Diagnosis(why, [*lines, activity], (since, until), servers=stuck, scope=_scope(group, violation))
 
 
-def _stall(group: Group, violation: Violation, leaders: list[str], stuck: list[str]) -> str:
-    """What the servers were doing when the bound ran out."""
+def _describe_stall(group: Group, violation: ViolationRecord, leaders: list[str], stuck: list[str]) -> str:
+    """Returns a sentence that says how the election was stuck when the deadline passed.
+
+    `leaders` are the servers that were leader at that time, and `stuck` are the servers that had not converged.
+    """
     leader, hosts = group.words.leader, join_names(stuck)
     followed = {group.leader_of(group.state_at(host, violation.time)) for host in stuck}
     gray = ""
     if any("class" in fault for fault in violation.faults):
         gray = f", while there was {gray_faults.describe(violation.faults, briefly=True)}"
-    removals = (group.timeline.roster.changes.get(fault.get("change", "")) for fault in violation.faults)
-    gray += "".join(f". The removed member {each.step.host} was still running" for each in removals if each)
+    removals = (group.timeline.membership_history.changes.get(fault.get("change", "")) for fault in violation.faults)
+    gray += "".join(f". The removed member {removal.step.host} was still running" for removal in removals if removal)
     if brief := int(violation.numbers.get("brief_leaders", 0)):
         times = plural(brief, "time")
         return f"{join_names(violation.servers)} elected a {leader} {times}, but quickly lost it each time{gray}"
-    if leaders[1:]:
+    if len(leaders) > 1:
         names = join_names(leaders)
         return f"{names} were {group.words.leaders} at the same time, although they could reach each other{gray}"
     if leaders:
@@ -102,40 +123,43 @@ def _stall(group: Group, violation: Violation, leaders: list[str], stuck: list[s
 
 
 def _activity_line(group: Group, host: str, since: int, deadline: int, until: int) -> ExplanationLine | None:
-    """What a server mostly did until the bound ran out.  Only the whole wait shows whether TCP held it up."""
-    give_ups = group.stretches.give_ups(host, since + SLACK_NS, deadline)
-    if give_ups[1:]:
+    """Returns a line on what the host mostly did from `since` to `deadline`, or None if that is unknown.
+
+    `until` is the end of the whole wait, which is needed to tell whether TCP backoff delayed the host.
+    """
+    give_ups = group.outage_analyzer.give_ups(host, since + SLACK_NS, deadline)
+    if len(give_ups) > 1:
         reason = Counter(report.reason for report in give_ups).most_common(1)[0][0]
         state = next(report for report in give_ups if report.reason == reason)
-        return ExplanationLine(
-            deadline,
-            f"The deadline passes. By now, {host} has restarted the election {len(give_ups)} times{quote(state)}",
-            state.op,
-            host,
-        )
-    activities = group.stretches.activities(host, since, deadline)
+        text = f"The deadline passes. By now, {host} has restarted the election {len(give_ups)} times"
+        return ExplanationLine(deadline, text + reason_suffix(state), state.op, host)
+    activities = group.outage_analyzer.activities(host, since, deadline)
     if (activity := max(activities, key=lambda each: each.duration_ns, default=None)) is None:
         return None
     doing = describe_activity(activity._replace(faults=(), backoff_ns=0), group.words)
     text = f"The deadline passes. Up to this point, {host} {doing}"
-    if backoff_ns := max(each.backoff_ns for each in (activity, *group.stretches.activities(host, since, until))):
+    if backoff_ns := max(each.backoff_ns for each in (activity, *group.outage_analyzer.activities(host, since, until))):
         text += f". When the fault ended, the next TCP retransmission was up to {duration(backoff_ns)} away"
     return ExplanationLine(deadline, text, activity.state.op, host)
 
 
-def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """A leader that had no quorum for longer than the bound."""
+def stale_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a leader that lost its quorum and did not step down before the deadline."""
     host, (since, until) = violation.servers[0], _span(violation)
     leadership = group.leadership_at(since, host)
     end = leadership.ended_by if leadership else None
     is_healed = any(op.process == "nemesis" and op.time >= violation.time for op in proof)
     outcome = f"{host} is still the {group.words.leader}"
     if end and end.time <= until + SLACK_NS and not (is_healed and end.is_report) and not group.is_over(end.time):
-        outcome = f"{host} steps down{quote(end)}" if end.is_report else f"{host} goes down without having stepped down"
+        outcome = (
+            f"{host} steps down{reason_suffix(end)}"
+            if end.is_report
+            else f"{host} goes down without having stepped down"
+        )
     rivals = [other for other in group.leaderships if since <= other.since <= until and other.host != host]
     lines = [
         ExplanationLine(since, f"From here on, {host} has no quorum", host=host),
-        _ending(group, violation, outcome),
+        _ending_line(group, violation, outcome),
         *(elected_line(group, rival, f", while {host} has not stepped down") for rival in rivals[:1]),
     ]
     why = f"{host} lost its quorum, but did not step down before the deadline"
@@ -145,31 +169,31 @@ def stale_leader(group: Group, violation: Violation, proof: list[Op]) -> Diagnos
 # ---- clients that wait -----------------------------------------------------------------------------------------------
 
 
-def not_serving(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """A healthy majority that acknowledged no write."""
+def not_serving(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a period in which a healthy majority acknowledged no write before the deadline."""
     (since, until), leaders = _span(violation), _leaders(group, violation)
     why = f"{join_names(violation.servers)} could reach each other, but no write succeeded"
     if len(leaders) == 1:
         why = f"{leaders[0]} was the {group.words.leader} of a healthy majority, but no write succeeded"
-    outcome = "a write succeeds" if "recovered_s" in violation.numbers else ""
+    outcome = "a write succeeds" if "recovered_s" in violation.numbers else None
     lines = [
         ExplanationLine(since, "From here on, no write succeeds", proof[0].index),
-        _ending(group, violation, outcome),
+        _ending_line(group, violation, outcome),
     ]
     return Diagnosis(why, lines, (since, until), servers=leaders, scope=_scope(group, violation))
 
 
-def did_not_reconnect(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """The application's client did not find the primary."""
+def did_not_reconnect(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains why writes through the application's address failed while the primary accepted writes."""
     (since, until), via = _span(violation), proof[0].via
     leadership = group.leadership_at(since + SLACK_NS)
     primary = leadership.host if leadership else f"the {group.words.leader}"
-    outcome = "a write succeeds" if "recovered_s" in violation.numbers else ""
+    outcome = "a write succeeds" if "recovered_s" in violation.numbers else None
     lines = [
         ExplanationLine(
             since, f"From here on, {primary} accepts writes, but no write through {via} succeeds", proof[0].index
         ),
-        _ending(group, violation, outcome),
+        _ending_line(group, violation, outcome),
     ]
     why = (
         f"Writes through {via} failed although {primary} was accepting writes. "
@@ -178,22 +202,26 @@ def did_not_reconnect(group: Group, violation: Violation, proof: list[Op]) -> Di
     return Diagnosis(why, lines, (since, until), scope=_scope(group, violation))
 
 
-def not_caught_up(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """A member that rejoined, and yet did not serve.  That may have begun long before the final reads."""
+def not_caught_up(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a member that rejoined but did not catch up before the deadline.
+
+    The member may have fallen behind long before the final reads, so the scope goes back to when it last served a
+    client.
+    """
     host, (since, until) = violation.servers[0], _span(violation)
     served = max((time for time in group.record.served[host] if time <= since), default=since)
-    outcome = f"{host} has caught up" if "recovered_s" in violation.numbers else ""
+    outcome = f"{host} has caught up" if "recovered_s" in violation.numbers else None
     lines = [
         ExplanationLine(
             since,
             f"From here on, all faults are healed, but {host} does not serve the data that the other servers have",
             host=host,
         ),
-        _ending(group, violation, outcome),
+        _ending_line(group, violation, outcome),
         ExplanationLine(served, f"{host} responds to a client for the last time before it falls behind", host=host)
         if served < since
         else None,
     ]
     why = f"{host} rejoined the cluster, but did not catch up with the other servers"
-    scope = Scope([host], group.unrest_before(served), since)
+    scope = Scope([host], group.start_of_faults_before(served), since)
     return Diagnosis(why, lines, (served, until), scope=scope)

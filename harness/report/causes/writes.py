@@ -1,7 +1,8 @@
-"""The proofs of lost, diverged and duplicated writes, and of wrong reads.
+"""Explains lost, diverged and duplicated writes, and wrong reads.
 
-A final read only discovers a loss.  The loss began when the first such write was sent, and was complete when a later
-write was acknowledged that lasted.  The story is about that time.  Of several losses, it tells the largest.
+A final read only discovers a loss. The loss began when the first lost write was sent, and was complete when a later
+write that survived was acknowledged. The explanation covers that period. If there were several losses, it covers the
+largest.
 """
 
 from __future__ import annotations
@@ -16,19 +17,19 @@ from onethrone.checker.facts.replicas import POLL_NS
 from onethrone.checker.facts.values import as_ranges
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Violation, format_age
-from onethrone.harness.common.leaders import Leadership
+from onethrone.checker.results import ViolationRecord, format_age
 from onethrone.harness.report.causes.lines import (
     Diagnosis,
     ExplanationLine,
     Scope,
+    describe_lingering_leader,
     elected_line,
     in_quotes,
-    persistence,
 )
-from onethrone.harness.report.causes.record import SLACK_NS, Group, settled
+from onethrone.harness.report.causes.record import SLACK_NS, Group, is_settled
 from onethrone.harness.report.formatting import timestamp
 from onethrone.harness.report.list_picture import calls_of
+from onethrone.harness.timeline.leaders import Leadership
 from onethrone.nemesis.formatting import join_names
 
 LIST_ANOMALIES = {
@@ -38,6 +39,7 @@ LIST_ANOMALIES = {
     "phantom-append": "A list contains a value whose append had failed or was never sent",
     "stale-list": "A read missed an append that had completed before the read began",
 }
+"""The summary for each violation code of the list-append workload."""
 _OUTCOMES = {"ok": "acknowledges", "fail": "rejects", "info": "is sent", "invoke": "is sent"}
 
 
@@ -45,103 +47,124 @@ _OUTCOMES = {"ok": "acknowledges", "fail": "rejects", "info": "is sent", "invoke
 
 
 class _Loss(NamedTuple):
-    """Acknowledged writes in a row that one final read lacks."""
+    """A series of acknowledged writes that are missing from one server's final read."""
 
     host: str
     first: Op
     last: Op
     size: int
     old: Leadership | None
-    """The leadership that took the first."""
+    """The leadership that accepted the first lost write."""
     new: Leadership | None
-    """The one that took the next write that lasted, if that is another."""
+    """The leadership that accepted the next surviving write. None if it is the same as `old`, or unknown."""
     holders: list[str]
-    """The servers whose final read has at least half of them."""
+    """The other servers whose final read has at least half of the lost writes."""
     since: int
     until: int
 
 
-def lost_write(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
-    """Committed values that a final read lacks."""
+def lost_write(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis | None:
+    """Explains committed writes that are missing from a final read. Returns None if the proof has no such read."""
     read = proof[-1]
     if read.f != "read-all":
         return None
     if (loss := _find_loss(group, violation, read)) is None:
-        return _only_read(group, violation, proof)
+        return _explain_unacknowledged_loss(group, violation, proof)
     host, scope = loss.host, _scope_of(group, loss, read)
     snapshots = [op for op in group.record.snapshots if op.process == host and op.time >= loss.first.time]
-    successor = max(loss.old or loss.new, loss.new, key=lambda each: each.since) if loss.new else None
+    successor = loss.new
+    if loss.old and loss.new and loss.old.since >= loss.new.since:
+        successor = loss.old
     has_others = loss.size < violation.numbers["lost"] - violation.numbers.get("only_read", 0)
     share = f", {loss.size:,} of them from this period" if has_others else ""
     lines = [
-        _first_loss(group, loss, read),
+        _first_loss_line(group, loss, read),
         elected_line(group, successor) if successor else None,
         *(
             ExplanationLine(op.time, f"{host} installs a snapshot", op.index, host)
             for op in snapshots[:1]
             if loss.holders
         ),
-        ExplanationLine(read.time, f"The final read on {host} is missing {_count(violation)}{share}", read.index, host),
+        ExplanationLine(
+            read.time, f"The final read on {host} is missing {_describe_lost_count(violation)}{share}", read.index, host
+        ),
     ]
-    why = ". ".join(filter(None, [_divergence(host, loss.holders), _succession(group, loss)]))
+    why = ". ".join(filter(None, [_divergence(host, loss.holders), _describe_succession(group, loss)]))
     moment = loss.since, max(loss.until, loss.last.time)
     return Diagnosis(why or "Acknowledged writes are missing at the end of the run", lines, moment, scope.hosts, scope)
 
 
-def _find_loss(group: Group, violation: Violation, read: Op) -> _Loss | None:
-    """None if no lost write was acknowledged."""
-    listed, numbers = _listed(read), violation.numbers
+def _find_loss(group: Group, violation: ViolationRecord, read: Op) -> _Loss | None:
+    """Returns the largest series of acknowledged writes missing from `read`, or None if none was acknowledged."""
+    listed, numbers = _values_read(read), violation.numbers
     acks = sorted((ops["ok"] for ops in group.record.writes.values() if "ok" in ops), key=lambda op: op.index)
-    # With a primary, the checker chooses the longest window.  And a data fault may explain the earliest losses.
+    # The violation may cover only some of the missing writes: with a primary, the checker picks the longest window, and
+    # a data fault may explain the earliest losses. So start at its first value, and take only as many as it counts.
     lost = [ok for ok in acks if ok.value not in listed and ok.time < read.time and ok.value >= numbers["first"]]
     del lost[int(numbers["lost"] - numbers.get("only_read", 0)) :]
     if not lost:
         return None
     lasting = [ok for ok in acks if ok.value in listed and ok.server]
-    in_a_row, kept = max(_in_a_row(group, lost, lasting), key=lambda each: len(each[0]))
+    in_a_row, kept = max(_split_into_series(group, lost, lasting), key=lambda each: len(each[0]))
     first = in_a_row[0]
-    old, new = _leadership(group, first), _leadership(group, kept) if kept else group.leading_at(read.time)
-    new = None if new is old else new
-    since, until = _sent(group, first), max(first.time, new.since if new else (kept or in_a_row[-1]).time)
-    if old and not any(old.since <= ok.time < first.time for ok in acks):  # the histories part where it took over
+    old = _leadership(group, first)
+    new = _leadership(group, kept) if kept else group.leading_at(read.time)
+    if new is old:
+        new = None
+    since = _sent_at(group, first)
+    completed_at = new.since if new else (kept or in_a_row[-1]).time
+    until = max(first.time, completed_at)
+    # If this was the leader's first acknowledged write, the logs diverged when that leader took over.
+    if old and not any(old.since <= ok.time < first.time for ok in acks):
         since = min(since, old.since)
     holders = _holders(group, read, [ok.value for ok in in_a_row])
     return _Loss(str(read.server), first, in_a_row[-1], len(in_a_row), old, new, holders, since, until)
 
 
 def _scope_of(group: Group, loss: _Loss, read: Op) -> Scope:
+    """Returns the servers and the period in which to look for the faults behind lost writes."""
     since, until = loss.since, loss.until
-    leaderships = [loss.old, loss.new, *(each for each in group.leaderships if since <= each.since <= until)]
-    leaders = list(dict.fromkeys(each.host for each in leaderships if each)) or group.voters
+    leaderships = [
+        loss.old,
+        loss.new,
+        *(leadership for leadership in group.leaderships if since <= leadership.since <= until),
+    ]
+    leaders = list(dict.fromkeys(leadership.host for leadership in leaderships if leadership)) or group.voters
     if loss.new and loss.new.host not in loss.holders:
         return Scope(leaders, since, until)
-    # No new leader lacked the writes.  So the server missed them, or else it lost them at some later time.
+    # No new leader was missing the writes. So this server either never received them, or lost them later.
     impacts = group.record.faults.during(since, until)
     was_away = any(impact.keeps_from(leader, loss.host) for impact in impacts for leader in leaders)
     return Scope([loss.host] if loss.holders else group.voters, since, until if was_away else read.time)
 
 
-def _listed(read: Op) -> Intervals:
+def _values_read(read: Op) -> Intervals:
+    """Returns the values that a final read returned, as intervals."""
     return Intervals((first, last + 1) for first, last in read.value)
 
 
 def _server(op: Op) -> str:
-    """A write through a proxy does not show who took it."""
+    """Returns the name of the server that handled the op, or "a server" if a proxy hides it."""
     return op.server or "a server"
 
 
-def _sent(group: Group, op: Op) -> int:
+def _sent_at(group: Group, op: Op) -> int:
+    """Returns when the op's write was sent, or the op's own time if the invocation was not recorded."""
     return group.record.writes[op.value].get("invoke", op).time
 
 
-def _count(violation: Violation) -> str:
+def _describe_lost_count(violation: ViolationRecord) -> str:
+    """Returns the number of lost writes as a phrase, such as "35 writes"."""
     lost, in_all = int(violation.numbers["lost"]), violation.numbers.get("lost_in_all")
     return f"{lost:,} of the {in_all:,} writes lost on at least one server" if in_all else plural(lost, "write")
 
 
 def _leadership(group: Group, ok: Op) -> Leadership | None:
-    """The one under which a server took a write: its own, or that of the leader that it followed."""
-    sent = _sent(group, ok)
+    """Returns the leadership under which the write `ok` was acknowledged, or None if there was none.
+
+    That is the acknowledging server's own leadership, or that of the leader that it followed.
+    """
+    sent = _sent_at(group, ok)
     for time in (sent, ok.time):
         leader = group.leader_of(group.state_at(ok.server, time)) if ok.server else None
         if leader and not group.run.replication and (leadership := group.leading_at(time, leader)):
@@ -151,13 +174,16 @@ def _leadership(group: Group, ok: Op) -> Leadership | None:
     return group.leading_at(ok.time)
 
 
-def _in_a_row(group: Group, lost: list[Op], lasting: list[Op]) -> Iterator[tuple[list[Op], Op | None]]:
-    """Each loss, with the next write that lasted.  A loss ends at the first pause after that write."""
+def _split_into_series(group: Group, lost: list[Op], lasting: list[Op]) -> Iterator[tuple[list[Op], Op | None]]:
+    """Splits the lost writes into series, and yields each with the next write that survived (or None).
+
+    `lasting` are the writes that survived. A series ends at the first long pause after such a write.
+    """
     start, kept = 0, None
     for end, (ok, following) in enumerate(zip_longest(lost, lost[1:]), 1):
         if end == start + 1:
             later = islice(lasting, bisect_right(lasting, ok.time, key=lambda each: each.time), None)
-            kept = next((each for each in later if _sent(group, each) > ok.time), None)
+            kept = next((write for write in later if _sent_at(group, write) > ok.time), None)
         has_paused = following and following.time - ok.time > 2 * group.run.client_timeout_ns
         if following is None or (has_paused and kept and following.time > kept.time):
             yield lost[start:end], kept
@@ -165,38 +191,42 @@ def _in_a_row(group: Group, lost: list[Op], lasting: list[Op]) -> Iterator[tuple
 
 
 def _holders(group: Group, read: Op, values: list[int]) -> list[str]:
-    """The other servers whose final read has at least half of these values, which `read` lacks."""
+    """Returns the servers, other than that of `read`, whose final read has at least half of `values`."""
     recovery = max((phase.time for phase in group.timeline.phases if phase.phase == "everyone"), default=0)
     others = (
         other for other in group.record.listings.values() if other.server != read.server and other.time >= recovery
     )
     wanted = as_ranges(values)
-    held = {str(other.server): sum(end - first for first, end in _listed(other) & wanted) for other in others}
+    held = {str(other.server): sum(end - first for first, end in _values_read(other) & wanted) for other in others}
     return sorted(host for host, count in held.items() if 2 * count >= len(values))
 
 
 def _divergence(host: str, holders: list[str]) -> str:
-    have = "have" if holders[1:] else "has"
+    """Returns a sentence saying that `host` is missing writes that `holders` have, or "" without holders."""
+    have = "have" if len(holders) > 1 else "has"
     return f"The servers diverged: {host} is missing writes that {join_names(holders)} still {have}" if holders else ""
 
 
-def _first_loss(group: Group, loss: _Loss, read: Op) -> ExplanationLine:
+def _first_loss_line(group: Group, loss: _Loss, read: Op) -> ExplanationLine:
+    """Returns the line for the acknowledgment of the first write that was later lost."""
     first, old = loss.first, loss.old
     subject, write = _server(first), "a write"
     if old and old.host == first.server and group.leading_at(first.time, old.host):
         subject += f", the {group.words.leader},"
     elif old and group.leading_at(first.time) is old:
         subject = f"While {old.host} is the {group.words.leader}, {subject}"
-    elif old and (sent := _sent(group, first)) < first.time - SLACK_NS:
+    elif old and (sent := _sent_at(group, first)) < first.time - SLACK_NS:
         write += f" (sent at {timestamp(sent)})"
     is_held = loss.holders or _holders(group, read, [first.value])
-    text = f"{subject} acknowledges {write} that {f'is later missing on {loss.host}' if is_held else 'is later lost'}"
-    text += "" if loss.last is first else f" (more such writes follow until {timestamp(loss.last.time)})"
+    fate = f"is later missing on {loss.host}" if is_held else "is later lost"
+    text = f"{subject} acknowledges {write} that {fate}"
+    if loss.last is not first:
+        text += f" (more such writes follow until {timestamp(loss.last.time)})"
     return ExplanationLine(first.time, text, first.index, first.server)
 
 
-def _succession(group: Group, loss: _Loss) -> str:
-    """How the leader that took the writes relates to the one whose writes lasted."""
+def _describe_succession(group: Group, loss: _Loss) -> str:
+    """Returns a sentence about the leader change in which the writes were lost, or "" if none explains it."""
     old, new, last = loss.old, loss.new, loss.last
     if old is None or new is None or new.host in loss.holders:
         return ""
@@ -207,17 +237,17 @@ def _succession(group: Group, loss: _Loss) -> str:
         return f"{old.host} became the {group.words.leader} again{restart}{earlier}"
     if old.since > new.since:
         return f"{old.host} took over from {new.host}, but {new.host}'s writes survived instead of {old.host}'s"
-    stance = persistence(group, old.host, new, last.time)
-    if stance and last.server == old.host and _sent(group, last) > new.since:
+    stance = describe_lingering_leader(group, old.host, new, last.time)
+    if stance and last.server == old.host and _sent_at(group, last) > new.since:
         return f"{old.host} {stance} and kept acknowledging writes after {new.host} took over"
     return f"{new.host} took over{fate}" if fate else ""
 
 
-def _only_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """The proof has a read that returned a write which was never acknowledged."""
+def _explain_unacknowledged_loss(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains the loss of a write that was never acknowledged, but that a client had already read."""
     seen, read, host = proof[0], proof[-1], violation.servers[0]
     write = group.record.writes.get(int(violation.numbers["first"]), {}).get("invoke", seen)
-    later = next((each for each in group.leaderships if each.since > write.time), None)
+    later = next((leadership for leadership in group.leaderships if leadership.since > write.time), None)
     lines = [
         ExplanationLine(
             write.time,
@@ -226,7 +256,9 @@ def _only_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
             write.server,
         ),
         ExplanationLine(seen.time, f"A client reads that write from {seen.server}", seen.index, seen.server),
-        ExplanationLine(read.time, f"The final read on {host} is missing {_count(violation)}", read.index, host),
+        ExplanationLine(
+            read.time, f"The final read on {host} is missing {_describe_lost_count(violation)}", read.index, host
+        ),
     ]
     until = later.since if later else seen.time
     why = (
@@ -241,8 +273,8 @@ def _only_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
 # ---- other writes, and reads -----------------------------------------------------------------------------------------
 
 
-def duplicate(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """A write that was applied twice.  The harm was done while its client waited."""
+def duplicate(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a write that was applied twice. The relevant period is the time that its client waited."""
     write, read = sorted(proof, key=lambda op: op.f != "create")
     answer = max(group.record.writes[write.value].values(), key=lambda op: op.time)
     outcome = "is acknowledged" if answer.type == "ok" else "is not acknowledged"
@@ -261,8 +293,11 @@ def duplicate(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
     return Diagnosis("A write that was sent once was applied twice", lines, moment, scope=Scope(group.voters, *moment))
 
 
-def wrong_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """A read of a value that nobody wrote, or whose write had failed.  The proof may be that failure."""
+def wrong_read(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a read of a value that nobody wrote, or whose write had been reported as failed.
+
+    The proof's last op is the read, or the failure of the write.
+    """
     last, write = proof[-1], group.record.writes.get(int(violation.numbers["first"]), {})
     read = ExplanationLine(last.time, f"A client reads that value from {last.server}", last.index, last.server)
     if violation.code == "garbage-read" or "fail" not in write:
@@ -274,13 +309,16 @@ def wrong_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
     failed = write["fail"]
     answer = f" ({in_quotes(failed.error)})" if failed.error else ""
     lines = [ExplanationLine(failed.time, f"{_server(failed)} rejects a write{answer}", failed.index, failed.server)]
-    moment = _sent(group, failed), failed.time
+    moment = _sent_at(group, failed), failed.time
     why = "A write took effect, although the client was told that it had definitely failed"
     return Diagnosis(why, [*lines, None if last.f == "create" else read], moment, scope=Scope(group.voters, *moment))
 
 
-def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis | None:
-    """Reads that missed a committed value.  The proof is the op that committed it, if known, and the stalest read."""
+def stale_read(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis | None:
+    """Explains a read that missed a committed write. Returns None if the proof does not name the read's server.
+
+    The proof has the op that committed the write (if known), and the stalest read.
+    """
     invoke, commit = next((op for op in proof if op.type == "invoke"), None), proof[0]
     if invoke is None or invoke.server is None:
         return None
@@ -292,29 +330,33 @@ def stale_read(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis
         ExplanationLine(invoke.time, text, proof[-1].index, host),
         ExplanationLine(commit.time, event, commit.index, commit.server) if commit.type == "ok" else None,
     ]
-    why = f"{host} returned stale data{_standing(group, host, violation.leader, invoke.time)}"
+    why = f"{host} returned stale data{_describe_role_at(group, host, violation.leader, invoke.time)}"
     if violation.numbers.get("dirty"):
         why = f"{commit.server or host} let a client read a write that was later rolled back"
-    why = f"With read mode {group.run.read_mode}, {why}" if group.run.read_mode else why
+    if group.run.read_mode:
+        why = f"With read mode {group.run.read_mode}, {why}"
     successor = group.leadership_at(invoke.time, violation.leader) if violation.leader else None
     lines.append(elected_line(group, successor) if successor else None)
     return Diagnosis(why, lines, (since, max(invoke.time, violation.time)), scope=Scope([host], since, violation.time))
 
 
-def _standing(group: Group, host: str, successor: str | None, time: int) -> str:
-    """What a server was when it answered."""
+def _describe_role_at(group: Group, host: str, successor: str | None, time: int) -> str:
+    """Returns a suffix that gives the host's role at `time`, such as " while it was the leader", or "".
+
+    If the host was still leader after `successor` had taken over, the suffix says that instead.
+    """
     state, leader = group.state_at(host, time), group.words.leader
-    if successor and (stance := persistence(group, host, group.leadership_at(time, successor), time)):
+    if successor and (stance := describe_lingering_leader(group, host, group.leadership_at(time, successor), time)):
         return f". It {stance} after {successor} took over"
     if state is None or not state.is_report:
         return ""
-    if not settled(state):
+    if not is_settled(state):
         return f" while it had no {leader}" if state.role == "LOOKING" else ""
     return f" while it was the {leader}" if state.role == "LEADING" else f" while it was a {group.words.follower}"
 
 
-def list_anomaly(group: Group, violation: Violation, proof: list[Op]) -> Diagnosis:
-    """The two or three calls of the proof.  The report's picture has their values."""
+def list_anomaly(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a list-append anomaly with one line per operation. `list_picture` shows the values."""
     calls, lines = calls_of(proof), []
     for call in calls:
         op = call.ops[0] if call.last.type == "info" else call.last

@@ -1,13 +1,14 @@
-"""Changes of leader: one record with one list of causes, and a finder for each kind of history.
+"""Finds the leader changes in a history, and the cause of each.
 
-    record              `LeaderChange`, and the causes with their words
+    record              `LeaderChange`, and the causes with their wording
     elections, losses   the finder for a run in which servers elect their leader
-    takeovers           the finder for a run in which candidates compete for a lease
-    incident*           the finder for imported logs: their gaps, the causes of those, and `incident.json`
-    table               the rows that the page, Markdown and the terminal print
+    lease_failovers     the finder for a run in which candidates compete for a lease
+    table               the rows that the HTML page, Markdown and the terminal print
 
-The finders stay apart because their evidence differs: faults and reported states, faults and acts, or only symptoms.
-Each returns a subclass of the record that adds its evidence, from which its sentences are made.  Whatever counts,
-compares, stores or prints changes needs only the record.  `harness.report.elections.leader_changes` picks a history's
-finder.
+The finder for imported logs is `harness.incidents.analysis`.
+
+The finders are separate because their evidence differs: faults and state reports, faults and ACT lines, or only log
+messages. Each returns a subclass of `LeaderChange` that adds the evidence needed to describe the change. Code that
+counts, compares, stores or prints changes needs only the base class. `harness.report.elections.leader_changes` picks
+the finder for a history.
 """

@@ -1,4 +1,4 @@
-"""The elections of a group: why the old leader fell, and how long each phase of the election took.
+"""Finds the elections of a group: why the old leader lost leadership, and how long each phase took.
 
     n1  leads ==========|
     n2  follows --------------------| campaigns . . . . . . | leads ===================
@@ -7,8 +7,8 @@
                        loss      the first server       n2 has won      a quorum follows n2
                                  gives up on n1
 
-The loss and the end are those of the checker's time without a leader (`checker.account`), so the phases add up to
-it.  `losses` finds the cause of a loss.  All times are nanoseconds of the run.
+An election starts and ends with the checker's time without a leader (`checker.run_stats`), so the phases add up to
+that time. `losses` finds the cause. All times are in nanoseconds since the run began.
 """
 
 from __future__ import annotations
@@ -17,74 +17,84 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
 
-from onethrone.checker import account
+from onethrone.checker import run_stats
 from onethrone.checker.facts.table import Table
-from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.common.transitions import Transition
-from onethrone.harness.report.changes.losses import Loss, LossFinder
+from onethrone.harness.report.changes.losses import LeadershipLoss, LossFinder
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex
+from onethrone.harness.timeline.leaders import Leadership
+from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.timeline.transitions import ServerTransition
 
 
 class Election(LeaderChange, kw_only=True):
-    """From the loss of one leader until a quorum follows the next, with the reports that show it."""
+    """The period from the loss of one leader until a quorum follows the next, with its evidence."""
 
-    loss: Loss | None
-    """None for the first election."""
+    loss: LeadershipLoss | None
+    """How the old leader lost leadership. None for the first election."""
     winner: Leadership | None
-    """None if the run ended without one."""
-    noticed: Transition | None
-    """The first report in which a server gave up on the old leader; None if none did."""
+    """The new leadership. None if the run ended without one."""
+    noticed: ServerTransition | None
+    """The first state report in which a server gave up on the old leader, or None if no server did."""
     served: bool
-    """Whether a quorum came to follow the winner.  If not, `until` is the winner's own loss, or the end of the run."""
+    """True if a quorum followed the winner. If not, `until` is when it lost leadership or the run ended."""
     with_majority: Sequence[tuple[int, int]]
-    """The parts of it in which there was a healthy majority."""
+    """The periods of the election in which there was a healthy majority."""
 
     @property
     def no_majority_ns(self) -> int:
-        """The time without a healthy majority; 0 if that is little more than it takes to verify a fault."""
+        """The time without a healthy majority, or 0 if it is at most 100 ms or 10% of the election.
+
+        Such a short time is little more than it takes to verify a fault.
+        """
         ns = self.length_ns - sum(until - since for since, until in self.with_majority)
         return ns if ns > max(self.length_ns / 10, 100e6) else 0
 
     @property
     def won(self) -> int:
-        """When the winner had the votes."""
+        """When the winner had enough votes. Without a winner, the end of the election."""
         return self.until if self.winner is None else min(max(self.winner.elected, self.since), self.until)
 
     @property
     def detection_ns(self) -> int | None:
+        """The time until the first server gave up on the old leader, or None if no server did."""
         return None if self.noticed is None else min(self.noticed.time, self.won) - self.since
 
     @property
     def election_ns(self) -> int:
+        """The time from the end of detection until the winner had enough votes."""
         return self.won - self.since - (self.detection_ns or 0)
 
     @property
     def catch_up_ns(self) -> int | None:
+        """The time from winning the vote until a quorum followed the winner, or None if none did."""
         return self.until - self.won if self.served else None
 
 
 def elections_of(timeline: Timeline, table: Table) -> list[Election]:
-    """The elections of the timeline's group, in order.
+    """Returns the elections of the timeline's group, in time order.
 
     Args:
         timeline: The timeline of a whole run.
         table: That group's table of facts.
     """
-    group = _Group(timeline, table)
+    group = _ElectionFinder(timeline, table)
     leaderships = [
         leadership for leadership in timeline.leaderships_of(timeline.group) if leadership.since < group.shutdown
     ]
-    if table.run.replication:  # an old primary that returns as one wins nothing
+    if table.run.replication:  # An old primary that restarts as a primary has not won an election.
         reigns = {host: table.when("primary", of=host).sure for host in table.run.ensemble}
-        leaderships = [one for one in leaderships if reigns[one.host].overlapping(one.since, timeline.until(one))]
+        leaderships = [
+            leadership
+            for leadership in leaderships
+            if reigns[leadership.host].overlapping(leadership.since, timeline.until(leadership))
+        ]
     pairs = pairwise([None, *leaderships, None])
     return [election for old, new in pairs if (election := group.election(old, new))]
 
 
-class _Group:
-    """Times the elections of one group."""
+class _ElectionFinder:
+    """Builds the `Election` records of one group."""
 
     def __init__(self, timeline: Timeline, table: Table) -> None:
         self._timeline = timeline
@@ -93,7 +103,10 @@ class _Group:
         self.shutdown = timeline.shutdown
 
     def election(self, old: Leadership | None, new: Leadership | None) -> Election | None:
-        """The election between two leaderships; None if `old` lasted until the end."""
+        """Returns the election between two leaderships, or None if `old` lasted until the end of the run.
+
+        `old` is None for the first election, and `new` is None after the last leadership.
+        """
         loss = noticed = None
         if old is not None:
             end = min(self._timeline.until(old), self.shutdown, new.since if new else self.shutdown)
@@ -103,9 +116,11 @@ class _Group:
                 return None
             noticed = self._losses.first_to_give_up(old, since, new.since if new else self.shutdown)
             loss = self._losses.loss(old, since, end, noticed)
-            loss = loss if loss.fault or loss.cause == "crashed" else loss._replace(starved=self._starved(since))
+            if not loss.fault and loss.cause != "crashed":
+                loss = loss._replace(starved=self._starved(since))
         elif new is not None:
-            since = (self._outage_at(new.since) or (new.since,))[0]
+            outage = self._outage_at(new.since)
+            since = outage[0] if outage else new.since
         else:
             return None
         until, served = self._end(since, new)
@@ -124,25 +139,32 @@ class _Group:
             winner=new,
             noticed=noticed,
             served=served,
-            with_majority=account.elections(self._table).within(since, until).spans,
+            with_majority=run_stats.elections(self._table).within(since, until).spans,
         )
 
     def _ended_early(self, leadership: Leadership) -> bool:
+        """Returns True if the leadership ended before the run began to shut down."""
         return leadership.until is not None and leadership.until < self.shutdown
 
     def _outage_at(self, time: int) -> tuple[int, int] | None:
-        outages = account.outages(self._table)
+        """Returns the start and end of the period without a leader that contains `time`, or None."""
+        outages = run_stats.outages(self._table)
         count = bisect_right(outages, time, key=lambda outage: outage[0])
         return outages[count - 1] if count and time <= outages[count - 1][1] else None
 
     def _end(self, since: int, winner: Leadership | None) -> tuple[int, bool]:
-        """When the election ended, and whether it ended with a leader that a quorum followed."""
+        """Returns when the election that began at `since` ended, and whether a quorum then followed the winner."""
         if winner is None:
-            return (self._outage_at(since) or (since, since))[1], False
-        until = (self._outage_at(winner.since) or (0, winner.since))[1]
-        fell = min(self._timeline.until(winner), self.shutdown)
-        return (until, True) if until < fell or until == winner.since else (fell, False)
+            outage = self._outage_at(since)
+            return (outage[1] if outage else since), False
+        outage = self._outage_at(winner.since)
+        until = outage[1] if outage else winner.since
+        leadership_end = min(self._timeline.until(winner), self.shutdown)
+        if until < leadership_end or until == winner.since:
+            return until, True
+        return leadership_end, False
 
     def _starved(self, time: int) -> tuple[str, ...]:
+        """Returns the voters that were short of CPU time within one detection timeout before `time`."""
         since, voters = time - self._table.run.detection_ns, self._timeline.voters_at(time)
         return tuple(host for host in voters if self._table.when("starved", of=host).sure.touches(since, time))

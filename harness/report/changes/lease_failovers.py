@@ -1,24 +1,25 @@
-"""The takeovers of a lease, and the fault that cost each old holder its lease.
+"""Finds the failovers of a lease, and the fault that cost each old holder its lease.
 
-A lease runs out one duration after its last renewal.  So the fault to blame is rarely the latest one: it is the one
-that was in the way about one lease before the takeover.
+A lease expires one lease duration after its last renewal. So the fault to blame is rarely the latest one. It is the
+fault that was active about one lease duration before the failover.
 
-    n2    acts ---------------------------------------------->
-    f1         |== n2 is refused ==|                              blamed: it began one lease before the takeover
-    f2                                    |== n2 is cut off ==|   too late to have mattered
-    n3                                       acts ----------->
+    n2    works as leader ------------------------------------>
+    f1         |== n2 is refused ==|                               blamed: it began one lease before the failover
+    f2                                    |== n2 is isolated ==|   too late to have mattered
+    n3                                       works as leader ->
 
-A *disruption* is one fault's effect on a candidate's use of the store.  Of those that began before the holder's last
-act and before the takeover, the first of these rules that fits chooses:
+A *disruption* is one fault's effect on a candidate's use of the lock service. Of the disruptions that began before the
+holder's last work and before the failover, the first that exists in this list is blamed:
 
-1.  It kept the holder from the store for most of a lease.  Of several, the one that fills most of the last lease.
-2.  It took the holder down.
-3.  It kept the holder from the store for a shorter time.  One that began most of a lease before the takeover is
-    likelier than a later one.
-4.  It only made things harder, as packet loss, a clock fault, or the loss of one of three stores does.
+1.  One that kept the holder from the lock service for most of a lease. Of several, the one that covers most of the
+    last lease.
+2.  One that took the holder down.
+3.  One that kept the holder from the lock service for a shorter time. It is more likely the cause if it began most of
+    a lease before the failover.
+4.  One that only made renewals harder, such as packet loss, a clock fault, or the loss of one of three lock servers.
 
-The last two are inferences.  No fault is blamed if the holder had exited before it began.
-All times are nanoseconds of the run.
+The last two are marked as inferred. No fault is blamed if the holder had exited before the fault began.
+All times are in nanoseconds since the run began.
 """
 
 from __future__ import annotations
@@ -26,30 +27,34 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import Literal, NamedTuple
 
-from onethrone.checker.results import Violation
-from onethrone.harness.common.lease_leaderships import LeaseLeadership
-from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.common.transitions import Transition
+from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.changes.record import Cause, LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
+from onethrone.harness.timeline.lease_leaderships import LeaseLeadership
+from onethrone.harness.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.timeline.transitions import ServerTransition
 from onethrone.nemesis.fault_types.to_clients import SlowStore
 from onethrone.nemesis.faults import is_refusal
 
 RENEWAL_SHARE = 0.6
-"""The least share of a lease that is left when a fault begins.  Clients renew about three times a lease."""
+"""The minimum fraction of a lease that remains when a fault begins. Clients renew about 3 times a lease."""
 DEADLINE_SHARE = 0.25
-"""The share of a lease from which a late answer is too late.  A renewal may take two requests."""
+"""The delay, as a fraction of the lease, that makes a response too late. A renewal may take 2 requests."""
 SLACK_NS = 100_000_000
+"""Two events that are this close may have happened in either order."""
 
 Effect = Literal["down", "paused", "isolated", "store", "slow", "clock", "degraded"]
-"""isolated   it cannot reach a store that works
-store      the store does not work for anybody
-slow       the store answers it later than a client waits
-degraded   it may still get through"""
+"""How a fault affects a candidate. The less obvious values are:
+
+isolated   the lock service works, but the candidate cannot reach it
+store      the lock service does not work for anybody
+slow       the lock service responds later than the candidate is willing to wait
+degraded   the candidate's requests may still get through
+"""
 
 
 class Disruption(NamedTuple):
-    """What one fault did to a candidate's use of the store."""
+    """What one fault did to a candidate's use of the lock service, from `since` to `until`."""
 
     host: str
     effect: Effect
@@ -59,12 +64,12 @@ class Disruption(NamedTuple):
 
     @property
     def is_hard(self) -> bool:
-        """Whether the candidate surely could not renew a lease."""
+        """True if the candidate certainly could not renew a lease during the disruption."""
         return self.effect not in ("clock", "degraded")
 
     @property
     def cause(self) -> Cause:
-        """The cause of a takeover for which it is to blame."""
+        """The cause to report for a failover that is blamed on this disruption."""
         causes: dict[Effect, Cause] = {
             "down": "stopped" if is_graceful(self.fault) else "killed",
             "paused": "paused",
@@ -79,21 +84,24 @@ class Blame(NamedTuple):
     """Why a holder lost its lease."""
 
     disruption: Disruption | None = None
+    """The disruption to blame, or None if no fault explains the loss."""
     inferred: bool = False
+    """True if the disruption is only the likely cause, or its fault was not verified."""
     earlier: Disruption | None = None
-    """A short fault just before `disruption`, which may have stopped the renewals already."""
-    exit: Transition | None = None
-    """The end of its process, if that ended the leadership and no fault did it."""
+    """A short isolation just before `disruption`, which may already have stopped the renewals."""
+    exit: ServerTransition | None = None
+    """The exit of the holder's process, if that ended the leadership and no fault caused it."""
 
     @property
     def cause(self) -> Cause:
+        """The cause to report: that of the disruption, or else "crashed" or "unknown"."""
         if self.disruption is None:
             return "crashed" if self.exit else "unknown"
         return self.disruption.cause
 
 
 class LeaseFailover(LeaderChange, kw_only=True):
-    """From the last act of one leadership to the first act of the next.  Both may be of one candidate."""
+    """The period from one leadership's last work to the next one's first. Both may be on the same host."""
 
     old: LeaseLeadership
     new: LeaseLeadership
@@ -101,7 +109,7 @@ class LeaseFailover(LeaderChange, kw_only=True):
 
 
 def lease_changes(timeline: Timeline) -> list[LeaderChange]:
-    """The first grant of a run's lease, and its takeovers."""
+    """Returns the leader changes of a run with a lease: the first grant, and then the failovers."""
     firsts = [
         LeaderChange(first.since, first.since, None, first.host, first.token, first.spans[0].op, cause="start")
         for first in timeline.lease_leaderships.all[:1]
@@ -110,20 +118,22 @@ def lease_changes(timeline: Timeline) -> list[LeaderChange]:
 
 
 def lease_failovers_of(timeline: Timeline) -> list[LeaseFailover]:
-    """The takeovers of a whole run, by time, until it began to shut down."""
+    """Returns the lease failovers before the run began to shut down, in time order."""
     disruptions = Disruptions(timeline)
     failovers, lasting = [], None
     for previous, new in pairwise(
         leadership for leadership in timeline.lease_leaderships.all if leadership.since < timeline.shutdown
     ):
-        lasting = previous if lasting is None or previous.until >= lasting.until else lasting
-        # Without a store, the newer of two leaders may be the one that yields.
+        if lasting is None or previous.until >= lasting.until:
+            lasting = previous
+        # Without a lock service, the newer of two leaders may step down first. The older one is then the predecessor.
         old = lasting if not timeline.voters and previous.until < new.since else previous
         failovers.append(_lease_failover(old, new, disruptions.blame(old, new.since, new.host)))
     return failovers
 
 
 def _lease_failover(old: LeaseLeadership, new: LeaseLeadership, blame: Blame) -> LeaseFailover:
+    """Builds the record of the failover from `old` to `new`."""
     return LeaseFailover(
         since=old.until,
         until=new.since,
@@ -140,8 +150,11 @@ def _lease_failover(old: LeaseLeadership, new: LeaseLeadership, blame: Blame) ->
     )
 
 
-def overlapping(timeline: Timeline, overlap: Violation) -> list[LeaseLeadership]:
-    """The leaderships of an overlap, the older one first.  There are two, unless the verdict is of another history."""
+def overlapping(timeline: Timeline, overlap: ViolationRecord) -> list[LeaseLeadership]:
+    """Returns the leaderships involved in an overlap, the older one first.
+
+    There are two, unless the violation comes from a different history.
+    """
     since, until = overlap.since or 0, overlap.until or 0
     leaderships = (
         timeline.lease_leaderships.during(host, since, until)
@@ -152,12 +165,12 @@ def overlapping(timeline: Timeline, overlap: Violation) -> list[LeaseLeadership]
 
 
 def began_together(timeline: Timeline, old: LeaseLeadership, new: LeaseLeadership) -> bool:
-    """Whether the new leadership began too soon for the old one's lease to have run out."""
+    """Returns True if `new` began within half a lease of `old`, too soon for the old lease to have expired."""
     return timeline.lease is not None and 2 * (new.since - old.since) < timeline.lease.duration_ns
 
 
 class Disruptions:
-    """What the faults of a whole run did to its candidates."""
+    """Works out how the faults of a finished run affected each candidate's use of the lock service."""
 
     def __init__(self, timeline: Timeline, faults: FaultIndex | None = None) -> None:
         self._timeline = timeline
@@ -167,13 +180,16 @@ class Disruptions:
         self._failover_deadline_ns = timeline.lease.failover_deadline_ns if timeline.lease else 0
 
     def of(self, host: str, since: int, until: int) -> list[Disruption]:
-        """A candidate's disruptions at some time from `since` to `until`, by their start."""
+        """Returns the candidate's disruptions that overlap `since` to `until`, in order of their start."""
         impacts = (impact for impact in self._faults.during(since, until) if impact.fault.took_effect <= until)
         effects = ((self._effect(impact, host), impact) for impact in impacts)
         return [Disruption(host, effect, i.fault, i.fault.took_effect, i.until) for effect, i in effects if effect]
 
     def on_store(self, since: int, until: int) -> list[InjectedFault]:
-        """The faults that may have cost the store data from `since` to `until`: on its processes or its disks."""
+        """Returns the faults in this period that took down a lock server or hit its disk.
+
+        These faults may have caused the lock service to lose data.
+        """
         impacts = self._faults.during(since, until)
         return [
             impact.fault
@@ -182,19 +198,20 @@ class Disruptions:
         ]
 
     def is_long(self, disruption: Disruption, time: int) -> bool:
-        """Whether it had lasted long enough by this time to cost a lease."""
+        """Returns True if, by `time`, the disruption had blocked renewals long enough to cost a lease."""
         return disruption.is_hard and min(disruption.until, time) - disruption.since >= RENEWAL_SHARE * self.lease_ns
 
     def blame(
         self, leadership: LeaseLeadership, time: int, rival: str | None = None, effects: tuple[Effect, ...] = ()
     ) -> Blame:
-        """Why a leadership's holder had lost its lease by `time`.
+        """Returns why the holder of a leadership had lost its lease by `time`.
 
         Args:
-            leadership: The old holder's.
-            time: When somebody took over, or should have.
-            rival: Who took over.
-            effects: What the checker holds responsible, if it says so.  A disruption with one of these comes first.
+            leadership: The old holder's leadership.
+            time: When another candidate took over, or should have.
+            rival: The host that took over. A clock fault on that host can also be blamed.
+            effects: The effects that the checker holds responsible, if any. Disruptions with these effects take
+                priority.
         """
         last = min(time, leadership.until + self._timeline.lease_leaderships.silence_ns(leadership.host))
         since = max(leadership.since, self._horizon(last, time, rival))
@@ -202,7 +219,8 @@ class Disruptions:
             disruption for disruption in self.of(leadership.host, since, last) if disruption.until > leadership.since
         ]
         disruptions = [other for other in disruptions if other.effect != "down" or other.since >= leadership.since]
-        disruptions += [other for other in self.of(rival, since, time) if other.effect == "clock"] if rival else []
+        if rival:
+            disruptions += [other for other in self.of(rival, since, time) if other.effect == "clock"]
         disruptions = [disruption for disruption in disruptions if disruption.effect in effects] or disruptions
         blamed = max(disruptions, key=lambda disruption: self._likelihood(disruption, time), default=None)
         is_sure = blamed is not None and (blamed.effect in ("down", *effects) or self.is_long(blamed, time))
@@ -212,67 +230,78 @@ class Disruptions:
         return Blame(blamed, not is_sure or blamed.fault.outcome != "verified", self._just_before(blamed, disruptions))
 
     def _horizon(self, last_work: int, time: int, rival: str | None) -> int:
-        """No fault that ended before this caused a takeover at `time`, even if the rival was held up meanwhile."""
+        """Returns the time before which a fault that ended cannot have caused the failover at `time`.
+
+        The result is earlier if `rival`, the new holder, was itself blocked from taking over.
+        """
         horizon = last_work - self._failover_deadline_ns - self.lease_ns
         delays = [other.since for other in self.of(rival, horizon, time) if other.is_hard] if rival else []
         return min([horizon, *(since - self.lease_ns for since in delays)])
 
     def _likelihood(self, disruption: Disruption, time: int) -> tuple[bool, bool, bool, bool, int, int]:
+        """Returns a sort key that is highest for the likeliest cause of the failover at `time`."""
         is_long, is_down = self.is_long(disruption, time), disruption.effect == "down"
         is_early = time - disruption.since >= RENEWAL_SHARE * self.lease_ns
         expiry = time - self.lease_ns
-        # Its share of the last lease; for one that ended before it, how long before, as a negative number.
+        # How much of the last lease the disruption covers. If it ended before that lease, this is the negative gap.
         filled_ns = min(disruption.until, time) - max(disruption.since, expiry)
         is_own = disruption.effect != "store"
         return is_long, is_down, disruption.is_hard, is_early and (is_own or is_long), filled_ns, -disruption.since
 
     def _just_before(self, blamed: Disruption, disruptions: list[Disruption]) -> Disruption | None:
+        """Returns an earlier isolation that ended within one renewal interval of `blamed`, or None.
+
+        Always returns None if `blamed` took the holder down.
+        """
         isolations = (other for other in disruptions if other.effect == "isolated" and other.since < blamed.since)
         near = [other for other in isolations if other.until > blamed.since - (1 - RENEWAL_SHARE) * self.lease_ns]
         return near[-1] if near and blamed.effect != "down" else None
 
-    def _exit(self, leadership: LeaseLeadership, time: int) -> Transition | None:
+    def _exit(self, leadership: LeaseLeadership, time: int) -> ServerTransition | None:
+        """Returns the holder's exit within one lease of its last work and by `time`, or None."""
         states = self._timeline.between(
             leadership.host, leadership.until - SLACK_NS, min(time, leadership.until + self.lease_ns)
         )
         return next((state for state in states if state.role == "down"), None)
 
     def _effect(self, impact: Impact, host: str) -> Effect | None:
+        """Returns how the fault affects this candidate's use of the lock service, or None if it does not."""
         if host in impact.down:
             return "down"
         if host in impact.paused:
             return "paused"
         peers = self._peers(host)
         working = [peer for peer in peers if self._works(impact, peer)] if self._stores else peers
-        if not any((host, peer) not in impact.cut_links for peer in working):
-            is_apart = all((host, peer) in impact.cut_links for peer in peers)
+        if all((host, peer) in impact.blocked_links for peer in working):
+            is_apart = all((host, peer) in impact.blocked_links for peer in peers)
             return "isolated" if is_apart or any(self._works(impact, store) for store in self._stores) else "store"
         if self._is_too_slow(impact.fault) and all((host, peer) in impact.degraded for peer in working):
             return "slow"
         if host in impact.fault.affected("clock"):
             return "clock"
-        on_links = any((host, peer) in impact.cut_links or (host, peer) in impact.degraded for peer in peers)
+        on_links = any((host, peer) in impact.blocked_links or (host, peer) in impact.degraded for peer in peers)
         return "degraded" if on_links or host in impact.impaired or self._touches_store(impact) else None
 
     def _is_too_slow(self, fault: InjectedFault) -> bool:
-        """Whether it is a slow store that answers too late for a renewal."""
+        """Returns True if the fault delays the lock service's responses enough to fail a renewal."""
         delay_ms = fault.parameters.get("delay_ms")
         is_in_time = isinstance(delay_ms, int | float) and delay_ms * 1e6 < DEADLINE_SHARE * self.lease_ns
         return fault.type == SlowStore.name and not is_in_time
 
     def _peers(self, host: str) -> list[str]:
-        """The hosts that a candidate needs: its stores, or the other candidates if there is no store."""
+        """Returns the hosts that a candidate needs: its lock servers, or else the other candidates."""
         run = self._timeline.run
         uses = run.ensemble[host].uses if run and host in run.ensemble else None
         return uses or self._stores or [other for other in self._timeline.candidates if other != host]
 
     def _works(self, impact: Impact, store: str) -> bool:
-        """Whether this fault alone leaves a server of the store a quorum."""
+        """Returns True if the lock server `store` runs and reaches a quorum, considering only this fault."""
         if store in impact.down or store in impact.paused:
             return False
         return self._timeline.is_quorum(peer for peer in self._stores if not impact.keeps_from(store, peer))
 
     def _touches_store(self, impact: Impact) -> bool:
+        """Returns True if the fault affects a lock server, or a link between two lock servers."""
         stores = set(self._stores)
         on_hosts = not stores.isdisjoint(impact.down | impact.paused | impact.impaired)
-        return on_hosts or any(stores.issuperset(link) for link in impact.cut_links | impact.degraded)
+        return on_hosts or any(stores.issuperset(link) for link in impact.blocked_links | impact.degraded)

@@ -1,19 +1,20 @@
-"""Why a leader fell.  The table of elections and the stories of violations both ask here, so they agree.
+"""Finds why a leader lost leadership. The election table and the explanations both use this, so they agree.
 
-The cause of a loss is the first of these that fits:
+The cause is the first of these that applies:
 
-1.  A fault that was in force between the loss and its detection, and that is enough by itself: it took the leader down,
-    paused it, asked it to step down, or left it without a quorum.  Of several, one that took it down as it fell, or
-    else the one that began first.  A primary's quorum is that of its deciders.
-2.  The leader was removed from the members.  Or else its process ended, although no fault took it down.
-3.  Such a fault as in 1, if it had only just ended, and no server had challenged the leader before it (inferred).
-4.  Another server's higher epoch.  This is inferred, unless the leader's own report names that epoch.  That server
+1.  A fault that was active between the loss and its detection, and that is enough by itself: it took the leader down,
+    paused it, asked it to step down, or left it without a quorum. Of several such faults, one that took the leader down
+    at the time of the loss is preferred, and then the one that began first. For a primary, the quorum is that of its
+    coordinators.
+2.  The leader was removed from the cluster, or its process exited although no fault took it down.
+3.  A fault as in 1 that had only just ended, if no server had challenged the leader before it. This is inferred.
+4.  Another server's higher epoch. This is inferred, unless the leader's own report names that epoch. The other server
     may be one that was removed.
-5.  Its followers gave up on it, or it stepped down by itself.
+5.  The followers gave up on the leader, or it stepped down by itself.
 
-For 4 and 5, a lesser fault at the time, such as packet loss or a skewed clock, is named as a suspect.  The shutdown at
-the end of a run is no loss.  A change of members that was undecided is named beside any cause.  Nothing here
-changes a verdict.  All times are nanoseconds of the run.
+In the last two cases, a minor fault at the time, such as packet loss or a skewed clock, is named as a *suspect*. The
+shutdown at the end of a run is not a loss. A pending membership change is mentioned along with any cause. Nothing here
+changes a verdict. All times are in nanoseconds since the run began.
 """
 
 from __future__ import annotations
@@ -23,49 +24,49 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from onethrone.checker.schema import EnsembleSettings, RunOp
-from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.common.roster import RecordedChange
-from onethrone.harness.common.timeline import InjectedFault, Timeline
-from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
+from onethrone.harness.timeline.leaders import Leadership
+from onethrone.harness.timeline.membership import RecordedChange
+from onethrone.harness.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.timeline.transitions import ServerTransition
 
 SAME_TIME_NS = 10_000_000
 """A fault that is requested this soon after a loss may still have caused it."""
 SUSPECT_TIMEOUTS = 2
-"""A fault is a suspect for this many of the system's detection timeouts after it ended."""
+"""How long a fault remains a suspect after it ended, in multiples of the system's detection timeout."""
 
 
-class Loss(NamedTuple):
-    """Why and when a leader lost its group."""
+class LeadershipLoss(NamedTuple):
+    """Why and when a leader lost leadership."""
 
     leadership: Leadership
     time: int
     cause: Cause
     fault: InjectedFault | None = None
     servers: tuple[str, ...] = ()
-    """The followers that it lost, or the server that deposed it."""
+    """The servers that the leader lost, or the server that deposed it."""
     epoch: int | None = None
-    """The higher epoch that deposed it, if that is known."""
+    """The higher epoch that deposed the leader, if known."""
     inferred: bool = False
-    """Whether the history only suggests the cause."""
-    report: Transition | None = None
-    """The report that says most about it: the leader's own, or else that of the first server to notice."""
+    """True if the history suggests the cause but does not prove it."""
+    report: ServerTransition | None = None
+    """The most informative state report: the leader's own, or that of the first server to notice."""
     starved: tuple[str, ...] = ()
-    """If no fault explains it, the hosts that had just been short of CPU time."""
+    """The hosts that had just been short of CPU time. Only set if no fault explains the loss."""
     returned: bool = False
-    """Whether the server that deposed it had come back from the fault, which had kept the two apart."""
+    """True if the deposing server had just returned from a fault that separated it from the leader."""
     change: RecordedChange | None = None
-    """The removal of the leader, or of the server that deposed it; or else a change that was undecided."""
+    """The removal of the leader or of the deposing server, or else a pending membership change."""
 
     @property
     def is_suspect(self) -> bool:
-        """Whether the fault only accompanied the loss, as opposed to being enough to cause it."""
+        """True if `fault` only coincided with the loss, and was not enough to cause it."""
         return self.cause in ("crashed", "deposed", "abandoned", "resigned", "unknown")
 
 
 class _Challenge(NamedTuple):
-    """A server had stopped following the leader at `since`, and had got as far as this epoch."""
+    """A server that stopped following the leader at `since`, and campaigned up to `epoch` (None if unknown)."""
 
     since: int
     host: str
@@ -73,7 +74,7 @@ class _Challenge(NamedTuple):
 
 
 class LossFinder:
-    """Explains the losses of the leaders of the timeline's group."""
+    """Finds out why the leaders of the timeline's group lost leadership."""
 
     def __init__(self, timeline: Timeline, faults: FaultIndex) -> None:
         self._timeline = timeline
@@ -85,17 +86,24 @@ class LossFinder:
     # ---- servers -------------------------------------------------------------------------------------------------
 
     def _voters_at(self, time: int) -> list[str]:
+        """Returns the hosts that may vote at `time` and that appear in the timeline."""
         return [host for host in self._timeline.voters_at(time) if host in self._timeline.transitions]
 
-    def _supports(self, state: Transition | None, leadership: Leadership) -> bool:
-        """Whether a server in this state is the leader, or follows it as far as it reports."""
+    def _supports(self, state: ServerTransition | None, leadership: Leadership) -> bool:
+        """Returns True if a server in this state holds the leadership, or follows its leader.
+
+        An epoch or a leader that the server does not report is assumed to match.
+        """
         if state is None or state.role != ("LEADING" if state.host == leadership.host else "FOLLOWING"):
             return False
         same_epoch = state.epoch in (None, leadership.epoch) or leadership.epoch is None
         return same_epoch and state.leader in (None, self._run.sid(leadership.host))
 
-    def first_to_give_up(self, leadership: Leadership, since: int, until: int) -> Transition | None:
-        """The first report in which the leader, or a server that followed it, does so no longer."""
+    def first_to_give_up(self, leadership: Leadership, since: int, until: int) -> ServerTransition | None:
+        """Returns the first report in the period in which the leader or a follower leaves its role.
+
+        Returns None if there is no such report. Going down does not count.
+        """
         reports = []
         for host in self._voters_at(since):
             if self._supports(self._timeline.state_at(host, since - 1), leadership):
@@ -106,42 +114,52 @@ class LossFinder:
         return min(reports, key=lambda state: (state.time, state.host != leadership.host), default=None)
 
     def _not_following(self, leadership: Leadership, time: int) -> set[str]:
+        """Returns the other voters that are not synchronized followers of this leadership at `time`."""
         followers = (host for host in self._voters_at(time) if host != leadership.host)
         states = {host: self._timeline.state_at(host, time) for host in followers}
         synchronized = {host for host, state in states.items() if state and state.phase in (None, "broadcast")}
         return {host for host in states if host not in synchronized or not self._supports(states[host], leadership)}
 
     def _not_running(self, time: int) -> set[str]:
+        """Returns the voters that are down or still starting at `time`."""
         states = {host: self._timeline.state_at(host, time) for host in self._voters_at(time)}
         return {host for host, state in states.items() if state is None or not state.is_report}
 
     def _is_quorum_without(self, hosts: set[str], time: int) -> bool:
+        """Returns True if the voters other than `hosts` form a quorum at `time`."""
         return self._timeline.is_quorum((host for host in self._voters if host not in hosts), time)
 
     def _in_order(self, hosts: Iterable[str]) -> tuple[str, ...]:
+        """Returns the hosts sorted by server ID."""
         return tuple(sorted(hosts, key=self._run.sid))
 
     # ---- causes --------------------------------------------------------------------------------------------------
 
-    def loss(self, leadership: Leadership, time: int, end: int, noticed: Transition | None) -> Loss:
-        """Why a leader fell at `time`.
+    def loss(self, leadership: Leadership, time: int, end: int, noticed: ServerTransition | None) -> LeadershipLoss:
+        """Returns why the leader lost leadership at `time`.
 
         Args:
-            leadership: Its leadership.
-            time: From when no quorum followed it, or else `end`.
-            end: When the leadership ended or had a successor, whichever came first.
-            noticed: The first report in which a server gave up on it.
+            leadership: The leadership that ended.
+            time: When a quorum stopped following the leader. If that is unknown, the same as `end`.
+            end: When the leadership ended or got a successor, whichever came first.
+            noticed: The first state report in which a server gave up on the leader.
         """
         loss = self._explain(leadership, time, end, noticed)
-        return loss._replace(change=loss.change or self._timeline.roster.undecided_at(time))
+        return loss._replace(change=loss.change or self._timeline.membership_history.undecided_at(time))
 
-    def _explain(self, leadership: Leadership, time: int, end: int, noticed: Transition | None) -> Loss:
+    def _explain(self, leadership: Leadership, time: int, end: int, noticed: ServerTransition | None) -> LeadershipLoss:
+        """Returns the loss with the first cause that applies. The arguments are those of `loss`.
+
+        It tries an active fault, a removal, a crash, a fault that had just ended, a higher epoch, and finally giving
+        up.
+        """
         decided = min(end, noticed.time) if noticed else end
         ended_by = leadership.ended_by
         own = ended_by if ended_by and ended_by.is_report and ended_by.time < self._timeline.shutdown else None
-        loss = Loss(leadership, time, "unknown", report=own or noticed)
+        loss = LeadershipLoss(leadership, time, "unknown", report=own or noticed)
         impacts = self._faults.during(max(leadership.since, time - self._timeout_ns), decided)
         by_faults = [(impact, cause) for impact in impacts if (cause := self._by_fault(loss, impact, impacts))]
+        # Faults that took the leader down by the time of the loss come first. The rest stay in order of their start.
         by_faults.sort(key=lambda pair: leadership.host not in pair[0].down or pair[0].since > time + SAME_TIME_NS)
         for still_in_force in (noticed.time if noticed else decided, time):
             for impact, cause in by_faults:
@@ -163,16 +181,22 @@ class LossFinder:
         return self._deposed(loss, challenge) if challenge else self._given_up(loss, noticed)
 
     def _removal(self, leadership: Leadership, time: int) -> RecordedChange | None:
-        """The change that removed a leader who fell at `time`.  Some procedures have it step down just before."""
+        """Returns the membership change that removed the leader around `time`, or None.
+
+        Some removal procedures make the leader step down first, so this also looks one detection timeout ahead.
+        """
         for at in (time, time + self._timeout_ns):
-            removal = self._timeline.roster.removal_of(leadership.host, at)
+            removal = self._timeline.membership_history.removal_of(leadership.host, at)
             fault = self._timeline.faults.get(removal.step.fault) if removal else None
             if removal and (fault.since if fault else removal.requested) <= time:
                 return removal
         return None
 
-    def _by_fault(self, loss: Loss, impact: Impact, impacts: Sequence[Impact]) -> Loss | None:
-        """The loss as this fault explains it, if it is enough, given those that had begun before it."""
+    def _by_fault(self, loss: LeadershipLoss, impact: Impact, impacts: Sequence[Impact]) -> LeadershipLoss | None:
+        """Returns the loss with this fault as its cause, or None if the fault is not enough to cause it.
+
+        `impacts` are all faults around the loss. Those that had already begun count toward losing the quorum.
+        """
         leader, fault = loss.leadership.host, impact.fault
         if leader in impact.down:
             return loss._replace(cause="stopped" if is_graceful(fault) else "killed", fault=fault)
@@ -185,13 +209,19 @@ class LossFinder:
             return self._by_coordinators(loss, impact, [other for other in impacts if other.since <= at <= other.until])
         return self._by_voters(loss, impact, impacts, at)
 
-    def _by_voters(self, loss: Loss, impact: Impact, impacts: Sequence[Impact], at: int) -> Loss | None:
+    def _by_voters(
+        self, loss: LeadershipLoss, impact: Impact, impacts: Sequence[Impact], at: int
+    ) -> LeadershipLoss | None:
+        """Returns the loss blamed on this fault if it cost the leader its quorum at `at`, or else None.
+
+        The cause is "isolated" if the fault is a partition that is enough by itself, and otherwise "lost-quorum".
+        """
         leader, fault = loss.leadership.host, impact.fault
         hit = {host for host in self._voters_at(at) if impact.keeps_from(leader, host)}
         if not hit:
             return None
         lost = self._not_running(at)
-        if impact.since <= loss.time <= (fault.started or impact.since):  # the account of time blames it, too
+        if impact.since <= loss.time <= (fault.started or impact.since):  # the time breakdown also blames it
             lost |= self._not_following(loss.leadership, impact.since)
         others = [other for other in impacts if other.since <= at <= other.until and other is not impact]
         for other in sorted(others, key=lambda other: -other.since):
@@ -200,27 +230,34 @@ class LossFinder:
         lost.discard(leader)
         if self._is_quorum_without(lost | hit, at):
             return None
-        is_isolated = impact.cut_links and not self._is_quorum_without(hit, at)
+        is_isolated = impact.blocked_links and not self._is_quorum_without(hit, at)
         servers = self._in_order(hit if is_isolated else lost | hit)
         return loss._replace(cause="isolated" if is_isolated else "lost-quorum", fault=fault, servers=servers)
 
-    def _by_coordinators(self, loss: Loss, impact: Impact, impacts: Sequence[Impact]) -> Loss | None:
-        """The same for a primary, which needs no replica.  Sentinels that are down depose nobody."""
+    def _by_coordinators(
+        self, loss: LeadershipLoss, impact: Impact, impacts: Sequence[Impact]
+    ) -> LeadershipLoss | None:
+        """Returns the loss blamed on this fault if it cost a primary its coordinators, or else None.
+
+        Pausing the primary's agent also counts. A primary does not need its replicas. Coordinators that are down only
+        count if they hold a lock, because Sentinels that are down cannot depose anybody.
+        """
         leader, run, fault = loss.leadership.host, self._run, impact.fault
         assert run.replication is not None
         if leader in fault.affected("program") and fault.parameters.get("process") == run.replication.agent:
             return loss._replace(cause="paused", fault=fault)
-        unreachable = {host for host in run.coordinators if any((leader, host) in other.cut_links for other in impacts)}
-        if any((leader, host) in impact.cut_links for host in unreachable) and 2 * len(unreachable) > len(
-            run.coordinators
-        ):
+        unreachable = {
+            host for host in run.coordinators if any((leader, host) in other.blocked_links for other in impacts)
+        }
+        is_majority_unreachable = 2 * len(unreachable) > len(run.coordinators)
+        if is_majority_unreachable and any((leader, host) in impact.blocked_links for host in unreachable):
             return loss._replace(cause="isolated", fault=fault, servers=self._in_order(unreachable))
         lost = {host for host in run.coordinators if any(other.keeps_from(leader, host) for other in impacts)}
         is_enough = any(impact.keeps_from(leader, host) for host in lost) and 2 * len(lost) >= len(run.coordinators)
         return loss._replace(cause="store-lost", fault=fault) if is_enough and run.replication.holds_lock else None
 
     def _challenge(self, leadership: Leadership, time: int, end: int) -> _Challenge | None:
-        """The server whose higher epoch reached the leader or its followers."""
+        """Returns the challenge by the server whose higher epoch deposed the leader, or None."""
         challenges = [c for host in self._voters if (c := self._challenge_by(host, leadership, time, end))]
         if named := leadership.ended_by and leadership.ended_by.deposed_by:
             sender = self._run.host(named.sid)
@@ -233,13 +270,18 @@ class LossFinder:
         return min(challenges, key=lambda challenge: (challenge.epoch is None, challenge.since), default=None)
 
     def _challenge_by(self, host: str, leadership: Leadership, time: int, end: int) -> _Challenge | None:
+        """Returns this host's challenge to the leadership, or None if it did not challenge it.
+
+        A host challenges if it stopped following and reported a higher epoch. It also challenges if it returned from a
+        fault without a leader just before the leadership ended.
+        """
         if host == leadership.host or self._is_isolated(host, time):
             return None
         backward = reversed(self._timeline.between(host, leadership.since, end))
         apart = list(takewhile(lambda state: not self._supports(state, leadership), backward))[::-1]
-        claims = [(state.time, _claimed_epoch(state)) for state in apart]
-        led = -1 if leadership.epoch is None else leadership.epoch
-        higher = [(at, epoch) for at, epoch in claims if epoch is not None and epoch > led]
+        epochs = [(state.time, _campaign_epoch(state)) for state in apart]
+        leader_epoch = -1 if leadership.epoch is None else leadership.epoch
+        higher = [(at, epoch) for at, epoch in epochs if epoch is not None and epoch > leader_epoch]
         if higher:
             return _Challenge(apart[0].time, host, max((e for at, e in higher if at <= time), default=higher[0][1]))
         # Without phases, a server that has no leader usually campaigns, whether it reports that or not.
@@ -251,10 +293,15 @@ class LossFinder:
         return _Challenge(apart[0].time, host, None) if returned else None
 
     def _is_isolated(self, host: str, time: int) -> bool:
+        """Returns True if faults keep the host from responding to every other voter at `time`."""
         impacts = [i for i in self._faults.during(time, time) if (i.fault.stop_requested or i.until) >= time]
         return all(any(i.keeps_from(peer, host) for i in impacts) for peer in self._voters_at(time) if peer != host)
 
-    def _deposed(self, loss: Loss, challenge: _Challenge) -> Loss:
+    def _deposed(self, loss: LeadershipLoss, challenge: _Challenge) -> LeadershipLoss:
+        """Returns the loss with the challenger's higher epoch as its cause, and the related fault if any.
+
+        The cause is "disrupted" if the challenger had been removed from the cluster, and otherwise "deposed".
+        """
         leader, own = loss.leadership.host, loss.leadership.ended_by
         seen = [epoch for epoch in (own.epoch, own.accepted_epoch) if epoch is not None] if own else []
         stated = own is not None and (own.deposed_by is not None or challenge.epoch in seen)
@@ -264,13 +311,17 @@ class LossFinder:
         fault = last.fault if last else self._suspect([challenge.host, leader], challenge.since)
         returned = last is not None and (last.fault.stop_requested or last.until + 1) <= loss.time
         loss = loss._replace(cause="deposed", fault=fault, servers=(challenge.host,), epoch=challenge.epoch)
-        removal = self._timeline.roster.removal_of(challenge.host, loss.time)
+        removal = self._timeline.membership_history.removal_of(challenge.host, loss.time)
         if removal and removal.has_happened:
             fault = self._timeline.faults.get(removal.step.fault)
             return loss._replace(cause="disrupted", fault=fault, change=removal, inferred=not stated)
         return loss._replace(inferred=not stated, returned=returned)
 
-    def _given_up(self, loss: Loss, noticed: Transition | None) -> Loss:
+    def _given_up(self, loss: LeadershipLoss, noticed: ServerTransition | None) -> LeadershipLoss:
+        """Returns the loss for a leader that no fault or challenger deposed.
+
+        The cause becomes "resigned", "lost-quorum" or "abandoned", or stays "unknown".
+        """
         leader, time = loss.leadership.host, loss.time
         impacts = self._faults.during(time, time)
         kept = {host for host in self._voters_at(time) if any(impact.keeps_from(leader, host) for impact in impacts)}
@@ -287,10 +338,10 @@ class LossFinder:
         return loss._replace(cause="abandoned", servers=left, report=noticed or loss.report)
 
     def _suspect(self, hosts: Sequence[str], time: int) -> InjectedFault | None:
-        """The fault that most likely upset one of these servers at `time`, without being enough to cause a loss.
+        """Returns the minor fault that most likely upset one of these servers at `time`, or None.
 
-        A bad clock or disk comes before a bad link, and a fault in force before one that had ended.  A fault that stops
-        a server or cuts a link counts only if it had just begun or ended: the group had lived with it until then.
+        A clock, disk or CPU fault is preferred over a link fault, and an active fault over one that had ended. A kill,
+        pause or partition counts only if it had just begun or ended, because the group had tolerated it until then.
         """
         since = time - SUSPECT_TIMEOUTS * self._timeout_ns
 
@@ -305,6 +356,9 @@ class LossFinder:
         return max(impacts, key=rank).fault if impacts else None
 
 
-def _claimed_epoch(state: Transition) -> int | None:
-    """The epoch in which a server asks for votes, or leads.  With phases, a leader has none until it is elected."""
+def _campaign_epoch(state: ServerTransition) -> int | None:
+    """Returns the epoch in which the server requests votes or leads, or None if it reports none.
+
+    In a protocol with phases, only the candidate epoch counts, because a leader has no epoch until it is elected.
+    """
     return state.epoch if state.role == "LEADING" and state.phase is None else state.candidate_epoch

@@ -1,12 +1,12 @@
-"""A change of leader, and its causes.
+"""The record of a leader change, and the list of possible causes.
 
     n1  leads ==========|                      |
     n2                  |                      | leads ==========
                       since                  until
 
-A run knows its faults, so its causes mostly say what a fault did.  Logs name no faults, so theirs say what the servers
-saw.  Where both show the same thing, they use the same word.  To add a cause, name it in `Cause`, give it its words in
-`CAUSES`, and have a finder return it.
+In a run, the faults are known, so a cause mostly says what a fault did. Imported logs name no faults, so there a cause
+says what the servers observed. Both use the same cause for the same event. To add a cause, list it in `Cause`, add its
+wording to `CAUSES`, and return it from a finder.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ Cause = Literal[
     "disk-failed",  # its disk returned an error
     "bad-certificate",  # a server refused a certificate
     "failed",  # it logged another error that ended its role
-    "transferred",  # it was asked to hand the lead over
-    "removed",  # it was removed from the members
-    "isolated",  # one fault cut it off from a quorum, or from the store of its lease
-    "refused",  # that store refused its connections
-    "store-lost",  # that store did not work
-    "store-slow",  # that store answered too late, or not at all
-    "store-error",  # that store answered with an error
-    "lock-lost",  # that store worked, and said that the lock was gone or had another owner
-    "degraded",  # a lesser fault, such as packet loss, may have cost it the lease
+    "transferred",  # it was asked to transfer leadership
+    "removed",  # it was removed from the cluster
+    "isolated",  # one fault isolated it from a quorum, or from the lock service
+    "refused",  # the lock service refused its connections
+    "store-lost",  # the lock service did not work
+    "store-slow",  # the lock service answered too late, or not at all
+    "store-error",  # the lock service answered with an error
+    "lock-lost",  # the lock service worked, and said that the lock was gone or had another owner
+    "degraded",  # a minor fault, such as packet loss, may have cost it the lease
     "lost-quorum",  # too many of its followers were down or out of reach
     "abandoned",  # its followers gave up on it, although no fault kept them apart
-    "deposed",  # it met a higher epoch
+    "deposed",  # it saw a higher epoch
     "disrupted",  # that epoch came from a server that had been removed
     "resigned",  # it stepped down for another reason
     "disconnected",  # the others' connections to it were closed or refused
@@ -53,14 +53,14 @@ Cause = Literal[
 
 
 class CauseWords(NamedTuple):
-    """How reports put a cause.  A template is empty if no finder of that kind returns the cause."""
+    """The wording of one cause. A template is empty if that kind of history never has the cause."""
 
     label: str
-    """For a heading or a count."""
+    """A short name for a heading or a count."""
     in_run: str = ""
-    """A clause about the `old` leader.  The fields that are verbs set its tense; `hit` may be "had just been"."""
+    """The clause for a run, about the `old` leader. Verb fields such as `was` and `hit` set the tense."""
     in_logs: str = ""
-    """A clause that presumes no fault.  The `witness` logged the evidence, about its `peer`."""
+    """The clause for imported logs. `witness` is the server that logged the evidence about its `peer`."""
 
 
 CAUSES: dict[Cause, CauseWords] = {

@@ -1,7 +1,7 @@
-"""Changes of leader as a table of texts, which are all safe to print.
+"""A table of leader changes, with text that is safe to print.
 
-The views of elections, of a lease and of an incident each fill in one.  `sections/change_macros.html`, `markdown` and
-`incident_text` print it, and do not ask where it comes from.
+Elections, lease failovers and imported incidents each fill in a `ChangeTable`. `sections/change_macros.html`,
+`markdown` and `harness.incidents.report` print it without knowing its source.
 """
 
 from __future__ import annotations
@@ -14,53 +14,53 @@ from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.formatting import thousands
 
 ROWS_MAX = 100
-"""Maximum number of rows of a table.  The timeline shows everything."""
+"""Maximum number of rows in a table. The timeline still shows everything."""
 
 _Item = TypeVar("_Item")
 
 
 class Quote(NamedTuple):
-    """A server's own words."""
+    """A message quoted from a server, with the index of the op that it belongs to."""
 
     host: str
     text: str
     op: int
     place: str = ""
-    """Such as `n2/server.log:123`; empty if the words come from the history."""
+    """The log line, such as `n2/server.log:123`. Empty if the message comes from the history."""
 
 
-class Figure(NamedTuple):
-    """A cell with a length of time."""
+class DurationCell(NamedTuple):
+    """A table cell that shows a duration, with an optional note and link."""
 
     text: str
     note: str = ""
     link: str = ""
-    """The id of a violation on the page, or of the section on limits."""
+    """The HTML ID of a violation, or of the section on unavoidable overlaps."""
 
 
 class ChangeRow(NamedTuple):
-    """One change.  A text is empty where there is nothing to say."""
+    """One leader change as a table row. Text fields that do not apply are empty."""
 
     change: LeaderChange
     span: tuple[int, int | None]
-    """The time that the row is listed at, and the end of what a click on it shows."""
+    """The time at which the row is listed, and the end of the period that a click on it shows."""
     why: str
     quotes: list[Quote]
-    figures: list[Figure]
-    """The last one is the time without a leader."""
+    durations: list[DurationCell]
+    """The durations. The last one is the time without a leader."""
     leader: str
     grant: str = ""
-    """What follows the leader's name, such as ", term 3"."""
+    """The text after the leader's name, such as ", term 3"."""
     notes: Sequence[str] = ()
     alarm: str = ""
-    """What is wrong with the new leadership."""
+    """A warning about the new leadership, such as "two leaders in this term"."""
     group: str = ""
     steps: str = ""
-    """When the leader was elected and followed, for a reader who has no timeline."""
+    """When the leader was elected and followed, for output that has no timeline."""
 
 
 class ChangeTable(NamedTuple):
-    """The changes of one group, or of all groups in imported logs."""
+    """The leader changes of one group, or of all groups in imported logs."""
 
     title: str
     noun: str
@@ -68,29 +68,30 @@ class ChangeTable(NamedTuple):
     lead: list[str]
     """The paragraphs above the table."""
     headings: list[str]
-    """For the cause, for each figure, and for the new leader."""
+    """The column headings: for the cause, for each duration, and for the new leader."""
     rows: list[ChangeRow]
-    """In the order of time; if there are too many, the most notable."""
+    """The rows in time order. If there are too many changes, only the most notable have a row."""
     total: int
+    """The number of changes, including those without a row."""
     no_cause: str = ""
-    """Stands in for an empty `why`."""
+    """The text to show for a row whose `why` is empty."""
     footnote: str = ""
     group_heading: str = ""
-    """Empty unless the rows are of several groups."""
+    """The heading of the group column. Empty unless the rows come from several groups."""
     file: str = ""
-    """The file that has all changes, if there is one.  Such a table cites lines of logs, and no ops."""
+    """The file that lists all changes, if any. A table with a file cites log lines instead of ops."""
 
 
 def most_important(items: Sequence[_Item], importance: Callable[[_Item], Any], count_max: int) -> list[_Item]:
-    """At most `count_max` items, in their original order.  Of equally important ones, the earlier stay."""
+    """Returns the `count_max` most important items in their original order. Earlier items win ties."""
     ranked = sorted(range(len(items)), key=lambda index: importance(items[index]), reverse=True)
     return [items[index] for index in sorted(ranked[:count_max])]
 
 
-def tally(labels: Iterable[str]) -> str:
-    """How often something happened, and why.
+def summarize_causes(labels: Iterable[str]) -> str:
+    """Returns the end of a sentence that counts events by cause, given the cause label of each event.
 
-    >>> tally(["killed"]), tally(["paused", "killed", "killed"])
+    >>> summarize_causes(["killed"]), summarize_causes(["paused", "killed", "killed"])
     ('once. Cause: killed', '3 times. Causes: killed (2), paused (1)')
     """
     counts = Counter(labels)

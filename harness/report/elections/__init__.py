@@ -1,1 +1,1 @@
-"""The views of a run's elections, or of its takeovers if it has a lease."""
+"""Builds the report's sections on a run's elections, or on its failovers if it has a lease."""

@@ -1,7 +1,7 @@
-"""The report's section on the elections of one group, and the story of its most notable election.
+"""Builds the report's section on one group's elections, and the explanation of the most notable election.
 
-The section has a row for each change of leader, the long stretches without one, and, if there are enough elections, the
-distribution of their lengths by cause.  Lengths are binned by their logarithm, so that 200 ms and 20 s fit together.
+The section has a row for each leader change, and describes the long outages. If there are enough elections, it also
+charts their durations by cause. The chart has a logarithmic axis, so that both 200 ms and 20 s fit.
 """
 
 from __future__ import annotations
@@ -13,24 +13,22 @@ from operator import attrgetter
 from statistics import median
 from typing import NamedTuple
 
-from onethrone.checker import account
+from onethrone.checker import run_stats
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import RunOp
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common.leaders import shared_epochs
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.elections import Election, elections_of
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import (
     ROWS_MAX,
     ChangeRow,
     ChangeTable,
-    Figure,
+    DurationCell,
     Quote,
     most_important,
-    tally,
+    summarize_causes,
 )
 from onethrone.harness.report.election_text import (
     describe_activities,
@@ -41,17 +39,21 @@ from onethrone.harness.report.election_text import (
 from onethrone.harness.report.elections.election_explanation import explain_election, most_notable
 from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation
 from onethrone.harness.report.formatting import duration, visible
-from onethrone.harness.report.outages import Stretches
+from onethrone.harness.report.outages import OutageAnalyzer
 from onethrone.harness.report.server_logs.logs import ServerLogs
+from onethrone.harness.timeline.leaders import shared_epochs
+from onethrone.harness.timeline.timeline import Timeline
 
 LONG_NS = 3_000_000_000
-"""A stretch without a leader is long if it lasts this long, or as long as the system's bound."""
+"""An outage is long if it lasts this long, or as long as the failover deadline if that is shorter."""
 CHART_MIN = 10
 """Minimum number of elections for a chart."""
 MEDIAN_MIN = 3
+"""Minimum number of elections for a median."""
 P90_MIN = 20
-"""Minimum numbers of elections for a median, and for a 90th percentile."""
+"""Minimum number of elections for a 90th percentile."""
 BINS = 60
+"""Number of bins in a histogram."""
 
 _PHASES = {
     "Detection": attrgetter("detection_ns"),
@@ -60,33 +62,33 @@ _PHASES = {
 }
 
 
-class ServerAccount(NamedTuple):
-    """What one server did in a stretch."""
+class ServerActivitySummary(NamedTuple):
+    """A summary of what one server did during an outage."""
 
     text: str
     quote: Quote | None
-    """Its most frequent reason for giving up on a leader."""
+    """The server's most frequent reason for restarting the election."""
 
 
-class Stretch(NamedTuple):
-    """A long time without a leader, or one in which `convergence` broke."""
+class LongOutage(NamedTuple):
+    """A period without a leader that was long, or that violated the `convergence` guarantee."""
 
     since: int
     until: int
     violation: int | None
-    """Its number in the report."""
-    servers: list[ServerAccount]
+    """The violation's number in the report, or None if the outage is not a violation."""
+    servers: list[ServerActivitySummary]
 
 
 class Bar(NamedTuple):
-    """In percent of the chart's width and height."""
+    """A histogram bar. Its position and height are percentages of the chart's width and height."""
 
     at: float
     height: float
 
 
-class Spread(NamedTuple):
-    """The times without a leader after losses of one cause.  A figure is None if there are too few for it."""
+class DurationHistogram(NamedTuple):
+    """The distribution of election durations for one cause. A statistic is None if there are too few elections."""
 
     label: str
     elections: int
@@ -98,11 +100,11 @@ class Spread(NamedTuple):
 
 
 class Chart(NamedTuple):
-    """Histograms over one axis."""
+    """Histograms of election durations that share one axis."""
 
-    rows: list[Spread]
+    rows: list[DurationHistogram]
     ticks: list[tuple[int, float]]
-    """Nanoseconds, and where they are in percent."""
+    """For each axis tick, its duration in nanoseconds and its position in percent."""
     bar_width: float = 86 / BINS
 
 
@@ -110,39 +112,39 @@ class ElectionView(NamedTuple):
     """Everything that a report says about the elections of one group."""
 
     changes: ChangeTable
-    stretches: list[Stretch]
+    long_outages: list[LongOutage]
     chart: Chart | None
     explanation: Explanation
-    """Of the most notable election; without lines if no leader fell."""
+    """The explanation of the most notable election. It has no lines if no leader was lost."""
 
 
 def election_view(
     timeline: Timeline,
     table: Table,
     logs: ServerLogs,
-    violations: Sequence[Violation] = (),
+    violations: Sequence[ViolationRecord] = (),
     rows_max: int = ROWS_MAX,
 ) -> ElectionView:
-    """The view of the timeline's group.
+    """Builds everything that the report says about the elections of the timeline's group.
 
     Args:
         timeline: The timeline of a whole run.
         table: That group's table of facts.
-        logs: Where the quotes come from.
-        violations: All violations of the run, in the order of their numbers.
-        rows_max: Maximum number of rows.  A tenth as many stretches are explained.
+        logs: The server logs to quote from.
+        violations: All violations of the run, in the order in which the report numbers them.
+        rows_max: Maximum number of table rows. A tenth as many long outages are described.
     """
-    words, elections, stretches = timeline.words, elections_of(timeline, table), Stretches(timeline)
+    words, elections, analyzer = timeline.words, elections_of(timeline, table), OutageAnalyzer(timeline)
     notable = most_notable(elections, table.run.convergence_ns)
     loss = notable.loss if notable else None
     explanation = (
-        explain_election(notable, quote_of(loss, logs), stretches, words) if notable and loss else NO_EXPLANATION
+        explain_election(notable, quote_of(loss, logs), analyzer, words) if notable and loss else NO_EXPLANATION
     )
     return ElectionView(
         _table(elections, notable, table.run, timeline, logs, rows_max),
         [
-            Stretch(since, until, number, _server_accounts(stretches, since, until, logs, words))
-            for since, until, number in _long_stretches(table, violations, timeline.group, math.ceil(rows_max / 10))
+            LongOutage(since, until, number, _server_summaries(analyzer, since, until, logs, words))
+            for since, until, number in _long_outages(table, violations, timeline.group, math.ceil(rows_max / 10))
         ],
         _chart(elections, words),
         explanation,
@@ -155,7 +157,11 @@ def election_view(
 def _table(
     elections: list[Election], notable: Election | None, run: RunOp, timeline: Timeline, logs: ServerLogs, rows_max: int
 ) -> ChangeTable:
-    """If there are too many elections: the one of the story, those of shared epochs, and then the longest."""
+    """Builds the table of elections.
+
+    If there are more than `rows_max`, it keeps the `notable` election, those whose epoch had two leaders, and the
+    longest.
+    """
     leader, shared = run.words.leader, shared_epochs(timeline.leaderships_of(timeline.group))
 
     def importance(election: Election) -> tuple[bool, bool, int]:
@@ -164,7 +170,7 @@ def _table(
     shown = most_important(elections, importance, rows_max)
     phases = [name for name in _PHASES if name == "Election" or any(map(_PHASES[name], shown))]
     if labels := [_label(election, run.words) for election in elections if election.loss]:
-        lead = f"Leadership was lost {tally(labels)}."
+        lead = f"Leadership was lost {summarize_causes(labels)}."
     else:
         lead = f"The first {leader} never lost leadership." if elections else f"No server became the {leader}."
     detection = (
@@ -184,10 +190,14 @@ def _table(
 
 
 def _row(election: Election, phases: list[str], shared: set[int], logs: ServerLogs, run: RunOp) -> ChangeRow:
+    """Builds the table row of an election.
+
+    `phases` names the duration columns to fill, and `shared` has the epochs that had more than one leader.
+    """
     loss, winner, words = election.loss, election.winner, run.words
     quote = quote_of(loss, logs) if loss else None
     no_majority = f"including {duration(election.no_majority_ns)} without a healthy majority"
-    total = Figure(duration(election.length_ns), no_majority if election.no_majority_ns else "")
+    total = DurationCell(duration(election.length_ns), no_majority if election.no_majority_ns else "")
     voters = [visible(host) for host, server in run.ensemble.items() if winner and str(server.sid) in winner.votes]
     notes = [f"votes: {' '.join(voters)}"] if voters else []
     return ChangeRow(
@@ -195,7 +205,7 @@ def _row(election: Election, phases: list[str], shared: set[int], logs: ServerLo
         (election.since, election.until),
         describe_loss(loss, words) if loss else "",
         [quote] if quote else [],
-        [*(Figure(duration(_PHASES[name](election))) for name in phases), total],
+        [*(DurationCell(duration(_PHASES[name](election))) for name in phases), total],
         visible(election.new_leader or ""),
         "" if election.epoch is None else f", {words.epoch}\u00a0{election.epoch}",
         [*notes, "never followed by a quorum"] if winner and not election.served else notes,
@@ -204,16 +214,20 @@ def _row(election: Election, phases: list[str], shared: set[int], logs: ServerLo
 
 
 def _label(election: Election, words: Vocabulary) -> str:
+    """Returns the short name of the election's cause, such as "killed"."""
     return CAUSES[election.cause].label.format(epoch=words.epoch)
 
 
-# ---- stretches without a leader ------------------------------------------------------------------------------------
+# ---- long outages --------------------------------------------------------------------------------------------------
 
 
-def _long_stretches(
-    table: Table, violations: Sequence[Violation], group: str | None, count_max: int
+def _long_outages(
+    table: Table, violations: Sequence[ViolationRecord], group: str | None, count_max: int
 ) -> list[tuple[int, int, int | None]]:
-    """Since and until when each lasted, and the number of its violation."""
+    """Returns the start, end and violation number (or None) of the outages to describe, in time order.
+
+    These are up to `count_max` violations of `convergence`, and up to `count_max` other long outages.
+    """
     violated = [
         (violation.since, violation.until, number)
         for number, violation in enumerate(violations, 1)
@@ -221,35 +235,37 @@ def _long_stretches(
         if violation.since is not None and violation.until is not None
     ][:count_max]
     long_ns = min(LONG_NS, table.run.convergence_ns)
-    longest = sorted(account.outages(table), key=lambda outage: outage[0] - outage[1])[:count_max]
+    longest = sorted(run_stats.outages(table), key=lambda outage: outage[0] - outage[1])[:count_max]
     others = [
         (since, until, None)
         for since, until in longest
         if until - since >= long_ns and not any(a - long_ns < since and until < b + long_ns for a, b, _ in violated)
     ]
-    return sorted([*violated, *others], key=lambda stretch: stretch[:2])
+    return sorted([*violated, *others], key=lambda outage: outage[:2])
 
 
-def _server_accounts(
-    stretches: Stretches, since: int, until: int, logs: ServerLogs, words: Vocabulary
-) -> list[ServerAccount]:
-    accounts = []
-    for host in stretches.voters(since, until):
-        text, quote = describe_activities(host, stretches.activities(host, since, until), words), None
-        give_ups = stretches.give_ups(host, since, until)
+def _server_summaries(
+    analyzer: OutageAnalyzer, since: int, until: int, logs: ServerLogs, words: Vocabulary
+) -> list[ServerActivitySummary]:
+    """Returns a summary of what each voter did during the outage from `since` to `until`."""
+    summaries = []
+    for host in analyzer.voters(since, until):
+        text, quote = describe_activities(host, analyzer.activities(host, since, until), words), None
+        give_ups = analyzer.give_ups(host, since, until)
         if len(give_ups) > 1:
             text += f" It restarted the election {plural(len(give_ups), 'time')}."
         if give_ups:
             reasons = Counter(report.reason for report in give_ups)
             quote = quote_reason(max(give_ups, key=lambda report: reasons[report.reason]), logs)
-        accounts.append(ServerAccount(text, quote))
-    return accounts
+        summaries.append(ServerActivitySummary(text, quote))
+    return summaries
 
 
 # ---- the chart -----------------------------------------------------------------------------------------------------
 
 
 def _chart(elections: Sequence[Election], words: Vocabulary) -> Chart | None:
+    """Builds histograms of election durations by cause. Returns None for fewer than `CHART_MIN` elections."""
     by_cause: dict[str, list[int]] = {}
     for election in elections:
         if election.loss and election.served and election.length_ns:
@@ -258,21 +274,22 @@ def _chart(elections: Sequence[Election], words: Vocabulary) -> Chart | None:
     if len(every) < CHART_MIN:
         return None
     low, high = min(every) / 1.25, max(every) * 1.25
-    if high < 4 * low:
+    if high < 4 * low:  # Widen the axis to a factor of 4 around its geometric middle.
         low, high = math.sqrt(low * high) / 2, math.sqrt(low * high) * 2
 
     def position(ns: int) -> float:
         return math.log(ns / low) / math.log(high / low)
 
-    def spread(label: str, times: list[int]) -> Spread:
+    def spread(label: str, times: list[int]) -> DurationHistogram:
         bins, count = Counter(min(BINS - 1, int(position(ns) * BINS)) for ns in times), len(times)
         bars = [Bar(round(100 * n / BINS, 2), max(12, 100 * bins[n] // max(bins.values()))) for n in sorted(bins)]
         median_ns = int(median(times)) if count >= MEDIAN_MIN else None
         p90_ns = sorted(times)[math.ceil(0.9 * count) - 1] if count >= P90_MIN else None
-        return Spread(label, count, min(times), median_ns, p90_ns, max(times), bars)
+        return DurationHistogram(label, count, min(times), median_ns, p90_ns, max(times), bars)
 
     rows = [spread(label, times) for label, times in sorted(by_cause.items(), key=lambda item: -median(item[1]))]
     ticks = [ns for power in range(6, 13) for step in (1, 2, 5) if low <= (ns := step * 10**power) <= high]
-    ticks = ticks if len(ticks) <= 7 else [ns for ns in ticks if str(ns)[0] == "1"]
+    if len(ticks) > 7:
+        ticks = [ns for ns in ticks if str(ns)[0] == "1"]  # only the powers of ten
     overall = [spread("all", every)] if len(rows) > 1 else []
     return Chart([*overall, *rows], [(ns, round(100 * position(ns), 2)) for ns in ticks])

@@ -1,7 +1,7 @@
-"""The groups of a run with many leaders: a row for each, with its leaders over time and its elections.
+"""Builds the table of groups for a run with many leaders: one row per group, with its leaders over time.
 
-All rows share one budget of bars and of elections, and the groups that the timeline can show share one of ops, so the
-page does not grow with the run.
+All rows share one budget of bars and one of elections. The groups that the timeline can show share a budget of ops. So
+the size of the page is bounded, however large the run is.
 """
 
 from __future__ import annotations
@@ -17,27 +17,31 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import Op, read
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.leaders import Leadership
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.formatting import as_dict, format_value, visible
+from onethrone.harness.timeline.leaders import Leadership
+from onethrone.harness.timeline.timeline import Timeline
 
 GROUPS_MAX = 200
 """Maximum number of groups whose leaders are shown."""
 BARS_MAX = 4_000
+"""Maximum number of bars in all rows together."""
 ELECTIONS_MAX = 1_000
-"""Maximum numbers of bars and of listed elections, in all rows together."""
+"""Maximum number of listed elections in all rows together."""
 STEPS = 1_000
 """Maximum number of steps into which a row divides the run."""
 OPS_MAX = 60_000
-"""Maximum number of ops that are read for the timelines of the groups after the first, in all."""
+"""Maximum total number of ops that are loaded for the timelines of all groups but the first."""
 
 Row = dict[str, Any]
 
 
 def ranked_groups(verdict: Verdict, first: str | None) -> list[str]:
-    """The names of the groups: `first`, then invalid, unknown and valid ones, each by their longest outage."""
+    """Returns the group names in display order: `first`, then the failed, inconclusive and passed groups.
+
+    Groups with the same result are sorted by their longest outage, the longest first.
+    """
     order = (False, "unknown", True)
     return sorted(
         verdict.groups,
@@ -50,7 +54,10 @@ def ranked_groups(verdict: Verdict, first: str | None) -> list[str]:
 
 
 def histories_of(history: Path, names: Sequence[str]) -> Iterator[tuple[str, list[Op]]]:
-    """Each of these groups with the ops that concern it, for as many as fit into `OPS_MAX` and `GROUPS_MAX`."""
+    """Yields the name and the ops of each named group that fits within `OPS_MAX` and `GROUPS_MAX`.
+
+    A group's ops include those that belong to no group, such as faults, but no client ops.
+    """
     if not names:
         return
     counts = Counter(group_of(op) for op in read(history) if isinstance(op.process, str))
@@ -60,7 +67,9 @@ def histories_of(history: Path, names: Sequence[str]) -> Iterator[tuple[str, lis
         if counts[name] + counts[None] <= budget:
             chosen[name] = []
             budget -= counts[name] + counts[None]
-    for op in read(history) if len(chosen) > 1 else ():
+    if len(chosen) == 1:  # No group fits, so skip the second pass over the history.
+        return
+    for op in read(history):
         if isinstance(op.process, str) and group_of(op) in chosen:
             chosen[group_of(op)].append(op)
     for group, own in chosen.items():
@@ -70,14 +79,15 @@ def histories_of(history: Path, names: Sequence[str]) -> Iterator[tuple[str, lis
 
 
 def group_of(op: Op) -> str | None:
+    """Returns the name of the group that the op belongs to, or None if it names no group."""
     group = as_dict(op.value).get("group")
     return group if isinstance(group, str) else None
 
 
 def group_rows(
-    names: Sequence[str], verdict: Verdict, timeline: Timeline, violations: Sequence[Violation]
+    names: Sequence[str], verdict: Verdict, timeline: Timeline, violations: Sequence[ViolationRecord]
 ) -> list[Row]:
-    """A row for each of these groups.  Only the first `GROUPS_MAX` have `bars`."""
+    """Returns a table row for each named group. Only the first `GROUPS_MAX` get members, bars and violations."""
     rows = [_verdict_row(name, verdict) for name in names]
     detailed, end = rows[:GROUPS_MAX], max(timeline.now, 1)
     for row in detailed:
@@ -95,6 +105,7 @@ def group_rows(
 
 
 def _verdict_row(name: str, verdict: Verdict) -> Row:
+    """Returns the part of a group's row that comes from the verdict: its name, status and statistics."""
     group = verdict.groups[name]
     return {
         "key": name,
@@ -108,7 +119,10 @@ def _verdict_row(name: str, verdict: Verdict) -> Row:
 
 
 def _bars(leaderships: Sequence[Leadership], end: int, bars_max: int) -> list[Row]:
-    """The newest leader of each step, in percent of the run.  Steps are longer if there are too many bars."""
+    """Returns the bars that show a group's leaders over time, positioned in percent of the run's length `end`.
+
+    The run is divided into steps, and each step shows its newest leader. Steps get longer to stay within `bars_max`.
+    """
     steps = STEPS if 2 * len(leaderships) <= bars_max else bars_max
     leaders: list[Leadership | None] = [None] * steps
     for leadership in leaderships:

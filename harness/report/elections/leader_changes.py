@@ -1,4 +1,4 @@
-"""Every change of leader in a history, for the Python API, `failover`, and the comparison with an incident."""
+"""Lists every leader change in a history, for the Python API, `onethrone failover`, and incident comparisons."""
 
 from __future__ import annotations
 
@@ -7,26 +7,27 @@ from collections.abc import Iterable, Sequence
 from heapq import merge
 
 from onethrone.checker.history import Op
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.elections import elections_of
-from onethrone.harness.report.changes.incident import of_ops
-from onethrone.harness.report.changes.incident_file import Gap
 from onethrone.harness.report.changes.lease_failovers import lease_changes
 from onethrone.harness.report.changes.record import LeaderChange
+from onethrone.harness.report.chart.connectivity import table_of
 from onethrone.harness.report.elections.groups import group_of
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.report.timeline.connectivity import table_of
+from onethrone.harness.report.incident_hooks import IncidentHooks
+from onethrone.harness.timeline.timeline import Timeline
 
 
-def leader_changes(history: Iterable[Op]) -> list[LeaderChange]:
-    """The changes of all groups, by their start, beginning with the first election.  Raises HistoryError."""
+def leader_changes(history: Iterable[Op], incidents: IncidentHooks) -> list[LeaderChange]:
+    """Returns the leader changes of all groups by start time, including first elections.
+
+    Raises HistoryError if the history cannot be read.
+    """
     by_group: defaultdict[str | None, list[Op]] = defaultdict(list)
     for op in history:
         if isinstance(op.process, str):
             by_group[group_of(op)].append(op)
     if any(op.f == "run" and as_dict(op.value).get("imported") for op in by_group[None][:1]):
-        incident = of_ops(merge(*by_group.values(), key=lambda op: op.index))
-        return [one.plain() for one in incident.changes if not (isinstance(one, Gap) and one.is_same_leadership)]
+        return incidents.imported_leader_changes(merge(*by_group.values(), key=lambda op: op.index))
     shared = by_group.pop(None, [])
     if not by_group:
         return [change.plain() for change in _of_group(shared, None)]
@@ -39,6 +40,7 @@ def leader_changes(history: Iterable[Op]) -> list[LeaderChange]:
 
 
 def _of_group(ops: list[Op], group: str | None) -> Sequence[LeaderChange]:
+    """Returns one group's leader changes: its lease failovers if the run has a lease, or else its elections."""
     timeline = Timeline.of(ops, group)
     if timeline.lease:
         return lease_changes(timeline)

@@ -1,4 +1,7 @@
-"""What the report of a run with a lease has in place of elections: its takeovers, its limits, and their drawing."""
+"""Builds what a lease run's report shows instead of elections: failovers, unavoidable overlaps and timeline data.
+
+In this module, a *limit* is an overlap that no lease can prevent, and that is therefore not a violation.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +12,10 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.leases.allowances import ALLOWANCES
 from onethrone.checker.leases.mutual_exclusion import describe_spans
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import LeaseTerms
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.causes.leases import describe_lease_failover, explain_lease_failover
-from onethrone.harness.report.causes.record import RunRecord
+from onethrone.harness.report.causes.record import RunEvidence
 from onethrone.harness.report.changes.lease_failovers import (
     SLACK_NS,
     LeaseFailover,
@@ -22,14 +24,22 @@ from onethrone.harness.report.changes.lease_failovers import (
     overlapping,
 )
 from onethrone.harness.report.changes.record import CAUSES
-from onethrone.harness.report.changes.table import ROWS_MAX, ChangeRow, ChangeTable, Figure, most_important, tally
-from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_from, tell
+from onethrone.harness.report.changes.table import (
+    ROWS_MAX,
+    ChangeRow,
+    ChangeTable,
+    DurationCell,
+    most_important,
+    summarize_causes,
+)
+from onethrone.harness.report.chart.drawing import leader_row
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explain_violation, explanation_from
 from onethrone.harness.report.formatting import US, duration, sentence, visible
-from onethrone.harness.report.timeline.drawing import leader_row
 from onethrone.harness.report.violations import span_of
+from onethrone.harness.timeline.timeline import Timeline
 
 LIMITS_MAX = 20
-"""Maximum number of limits that the page lists.  The timeline shows all."""
+"""Maximum number of unavoidable overlaps that the page lists. The timeline shows all of them."""
 
 FENCE = (
     "No lease can prevent this. To make it harmless, use fencing: send the lease's token with every write, "
@@ -37,16 +47,16 @@ FENCE = (
 )
 
 _LABELS = {"crashed": "exited", "unknown": "no fault"}
-"""A careful candidate exits on purpose, and may give up its lease without any fault."""
+"""Cause labels that differ for leases. A careful candidate exits on purpose, and may yield without a fault."""
 
-_Overlap = tuple[int | None, Violation]
-"""An overlap comes with the number of its violation, or with None if it is a limit."""
+_Overlap = tuple[int | None, ViolationRecord]
+"""An overlap with its violation number, or with None if it is unavoidable."""
 
 
 class LimitRow(NamedTuple):
     """An overlap that no lease can prevent."""
 
-    limit: Violation
+    limit: ViolationRecord
     cause: str
     explanation: Explanation
 
@@ -59,20 +69,23 @@ class LeaseView(NamedTuple):
     """Such as "3 candidates, 15 s lease in kubernetes"."""
     changes: ChangeTable
     limits: list[LimitRow]
-    """The longest first."""
+    """The unavoidable overlaps, the longest first."""
     limit_count: int
     longest_overlap: tuple[int, int] | None
     explanation: Explanation
-    """Of the longest limit, or else of the slowest takeover."""
+    """The explanation of the longest unavoidable overlap, or else of the slowest failover."""
     data: dict[str, Any]
-    """What the script draws (`static/lease.js`).  The row of leaders shows who acts, and an "epoch" is a leadership."""
+    """The data for `static/lease.js`. The leader row shows who works, and an "epoch" numbers a leadership."""
     advice: str = FENCE
 
 
 def lease_view(
-    record: RunRecord, table: Table, violations: Sequence[Violation], limits: Sequence[Violation]
+    record: RunEvidence, table: Table, violations: Sequence[ViolationRecord], limits: Sequence[ViolationRecord]
 ) -> LeaseView | None:
-    """The view of a whole run; None if it has no lease.  `violations` are in the order of their numbers."""
+    """Builds the lease sections of a run's report, or returns None if the run has no lease.
+
+    `violations` are in the order in which the report numbers them, and `limits` are the unavoidable overlaps.
+    """
     timeline = record.timeline
     if timeline.lease is None:
         return None
@@ -81,7 +94,7 @@ def lease_view(
     rows = [_row(timeline, failover, numbered) for failover in failovers]
     slowest = max(zip(failovers, rows, strict=True), key=lambda pair: _importance(pair[1]), default=None)
     longest = sorted(limits, key=_length_ns, reverse=True)[:LIMITS_MAX]
-    limit_rows = [LimitRow(limit, _describe_cause(limit), tell(record, limit)) for limit in longest]
+    limit_rows = [LimitRow(limit, _describe_cause(limit), explain_violation(record, limit)) for limit in longest]
     explanation = explanation_from(explain_lease_failover(timeline, slowest[0]), record) if slowest else NO_EXPLANATION
     spans = [span for _, overlap in numbered for span in overlap.spans]
     gaps = timeline.lease_leaderships.gaps(table, min(timeline.shutdown, timeline.now))
@@ -98,19 +111,23 @@ def lease_view(
 
 
 def _data(timeline: Timeline, gaps: Sequence[tuple[int, int]], overlaps: Sequence[_Overlap]) -> dict[str, Any]:
+    """Returns the timeline data of a lease: periods of work, gaps without a leader, fencing tokens and overlaps."""
     hosts, leaderships = list(timeline.transitions), timeline.lease_leaderships
     number_of = {id(leadership): number for number, leadership in enumerate(leaderships.all)}
     spans = leaderships.spans()
     bars = [(number_of[id(own)], hosts.index(own.host), span.since, span.until) for span, own in spans]
-    tokens = ["" if own.token is None else str(own.token) for own in leaderships.all]  # as texts: they may have 64 bits
+    tokens = ["" if own.token is None else str(own.token) for own in leaderships.all]  # JavaScript has only 53 bits
     limits_first = sorted(overlaps, key=lambda pair: pair[0] is not None)  # so that violations are drawn over them
     drawn = [_overlap_data(timeline, overlap, is_limit=number is None) for number, overlap in limits_first]
     report_counts = [span.report_count for span, _ in spans]
     return leader_row(bars, gaps) | {"lease": {"tokens": tokens, "reportCounts": report_counts, "overlaps": drawn}}
 
 
-def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> dict[str, Any]:
-    """`stale` is the lane of the old holder; it is null if the two began together, so that neither is older."""
+def _overlap_data(timeline: Timeline, overlap: ViolationRecord, *, is_limit: bool) -> dict[str, Any]:
+    """Returns the timeline data of one overlap, with times in microseconds.
+
+    The key `stale` has the old holder's lane. It is None if both leaderships began together, so that neither is older.
+    """
     hosts, leaderships, (since, until) = list(timeline.transitions), overlapping(timeline, overlap), span_of(overlap)
     has_older = len(leaderships) == 2 and not began_together(timeline, *leaderships)
     return {
@@ -124,15 +141,18 @@ def _overlap_data(timeline: Timeline, overlap: Violation, *, is_limit: bool) -> 
     }
 
 
-def _describe_cause(limit: Violation) -> str:
+def _describe_cause(limit: ViolationRecord) -> str:
+    """Returns a clause that says why the overlap was unavoidable."""
     return ALLOWANCES.get(limit.explained_by or "", "no lease can prevent it")
 
 
-def _length_ns(overlap: Violation) -> int:
+def _length_ns(overlap: ViolationRecord) -> int:
+    """Returns how long the overlap lasted, in nanoseconds."""
     return round(overlap.numbers.get("overlap_s", 0) * 1e9)
 
 
 def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
+    """Describes the test setup, such as "3 candidates, 15 s lease in kubernetes"."""
     candidates, stores = plural(len(timeline.candidates), "candidate"), len(timeline.voters)
     if not stores:
         return f"{candidates}, no lock service"
@@ -142,13 +162,14 @@ def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
 
 
 def _importance(row: ChangeRow) -> tuple[bool, int]:
-    """Takeovers with an overlap come first, and then the slowest."""
-    return bool(row.figures[-1].link), row.change.length_ns
+    """Returns a sort key that is highest for failovers with an overlap, and then for the slowest."""
+    return bool(row.durations[-1].link), row.change.length_ns
 
 
 def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
+    """Builds the table of failovers from the `ROWS_MAX` most important rows."""
     if labels := [_LABELS.get(row.change.cause, CAUSES[row.change.cause].label) for row in rows]:
-        lead = f"The lease failed over {tally(labels)}."
+        lead = f"The lease failed over {summarize_causes(labels)}."
     else:
         lead = "There was no failover." if timeline.lease_leaderships.all else "No candidate ever worked as leader."
     headings = ["Why the old holder lost the lease", "Time since the fault", "Gap or overlap", "New holder"]
@@ -158,19 +179,24 @@ def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
 
 
 def _row(timeline: Timeline, failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> ChangeRow:
+    """Builds the table row of a failover."""
     disruption, again = failover.blame.disruption, " again" if failover.new_leader == failover.old_leader else ""
     return ChangeRow(
         failover,
         (failover.until, None),
         sentence(describe_lease_failover(timeline, failover), timeline.transitions),
         [],
-        [Figure(duration(failover.until - disruption.since) if disruption else ""), _in_between(failover, overlaps)],
+        [
+            DurationCell(duration(failover.until - disruption.since) if disruption else ""),
+            _gap_or_overlap(failover, overlaps),
+        ],
         visible(failover.new.host),
         again + ("" if failover.epoch is None else f", token\u00a0{failover.epoch}"),
     )
 
 
-def _in_between(failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> Figure:
+def _gap_or_overlap(failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> DurationCell:
+    """Returns the "Gap or overlap" cell of a failover: how long there was no leader, or two leaders."""
     old, new = failover.old, failover.new
     for number, overlap in overlaps:
         since, until = span_of(overlap)
@@ -178,8 +204,10 @@ def _in_between(failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> Figure
         if is_then and {old.host, new.host} == set(overlap.servers):
             both = f"two leaders {describe_spans(overlap.spans)}" if overlap.spans else "the old holder resumed work"
             return (
-                Figure(both, link=f"violation-{number}") if number else Figure(f"{both} (unavoidable)", link="limits")
+                DurationCell(both, link=f"violation-{number}")
+                if number
+                else DurationCell(f"{both} (unavoidable)", link="limits")
             )
     if failover.length_ns < 0:
-        return Figure(f"the old holder's last ACT line arrived {duration(-failover.length_ns)} later")
-    return Figure(f"no leader for {duration(failover.length_ns)}")
+        return DurationCell(f"the old holder's last ACT line arrived {duration(-failover.length_ns)} later")
+    return DurationCell(f"no leader for {duration(failover.length_ns)}")

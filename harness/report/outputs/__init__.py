@@ -1,1 +1,1 @@
-"""The forms of a report: the page, Markdown, and the files that CI reads."""
+"""The output formats of a report: the HTML page, Markdown, and the files for CI."""

@@ -1,4 +1,4 @@
-"""Bundles JavaScript modules into one script, because a page that is opened from a file may not load any.
+"""Bundles JavaScript modules into one script, because a page opened from a file is not allowed to load modules.
 
     formatting.js    export const timestamp = (us) => `${us} µs`;
     axis.js     import { timestamp } from './formatting.js';
@@ -14,17 +14,16 @@
                 return { label };
                 })();
 
-A module becomes a function, so that it sees only its own names and those that it imports, as it would in a browser that
-loaded it.  The function bears the module's name and its code stays as it is, so that you can read a stack trace.  Only
-block comments that begin a line are left out: nobody needs them in every report.
+Each module becomes a function, so that it sees only its own names and its imports, just like a real module. The
+function is named after the module and its code is unchanged, so that stack traces are readable. Only block comments
+at the start of a line are removed, to keep reports small.
 
-This is no JavaScript parser.  It reads the lines that begin with `import` or `export`, in two forms:
+This is not a JavaScript parser. It reads the lines that begin with `import` or `export`, in two forms:
 
     import { a, b } from './module.js';          on one line or on several
-    export const a = …                           or function, async function, class: one name a declaration
+    export const a = …                           or function, async function, class: one name per declaration
 
-It refuses every other form.  `export let` is one of them: an importer gets the value that a name has when its module
-ends.
+It rejects every other form. That includes `export let`, because an importer would not see later assignments.
 """
 
 from __future__ import annotations
@@ -40,13 +39,13 @@ _NAME = re.compile(r"[A-Za-z_]\w*")
 
 
 class BundleError(ValueError):
-    """Modules that do not fit together; the message names the module, and the line where there is one."""
+    """The modules cannot be bundled. The message names the module and the line."""
 
 
 def bundle(sources: Mapping[str, str], entry: str) -> str:
-    """One script out of `entry` and every module that it imports, each after those that it needs.
+    """Returns one script that contains `entry` and every module that it imports, each after its dependencies.
 
-    `sources` maps a module's name, such as `formatting.js`, to its text.  Modules that nothing imports are left out.
+    `sources` maps a module's name, such as `formatting.js`, to its text. Modules that nothing imports are left out.
 
     Raises BundleError when modules import each other in a cycle, a module or a name that is imported does not exist, a
     name is exported or imported twice, or an import or export has a form that is not understood.
@@ -58,7 +57,7 @@ def bundle(sources: Mapping[str, str], entry: str) -> str:
 
 
 class _Module:
-    """A module's text, what it exports, and from where it imports which names."""
+    """A parsed module: its text, its exports and its imports. Raises BundleError for an unsupported form."""
 
     def __init__(self, name: str, text: str) -> None:
         self.name, self.text = name, text
@@ -87,7 +86,7 @@ class _Module:
                 )
 
     def wrapped(self) -> str:
-        """The module as a function that is called once, and a constant with what it exports."""
+        """Returns the module's code as an immediately invoked function, whose exports go into a constant."""
         body = _COMMENT.sub("", self.text)
         body = _IMPORT.sub(lambda match: f"const {{{match[1]}}} = {_variable(match[2])};", body)
         body = _EXPORT.sub("", body)
@@ -115,4 +114,5 @@ def _add_module(sources: Mapping[str, str], name: str, importers: tuple[str, ...
 
 
 def _variable(name: str) -> str:
+    """Returns the JavaScript variable for a module's file name: `axis.js` becomes `axis_js`."""
     return re.sub(r"\W", "_", name)

@@ -1,7 +1,7 @@
-"""The two files that CI reads: JUnit XML, which is replaced, and a Markdown summary, which is appended to.
+"""Writes the two files that CI reads: JUnit XML, which is replaced, and a Markdown summary, which is appended to.
 
-GitHub's `$GITHUB_STEP_SUMMARY` collects the text of all commands of a step.  A JUnit file holds one result, and is an
-error from `begin` on.  So a command that is killed never leaves the passing file of an earlier one.
+GitHub's `$GITHUB_STEP_SUMMARY` collects the text of all commands in a step. A JUnit file holds one result. `begin`
+writes an error into it, so that a command that is killed never leaves the passing result of an earlier command.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import NamedTuple
 from onethrone.checker.results import Valid
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
+from onethrone.harness.report.incident_hooks import IncidentHooks
 from onethrone.harness.report.outputs.junit import run_junit, verdict_junit
 from onethrone.harness.report.outputs.markdown import run_summary, verdict_summary
 
@@ -20,35 +21,38 @@ UNFINISHED = "Onethrone did not finish: it was killed or is still running."
 
 
 class CiFiles(NamedTuple):
-    """Where to write; None for a file that nobody asked for.  Each method raises UsageError if it cannot write."""
+    """The paths of the CI files, each None if it was not requested. Methods raise UsageError if they cannot write."""
 
     junit: Path | None = None
     summary: Path | None = None
     name: str = "run"
-    """The name of the JUnit suite, where no run has one."""
+    """The name of the JUnit suite for results that do not come from a single run."""
 
     def begin(self) -> None:
-        """Find out now, and not after the run, whether the files can be written."""
+        """Writes a "did not finish" JUnit result. This also detects unwritable paths before the run starts."""
         self.write(verdict_junit(self.name, "unknown", UNFINISHED, UNFINISHED), "")
 
-    def write_run(self, path: Path, verdict: Verdict, failure: str = "") -> None:
-        """Report on a run's folder, or a bare history.  `failure` is what kept the harness from finishing."""
+    def write_run(self, path: Path, verdict: Verdict, incidents: IncidentHooks, failure: str = "") -> None:
+        """Writes the result of one run, given its folder or history file.
+
+        `failure` is the error that kept Onethrone from finishing, if there was one.
+        """
         self.write(
-            run_junit(path, verdict, failure) if self.junit else b"",
-            run_summary(path, verdict, failure) if self.summary else "",
+            run_junit(path, verdict, failure, incidents=incidents) if self.junit else b"",
+            run_summary(path, verdict, failure, incidents=incidents) if self.summary else "",
         )
 
     def write_verdict(self, valid: Valid, text: str) -> None:
-        """Report on many runs.  The first line of `text` is the verdict."""
-        word = "passed" if valid is True else "failed" if valid is False else "inconclusive"
+        """Writes one overall result for many runs. The first line of `text` must state the verdict."""
+        word = {True: "passed", False: "failed", "unknown": "inconclusive"}[valid]
         self.write(verdict_junit(self.name, valid, text), verdict_summary(f"{self.name}: {word}", text))
 
     def write_error(self, error: str) -> None:
-        """Report that there is no verdict, and why."""
+        """Writes an error result, for a command that ended without a verdict."""
         self.write(verdict_junit(self.name, "unknown", error, error), verdict_summary("No verdict", error))
 
     def write(self, junit: bytes, summary: str) -> None:
-        """Write finished contents."""
+        """Replaces the JUnit file with `junit`, and appends `summary` to the summary file, where requested."""
         if self.junit:
             _write(self.junit, "wb", junit)
         if self.summary:
@@ -56,8 +60,9 @@ class CiFiles(NamedTuple):
 
 
 def _write(path: Path, mode: str, content: bytes) -> None:
+    """Writes or appends to a regular file, creating its folder if needed. Raises UsageError if it cannot."""
     try:
-        if path.exists() and not path.is_file():  # a pipe may never open
+        if path.exists() and not path.is_file():  # Opening a pipe could block forever.
             raise OSError(errno.EINVAL, "not a regular file")
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open(mode) as file:

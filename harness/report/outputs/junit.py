@@ -1,13 +1,13 @@
-"""JUnit XML for CI: the elements that a run's file and a campaign's share, and the file of a run.
+"""Builds JUnit XML for CI: the file of a run, and the elements that a campaign's file also uses.
 
     <testsuites> <testsuite name="etcd"> <testcase> [<failure> | <error> | <skipped>] ...
 
-A run has one case for its verdict, which passes exactly when the run is valid and the harness finished.  Then each
-promise has one.  A broken promise is a `failure`, and an unknown one an `error`.  One that was not tested, is not
-judged, or met a known limit, is `skipped`.  The damage that a data fault did is in the output of its promise.
+A run has one test case for its verdict, which passes only if the run passed and Onethrone finished. Each guarantee has
+a test case too. A violated guarantee is a `failure`, and an inconclusive one is an `error`. A guarantee that was not
+tested, is not enforced, or hit a known limit is `skipped`. A data fault's impact goes into its guarantee's output.
 
-Names do not depend on the seed, since CI compares the cases of two pipelines by name.  The text of a result repeats
-its message, since GitLab shows only the text.
+Names do not depend on the seed, because CI compares the test cases of two pipelines by name. The text of a result
+repeats its message, because GitLab shows only the text.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 from onethrone.checker.impact import describe_causes, worst_first
-from onethrone.checker.results import Result, Valid, Violation
+from onethrone.checker.results import Result, Valid, ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.rerun import report_path, rerun_command
-from onethrone.harness.report.incident import incident_text
-from onethrone.harness.report.next_steps import brief
+from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
+from onethrone.harness.report.next_steps import make_briefing
 from onethrone.harness.report.outputs.markdown import status_of
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.results.rerun import report_path, rerun_command
 
 VERDICT_CASE = "the run passes"
 VIOLATIONS_SHOWN = 10
@@ -32,13 +32,16 @@ VIOLATIONS_SHOWN = 10
 _NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
-def run_junit(path: Path, verdict: Verdict, failure: str = "") -> bytes:
-    """The file of a run's folder, or of a bare history.  `failure` is what kept the harness from finishing."""
+def run_junit(path: Path, verdict: Verdict, failure: str = "", *, incidents: IncidentHooks = NO_INCIDENTS) -> bytes:
+    """Returns the JUnit XML for a run's folder or history file, with test cases for the verdict and guarantees.
+
+    `failure` is the error that kept Onethrone from finishing, if there was one.
+    """
     name = str(verdict.run.get("name") or "run")
     suites = ET.Element("testsuites", name="onethrone")
-    suite = ET.SubElement(suites, "testsuite", name=clean(name))
+    suite = ET.SubElement(suites, "testsuite", name=xml_safe(name))
     case = add_case(suite, VERDICT_CASE, name, verdict.run.get("length_s", 0.0))
-    lines = [failure, verdict.summary, *verdict.reasons, _explanation(path, verdict), *_pointers(path)]
+    lines = [failure, verdict.summary, *verdict.reasons, _explanation(path, verdict, incidents), *_pointers(path)]
     _add_verdict(case, verdict.valid, failure, "\n".join(filter(None, lines)))
     for result in verdict.results:
         _add_guarantee(case := add_case(suite, result.name, name, 0.0), result)
@@ -47,41 +50,52 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "") -> bytes:
 
 
 def verdict_junit(name: str, valid: Valid, text: str, failure: str = "") -> bytes:
-    """A file with only the verdict's case: for many runs, or for one that did not come to a verdict."""
+    """Returns JUnit XML with a single test case, for a series of runs or a run that reached no verdict."""
     suites = ET.Element("testsuites", name="onethrone")
-    case = add_case(ET.SubElement(suites, "testsuite", name=clean(name)), VERDICT_CASE, name, 0.0)
+    case = add_case(ET.SubElement(suites, "testsuite", name=xml_safe(name)), VERDICT_CASE, name, 0.0)
     _add_verdict(case, valid, failure, text)
     return document(suites)
 
 
 def _add_verdict(case: ET.Element, valid: Valid, failure: str, text: str) -> None:
+    """Records the verdict in the test case: as a failure, as an error, or as output if the run passed.
+
+    An inconclusive run is an error, and so is a passing run in which Onethrone itself had a `failure`.
+    """
     message = text.partition("\n")[0]
     if valid is False:
         add_result(case, "failure", message, text)
     elif failure or valid == "unknown":
         add_result(case, "error", message, text, "harness" if failure else "inconclusive")
     else:
-        ET.SubElement(case, "system-out").text = clean(text)
+        ET.SubElement(case, "system-out").text = xml_safe(text)
 
 
-def _explanation(path: Path, verdict: Verdict) -> str:
+def _explanation(path: Path, verdict: Verdict, incidents: IncidentHooks) -> str:
+    """Returns what happened in a failed or imported run, or "" for any other run.
+
+    If building the text fails, this prints a warning and returns "".
+    """
     with warn_on_error(f"{path}: cannot explain what happened"):
-        if incident := incident_text.render(path, verdict):
+        if incident := incidents.describe_imported_run(path, verdict):
             return f"\n{incident}"
-        return f"\n{brief(path, verdict)}\n" if verdict.violations else ""
+        return f"\n{make_briefing(path, verdict)}\n" if verdict.violations else ""
     return ""
 
 
 def _pointers(path: Path) -> list[str]:
+    """Returns two lines: the path of the HTML report ("" if there is none), and the command to repeat the run."""
     report = report_path(path)
     return [f"report: {report}" if report.is_file() else "", f"rerun: {rerun_command(resolve(path))}"]
 
 
 def _add_guarantee(case: ET.Element, result: Result) -> None:
+    """Marks a guarantee's test case as a failure, an error or skipped, unless the guarantee simply passed."""
     reasons = result.reasons or [result.status]
     if result.status == "failed":
         lines = [f"At {v.time / 1e9:.3f} s: {v.message}" for v in worst_first([result])[:VIOLATIONS_SHOWN]]
-        lines += [f"... and {more} more"] if (more := result.violation_count - len(lines)) else []
+        if more := result.violation_count - len(lines):
+            lines.append(f"... and {more} more")
         add_result(case, "failure", lines[0], "\n".join(lines))
     elif result.status == "inconclusive":
         add_result(case, "error", reasons[0], "\n".join(reasons), "inconclusive")
@@ -93,29 +107,30 @@ def _add_guarantee(case: ET.Element, result: Result) -> None:
         add_result(case, "skipped", message, message)
 
 
-def _add_fault_impact(case: ET.Element, impact: list[Violation]) -> None:
+def _add_fault_impact(case: ET.Element, impact: list[ViolationRecord]) -> None:
+    """Lists the impact of data faults in the test case's output, if there was any."""
     if impact:
-        lines = [f"At {one.time / 1e9:.3f} s: {one.message}" for one in impact[:VIOLATIONS_SHOWN]]
-        ET.SubElement(case, "system-out").text = clean("\n".join([f"Impact of {describe_causes(impact)}:", *lines]))
+        lines = [f"At {record.time / 1e9:.3f} s: {record.message}" for record in impact[:VIOLATIONS_SHOWN]]
+        ET.SubElement(case, "system-out").text = xml_safe("\n".join([f"Impact of {describe_causes(impact)}:", *lines]))
 
 
 # ---- elements --------------------------------------------------------------------------------------------------------
 
 
 def add_case(suite: ET.Element, name: str, kind: str, seconds: float) -> ET.Element:
-    """Add a case of the class `onethrone.KIND`, which passes unless it gets a result."""
-    classname = clean(f"onethrone.{kind}")
-    return ET.SubElement(suite, "testcase", name=clean(name), classname=classname, time=f"{seconds:.3f}")
+    """Adds and returns a test case of the class `onethrone.KIND`. It passes unless `add_result` is called on it."""
+    classname = xml_safe(f"onethrone.{kind}")
+    return ET.SubElement(suite, "testcase", name=xml_safe(name), classname=classname, time=f"{seconds:.3f}")
 
 
 def add_result(case: ET.Element, tag: str, message: str, text: str, kind: str = "guarantee") -> None:
-    """Make a case a "failure", an "error", or "skipped"."""
-    attributes = {"message": clean(message)} | ({} if tag == "skipped" else {"type": kind})
-    ET.SubElement(case, tag, attributes).text = clean(text)
+    """Marks a test case with `tag`, which is "failure", "error" or "skipped". `kind` is the `type` attribute."""
+    attributes = {"message": xml_safe(message)} | ({} if tag == "skipped" else {"type": kind})
+    ET.SubElement(case, tag, attributes).text = xml_safe(text)
 
 
 def document(suites: ET.Element) -> bytes:
-    """The content of the file, with the totals of each suite and of all."""
+    """Fills in the totals of each suite and of the root, and returns the serialized XML."""
     for element in (*suites, suites):
         cases = list(element.iter("testcase"))
         element.set("tests", str(len(cases)))
@@ -127,6 +142,6 @@ def document(suites: ET.Element) -> bytes:
     return content + b"\n"
 
 
-def clean(text: str) -> str:
-    """Replace the characters that XML cannot represent."""
+def xml_safe(text: str) -> str:
+    """Returns the text with the characters that XML cannot represent replaced by U+FFFD."""
     return _NOT_IN_XML.sub("\ufffd", text)

@@ -1,9 +1,9 @@
-"""A run as Markdown: a bug report for the maintainers of the system under test.
+"""Formats a run as Markdown: a bug report for the maintainers of the system under test, or a summary for CI.
 
-It follows the order of the page: the damage, the story, a known bug that it resembles, and the commands.  Then come the
-servers' own lines, the other violations, the set-up, and the ops of the proof.  Its reader may not know Onethrone.
+The bug report follows the order of the HTML page: the impact, what happened, a similar known bug, and the commands.
+Then come the server logs, the violations, the setup, and the ops of the proof. Its reader may not know Onethrone.
 
-Text from hosts is escaped: it makes no heading and no link, and mentions nobody by `@name`.
+Text from hosts is escaped, so that it cannot create a heading or a link, or mention somebody by `@name`.
 """
 
 from __future__ import annotations
@@ -21,41 +21,38 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Result
 from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.build import build
-from onethrone.harness.report.changes.table import ChangeTable
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
-from onethrone.harness.report.incident import incident_text
-from onethrone.harness.report.incident.incident_view import IncidentView
-from onethrone.harness.report.incident.wall_clock import WallClock
-from onethrone.harness.report.next_steps import steps_after_import
+from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
 from onethrone.harness.report.outputs.page import start_time, system_and_version
 from onethrone.harness.report.server_logs.logs import LogLine
 from onethrone.harness.report.violations import ImpactCard
 from onethrone.harness.results import packed_run, version
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.results.rerun import rerun_command
 
 PROOFS_MAX = 10
 """Maximum number of ops that are quoted."""
 LINE_MAX = 1000
+"""Maximum length of a quoted op, in characters."""
 LOG_LINE_MAX = 300
-"""Maximum lengths of a quoted op, and of a quoted line of a log."""
+"""Maximum length of a quoted log line, in characters."""
 SUMMARY_MAX = 20_000
-"""Maximum length of one text in a summary.  GitHub drops the summary of a step if it exceeds 1 MiB."""
+"""Maximum length of one text in a summary. GitHub drops the summary of a step if it exceeds 1 MiB."""
 
 
-def run_markdown(path: Path, verdict: Verdict) -> str:
-    """The Markdown of a run's folder, or of a bare history.  Raises HistoryError."""
-    view, system = build(path, verdict), system_and_version(path)
-    if "incident" in view:
-        return "\n\n".join(_incident(path, verdict, view["incident"])) + "\n"
+def run_markdown(path: Path, verdict: Verdict, *, incidents: IncidentHooks = NO_INCIDENTS) -> str:
+    """Returns the full bug report for a run's folder or history file. Raises HistoryError."""
+    if imported := incidents.imported_run(path, verdict):
+        return imported.markdown()
+    view, system = build(path, verdict, incidents=incidents), system_and_version(path)
     explanation: Explanation = view["opening"]
     parts = [
         *_headline(system, verdict, view),
         *_explanation(explanation),
         *_comparison(view),
-        *_contract(view),
+        *_lease_setup(view),
         *_finding(view),
         *_commands(path, verdict),
         *_log_lines(view["explanation_log"], verdict.election.contender),
@@ -70,12 +67,21 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
     return "\n\n".join(parts) + "\n"
 
 
-def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
-    """The short form, for the page of a CI job.  `failure` is what kept the harness from finishing."""
-    view, system = build(path, verdict), system_and_version(path)
-    if "incident" in view:
-        return "\n\n".join(_incident(path, verdict, view["incident"])) + "\n"
-    word = "failed" if verdict.valid is False else "passed" if verdict.valid is True and not failure else "inconclusive"
+def run_summary(path: Path, verdict: Verdict, failure: str = "", *, incidents: IncidentHooks = NO_INCIDENTS) -> str:
+    """Returns a short Markdown summary of a run, for the page of a CI job.
+
+    `failure` is the error that kept Onethrone from finishing, if there was one.
+    """
+    if imported := incidents.imported_run(path, verdict):
+        return imported.markdown()
+    view, system = build(path, verdict, incidents=incidents), system_and_version(path)
+    if verdict.valid is False:
+        word = "failed"
+    elif verdict.valid is True and not failure:
+        word = "passed"
+    else:
+        word = "inconclusive"
+    explanation = list(_explanation(view["opening"])) if verdict.valid is False else []
     seed = f", seed {view['run']['seed']}" if view["run"]["seed"] else ""
     rows = (f"| {text(result.name)} | {_status(result)} |" for result in verdict.results)
     parts = [
@@ -83,7 +89,7 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
         text(truncate(failure, SUMMARY_MAX)),
         text(truncate(verdict.summary, SUMMARY_MAX)),
         "\n".join(["| guarantee | result |", "|---|---|", *rows]),
-        *(_explanation(view["opening"]) if verdict.valid is False else ()),
+        *explanation,
         *_comparison(view),
         *_finding(view),
         "### What could not be verified" if verdict.reasons else "",
@@ -94,20 +100,22 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
 
 
 def verdict_summary(headline: str, output: str) -> str:
-    """The same for a terminal's output."""
+    """Returns a Markdown summary for CI that shows a command's terminal output under a heading."""
     return f"## {text(headline)}\n\n{fenced(truncate(output, SUMMARY_MAX).splitlines(), 'text')}\n"
 
 
 def status_of(result: Result) -> str:
-    """A promise's status, for a reader who does not know that "reported" is a status."""
+    """Returns a guarantee's status for display, with "reported" spelled out as "measured, not enforced"."""
     return "measured, not enforced" if result.status == "reported" else result.status
 
 
 def _status(result: Result) -> str:
+    """Returns a guarantee's status for the summary table, with the number of violations in bold if it failed."""
     return f"**violated {plural(result.violation_count, 'time')}**" if result.status == "failed" else status_of(result)
 
 
 def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[str]:
+    """Yields the report's title and its opening paragraphs, some of which may be empty."""
     impact = [impact.text for impact in verdict.impact]
     subject = f"{system}: " if system else ""
     if impact:
@@ -124,6 +132,7 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
 
 
 def _explanation(explanation: Explanation) -> Iterator[str]:
+    """Yields the "What happened" section as a numbered list, or nothing if the explanation has no lines."""
     if explanation.lines:
         yield "### What happened"
         yield from filter(None, [text(explanation.why)])
@@ -133,49 +142,8 @@ def _explanation(explanation: Explanation) -> Iterator[str]:
         )
 
 
-def _incident(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[str]:
-    """The whole report on imported logs."""
-    impact = [impact.text for impact in verdict.impact[:1]]
-    sentences = [*impact, view.headline, view.details, *view.flapping, view.unlogged]
-    headline, details = sentences[0], sentences[1:]
-    yield f"## {text(f'{view.system}: {headline}')}"
-    yield text(" ".join([*details, f"The logs cover {view.span}."]))
-    yield text(view.verdict_text)
-    blocks = {
-        "Evidence": incident_text.proof_lines(path, verdict, view),
-        "Other symptoms in the logs": incident_text.symptom_lines(view, verdict),
-        "Files": incident_text.file_lines(view),
-    }
-    yield from _changes(view.changes, view.clock)
-    for title, lines in blocks.items():
-        if block := list(lines):
-            yield from (f"### {title}", fenced(block, "text"))
-    yield "### Servers, clocks and assumptions"
-    facts = [
-        *(f"{host}: {about}" for host, about in view.servers),
-        *view.assumptions,
-        *incident_text.caveats(verdict),
-    ]
-    yield "\n".join(f"- {text(fact)}" for fact in facts)
-    step = steps_after_import(path)[0]
-    yield from (f"### {step.label}", fenced([f"$ {step.command}"], "console"))
-
-
-def _changes(table: ChangeTable, clock: WallClock) -> Iterator[str]:
-    lines = ["| time | without a leader | cause | next leader |", "|---|---|---|---|"]
-    for row in table.rows:
-        cells = [
-            f"{clock.time(row.span[0])} {row.group}",
-            f"{row.figures[-1].text} {row.figures[-1].note}",
-            " ".join([row.why, *(f'{quote.host} logged "{quote.text}"' for quote in row.quotes[:1])]),
-            ", ".join([(row.leader or "nobody") + row.grant, *row.notes]),
-        ]
-        lines.append(f"| {' | '.join(map(text, cells))} |")
-    if table.rows:
-        yield from (f"### {table.title}", "\n".join(lines))
-
-
 def _comparison(view: Mapping[str, Any]) -> Iterator[str]:
+    """Yields the section that compares the run with the incident that it repeats, if there is one."""
     if comparison := view["comparison"]:
         yield from ("### Comparison with the incident", text(comparison.sentence))
         rows = (f"| {' | '.join(map(text, row))} |" for row in comparison.rows)
@@ -188,8 +156,8 @@ def _comparison(view: Mapping[str, Any]) -> Iterator[str]:
         )
 
 
-def _contract(view: Mapping[str, Any]) -> Iterator[str]:
-    """What "acts" means, for a reader who does not know Onethrone."""
+def _lease_setup(view: Mapping[str, Any]) -> Iterator[str]:
+    """Yields a paragraph on a lease test's setup and what counts as working as leader. Nothing without a lease."""
     if lease := view.get("lease"):
         seen = (
             "a probe on its host succeeds"
@@ -203,6 +171,7 @@ def _contract(view: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _members(view: Mapping[str, Any]) -> Iterator[str]:
+    """Yields the section with the table of membership changes, if there were any."""
     if table := view.get("members"):
         yield from ("### Membership changes", text(table.lead))
         cells = ((timestamp(row.since), row.change, row.outcome, row.voters) for row in table.rows)
@@ -211,6 +180,7 @@ def _members(view: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _limits(view: Mapping[str, Any]) -> Iterator[str]:
+    """Yields the section on overlaps that no lease can prevent, if there were any."""
     if (lease := view.get("lease")) and lease.limits:
         yield "### Overlaps that no lease can prevent"
         yield "\n".join(
@@ -220,20 +190,27 @@ def _limits(view: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _fault_impact(verdict: Verdict) -> Iterator[str]:
+    """Yields the section on the impact of data faults, if there was any."""
     if verdict.fault_impact:
         yield "### Impact of data faults"
         yield text(verdict.fault_impact_text)
-        yield "\n".join(f"- At {timestamp(one.time)}: {text(one.message)}" for one in verdict.fault_impact[:PROOFS_MAX])
+        yield "\n".join(
+            f"- At {timestamp(record.time)}: {text(record.message)}" for record in verdict.fault_impact[:PROOFS_MAX]
+        )
 
 
 def _finding(view: Mapping[str, Any]) -> Iterator[str]:
+    """Yields a paragraph about the known bug that the run resembles, if there is one."""
     if finding := view["finding"]:
         upstream = f" Upstream: {finding.url}" if finding.url else ""
         yield f"{text(finding.sentence)} See `{finding.page}` in the Onethrone repository.{upstream}"
 
 
 def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
-    """The commands name the run's pack, since the reader does not have its folder."""
+    """Yields the section on how to reproduce the run.
+
+    The commands refer to the packed run, because the reader does not have its folder.
+    """
     yield "### How to reproduce it" if verdict.valid is False else "### How to run it again"
     if not path.is_dir():
         yield fenced([f"$ {rerun_command(resolve(path))}"], "console")
@@ -244,6 +221,7 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
 
 
 def _log_lines(lines: Sequence[LogLine], contender: str) -> Iterator[str]:
+    """Yields the section that quotes these log lines, if any. `contender` is "server" or "candidate"."""
     if lines:
         yield f"### From the {contender}s' logs"
         yield fenced(
@@ -252,6 +230,7 @@ def _log_lines(lines: Sequence[LogLine], contender: str) -> Iterator[str]:
 
 
 def _violations(cards: Sequence[ImpactCard]) -> Iterator[str]:
+    """Yields the section that lists each type of violation with its first example, if there are any."""
     if cards:
         yield "### Violations"
         yield "\n".join(
@@ -262,6 +241,7 @@ def _violations(cards: Sequence[ImpactCard]) -> Iterator[str]:
 
 
 def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yields (label, value) for each row of the "Setup" table. The value is empty if the row does not apply."""
     run, faults = view["run"], view["faults"]
     yield "System", system + (f", with the planted bug {run['bug']}" if run["bug"] else "")
     yield "Settings", ", ".join(" ".join(setting) for setting in run["settings"] if setting[0] != "version")
@@ -282,6 +262,7 @@ def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) 
 
 
 def _proof(path: Path, verdict: Verdict) -> Iterator[str]:
+    """Yields a collapsed block with the ops that prove the worst violation, if there is one."""
     ops = [index for violation in verdict.worst_first[:1] for index in violation.ops]
     indexes = {*ops[: PROOFS_MAX - 1], *ops[-1:]}  # the last one shows the harm
     if indexes:
@@ -293,17 +274,18 @@ def _proof(path: Path, verdict: Verdict) -> Iterator[str]:
 
 
 def text(raw: str) -> str:
-    """Text in which nothing is markup."""
+    """Escapes text so that Markdown shows it literally, on one line."""
     plain = re.sub(r"([\\`*\[\]<>|~#&$]|(?<!\w)_|_(?!\w))", r"\\\1", " ".join(visible(raw).split()))
     return re.sub(r"(@|#)(?=\w)", "\\1\u2060", plain)  # a word joiner, or the tracker would make a link of it
 
 
 def fenced(lines: Iterable[str], language: str) -> str:
-    """A block of code that none of its lines can close."""
+    """Returns the lines as a code block, with a fence that is long enough that no line can close it."""
     block = "\n".join(map(visible, lines))
     fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`+", block)), 3)
     return f"{fence}{language}\n{block}\n{fence}"
 
 
 def _table(rows: Iterable[tuple[str, str]]) -> str:
+    """Returns a two-column Markdown table without headings. Only the values are escaped."""
     return "\n".join(["| | |", "|---|---|", *(f"| {name} | {text(value)} |" for name, value in rows)])

@@ -18,25 +18,26 @@ from jinja2.runtime import Context
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.common import files
-from onethrone.harness.common.progress import working
-from onethrone.harness.common.rerun import rerun_command as usual_command
-from onethrone.harness.common.timeline import STARTING_OPS, Timeline
+from onethrone.harness.filesystem import files
 from onethrone.harness.report.build import build
 from onethrone.harness.report.columns import pack
 from onethrone.harness.report.formatting import duration, format_value, thousands, timestamp, visible
+from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.bundle import bundle
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import STAMP, resolve
+from onethrone.harness.results.rerun import rerun_command as usual_command
+from onethrone.harness.terminal.progress import working
+from onethrone.harness.timeline.timeline import STARTING_OPS, Timeline
 
 ENTRY = "main.js"
-"""The module of static/ that imports the others."""
+"""The module in static/ that imports all the others."""
 
 OPS_PER_S = 15_000
-"""Ops that a report is built from in a second, roughly."""
+"""Roughly how many ops per second the report is built from, for the progress display."""
 
 
 def write_report(
@@ -48,6 +49,7 @@ def write_report(
     group: str | None = None,
     *,
     link_logs: bool = True,
+    incidents: IncidentHooks = NO_INCIDENTS,
 ) -> Path:
     """Writes the report of one run atomically, and returns its path.
 
@@ -56,19 +58,20 @@ def write_report(
         verdict: The verdict on that history.
         out_path: The file to write.
         rerun_command: The shell command that runs it again; the page shows it as it is.
-        title: For the browser's tab and the top of the page.  Default: the run's name.
-        group: The group for the timeline, in a run with many.  Default: the group of the first violation.
-        link_logs: False if the log files are about to be removed.  The page has their lines either way.
+        title: For the browser's tab and the top of the page. Default: the run's name.
+        group: The group for the timeline, in a run with many. Default: the group of the first violation.
+        link_logs: False if the log files are about to be removed. The page has their lines either way.
+        incidents: Supplies the parts for a run that was imported from logs, or that repeats an incident.
 
     Raises:
         HistoryError: The history cannot be read.
         OSError: The report cannot be written.
     """
     with working("writing the report", usually_s=verdict.run.get("ops", 0) / OPS_PER_S):
-        view = build(Path(history_path), verdict, group)
+        view = build(Path(history_path), verdict, group, incidents)
         view["run"]["system"] = system_and_version(Path(history_path))
         out = Path(out_path)
-        # A simulated run is a function of its seed, and so is its report.
+        # The report of a simulated run must depend only on its seed, so it has no start time.
         started = "" if view["run"]["simulated"] else start_time(Path(history_path))
         view["folder_url"] = _folder_url(Path(history_path), out) if link_logs else None
         view["campaign_url"] = "" if view["run"]["simulated"] else _campaign_url(Path(history_path), out)
@@ -77,28 +80,33 @@ def write_report(
 
 
 def _folder_url(history: Path, report: Path) -> str:
-    """What a link in the report begins with to reach a file of the run."""
+    """Returns the relative URL from the report to the run's folder, ending in a slash."""
     folder = history if history.is_dir() else history.parent
     return quote(os.path.relpath(folder.resolve(), report.parent.resolve()), errors="surrogateescape") + "/"
 
 
 def _campaign_url(history: Path, report: Path) -> str:
-    """The link to the page of the campaign that made the run; empty if none did, or the report is written elsewhere."""
+    """Returns the relative URL of the report of the campaign that the run belongs to.
+
+    Returns "" if the run is not part of a campaign, or if `report` is outside the campaign's folder.
+    """
     campaign = next((folder for folder in history.resolve().parents if (folder / "campaign.jsonl").is_file()), None)
     if campaign is None or not report.resolve().is_relative_to(campaign):
         return ""
     return f"{_folder_url(campaign, report)}report.html"
 
 
-def report_run(folder: Path, verdict: Verdict, command: str = "", *, link_logs: bool = True) -> None:
-    """Writes the report into a run's folder, or warns that it cannot.  `command` replaces the usual rerun command."""
+def report_run(
+    folder: Path, verdict: Verdict, incidents: IncidentHooks, command: str = "", *, link_logs: bool = True
+) -> None:
+    """Writes the report into a run's folder, or warns that it cannot. `command` replaces the usual rerun command."""
     with warn_on_error(f"{folder}: cannot write the report"):
         again = command or usual_command(resolve(folder))
-        write_report(folder, verdict, folder / "report.html", again, link_logs=link_logs)
+        write_report(folder, verdict, folder / "report.html", again, link_logs=link_logs, incidents=incidents)
 
 
 def start_time(history: Path) -> str:
-    """When a run started, by the name of its folder (`results/<name>/<UTC time>/`); empty if it has another name."""
+    """Returns a run's start time from its folder name (`results/<name>/<UTC time>/`), or "" for another name."""
     folder = (history if history.is_dir() else history.parent).resolve()
     try:
         return datetime.strptime(folder.name.partition("-")[0], STAMP).strftime("%Y-%m-%d %H:%M:%S UTC")
@@ -107,13 +115,16 @@ def start_time(history: Path) -> str:
 
 
 def system_and_version(history: Path) -> str:
-    """Such as "etcd 3.4.23".  The version is in the run's settings, or its servers log it.  Raises HistoryError."""
+    """Returns the tested system and its version, such as "etcd 3.4.23". Raises HistoryError.
+
+    The version comes from the run's settings, or from what its servers logged.
+    """
     timeline = Timeline.of(islice(read(history), STARTING_OPS))
     return f"{format_value(timeline.run.system) if timeline.run else ''} {timeline.version}".strip()
 
 
 def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None, started: str = "") -> str:
-    """The page of a view (`build.build`), as text."""
+    """Returns the HTML page for a view from `build.build`. `rerun_command` replaces the default repeat command."""
     context = {
         "parts": pack(view["data"]),
         "title": title or view["run"]["name"],
@@ -131,18 +142,19 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
 
 @pass_context
 def _timestamp(context: Context, ns: int | None) -> str:
-    """A time of the run, or the wall time of imported logs."""
+    """Formats a time for the templates: as time in the run, or as wall-clock time for imported logs."""
     incident = context.get("incident")
     return incident.clock.time(ns) if incident and ns is not None else timestamp(ns)
 
 
 @cache
 def _script() -> str:
+    """Returns the page's JavaScript, bundled into one script."""
     return bundle(scripts(), ENTRY)
 
 
 def scripts() -> dict[str, str]:
-    """The JavaScript modules of the report by their names."""
+    """Returns the source of each of the report's JavaScript modules, by file name."""
     folder = resources.files("onethrone.harness.report").joinpath("static")
     return {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir() if file.name.endswith(".js")}
 

@@ -1,8 +1,8 @@
-"""A page that stands alone: one HTML file that needs nothing beside it, and asks the network for nothing.
+"""Renders a self-contained HTML page, which needs no other files and makes no network requests.
 
-A template sets `tab_title` and includes `head.html`.  Its style is `report.css`, and then its own.  A browser runs and
-styles only the blocks whose hashes are in the head, so text that came from a host stays text even if a template
-forgets to escape it.
+A template sets `tab_title` and includes `head.html`. It gets the styles of `report.css`, followed by its own. The
+content security policy allows only the script and style whose hashes are in the head, so text from a host is harmless
+even if a template forgets to escape it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from onethrone.checker.plural import plural
 
 
 class StandalonePage:
-    """A template of a package, with the styles that follow `report.css`, and the filters that it uses."""
+    """A page template in a Python package, with its extra style sheets and its Jinja filters."""
 
     def __init__(self, package: str, template: str, *styles: str, **filters: Callable[..., Any]) -> None:
         self._package = package
@@ -30,7 +30,7 @@ class StandalonePage:
         self._filters = filters
 
     def render(self, view: Mapping[str, Any], script: str = "") -> str:
-        """The page as text."""
+        """Returns the page's HTML for these template variables, with the styles and `script` inlined."""
         return self._template.render(
             view,
             style=Markup(self._style),
@@ -41,6 +41,7 @@ class StandalonePage:
 
     @cached_property
     def _template(self) -> Template:
+        """The compiled template. It can include templates from its own package and from the report's."""
         environment = Environment(
             loader=ChoiceLoader([PackageLoader(self._package, ""), PackageLoader("onethrone.harness.report", "")]),
             autoescape=True,
@@ -53,10 +54,12 @@ class StandalonePage:
 
     @cached_property
     def _style(self) -> str:
+        """The page's CSS: `report.css`, followed by the page's own style sheets."""
         own = [resources.files(self._package).joinpath(name) for name in self._styles]
         files = [resources.files("onethrone.harness.report").joinpath("static", "report.css"), *own]
         return "\n".join(file.read_text(encoding="utf-8") for file in files)
 
 
 def _hash(text: str) -> str:
+    """Returns the hash by which a content security policy allows this inline script or style."""
     return "sha256-" + base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()

@@ -1,1 +1,1 @@
-"""The servers' logs on the run's clock, and the lines that the page includes."""
+"""Aligns the server logs with the run's clock, and selects the lines that the page includes."""

@@ -1,8 +1,8 @@
-"""The harness's own records in a candidate's log, in words (`harness.systems.lease.candidate_on_host` writes them).
+"""Makes Onethrone's own records in a candidate's log readable. `harness.systems.lease.candidate_on_host` writes them.
 
->>> in_words('onethrone> {"f": "act", "line": "ACT 17", "folded": 149, "since_ns": 100, "until_ns": 300}')
+>>> readable_line('onethrone> {"f": "act", "line": "ACT 17", "folded": 149, "since_ns": 100, "until_ns": 300}')
 'ACT 17   (149 earlier ACT lines collapsed)'
->>> in_words('onethrone> {"exited": 1}'), in_words("the session is lost")
+>>> readable_line('onethrone> {"exited": 1}'), readable_line("the session is lost")
 ('(process exited with status 1)', 'the session is lost')
 """
 
@@ -16,6 +16,8 @@ from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 
 
 class _Record(msgspec.Struct):
+    """One JSON record that Onethrone wrote into a candidate's log: a marker line, a start, an exit or a probe."""
+
     f: str = ""
     line: str = ""
     token: int | None = None
@@ -27,21 +29,29 @@ class _Record(msgspec.Struct):
     output: str = ""
 
 
-def in_words(line: str) -> str:
-    """A line of a candidate's log as people read it.  The candidate's own lines stay as they are."""
+def readable_line(line: str) -> str:
+    """Returns readable text for one of Onethrone's records in a candidate's log. Other lines are unchanged."""
     try:
         record = msgspec.json.decode(line.removeprefix(PREFIX), type=_Record) if line.startswith(PREFIX) else _Record()
     except JSON_ERRORS:
         return line
+    return _describe_record(record) or line
+
+
+def _describe_record(record: _Record) -> str | None:
+    """Returns the record as readable text, or None if it has no field that this version knows."""
     if record.f == "act":
         printed = record.line or "ACT" + ("" if record.token is None else f" {record.token}")
         notes = [f"{plural(record.folded, 'earlier ACT line')} collapsed"] if record.folded else []
-        notes += ["last in this series"] if record.last else []
+        if record.last:
+            notes.append("last in this series")
         return f"{printed}   ({'; '.join(notes)})" if notes else printed
-    events = {
-        f"(Onethrone reads this as {record.f.upper()})": bool(record.f),
-        f"(process started with PID {record.started})": record.started is not None,
-        f"(process exited with status {record.exited})": record.exited is not None,
-        f"(probe exited with status {record.probe}) {record.output}".strip(): record.probe is not None,
-    }
-    return next((text for text, happened in events.items() if happened), line)
+    if record.f:
+        return f"(Onethrone reads this as {record.f.upper()})"
+    if record.started is not None:
+        return f"(process started with PID {record.started})"
+    if record.exited is not None:
+        return f"(process exited with status {record.exited})"
+    if record.probe is not None:
+        return f"(probe exited with status {record.probe}) {record.output}".strip()
+    return None

@@ -1,8 +1,8 @@
-"""The lines of the servers' logs that the page includes: all of them if they fit, else windows around what matters.
+"""Selects the server log lines that the page includes: all lines if they fit, or else windows around key moments.
 
-A *moment* is a line or a time that matters, and its *reach* is how many lines on either side deserve to be there.  The
-windows of all moments grow together, in proportion to their reach, until the page is full.  So every moment has its own
-line before any has its neighbors.  What lies between two windows becomes one row, which counts the missing lines.
+A *moment* is an important line or time, and its *reach* is how many lines of context it deserves on each side. The
+windows of all moments grow together, in proportion to their reach, until the page is full. So every moment gets its own
+line before any moment gets context. The gap between two windows becomes one row, which counts the omitted lines.
 """
 
 from __future__ import annotations
@@ -15,71 +15,80 @@ from itertools import groupby
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from onethrone.checker.results import Violation
-from onethrone.harness.common.timeline import Timeline
+from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.columns import column, deflated
 from onethrone.harness.report.formatting import US, visible
-from onethrone.harness.report.server_logs.log_file import ERROR, LogFile
+from onethrone.harness.report.server_logs.log_file import ERROR, ServerLogFile
 from onethrone.harness.report.server_logs.logs import TEXT_LENGTH_MAX, ServerLogs, lines_of
+from onethrone.harness.timeline.timeline import Timeline
 
 LINES_MAX = 100_000
+"""Maximum number of lines in the excerpt."""
 TEXT_BYTES_MAX = 12_000_000
+"""Maximum size of the excerpt before compression."""
 PACKED_BYTES_MAX = 4_000_000
-"""Maximum size of the excerpt: in lines, as text, and in the page.  Noise does not compress, so it meets the last."""
+"""Maximum size of the compressed excerpt. This is the limit for logs that compress badly."""
 MOMENTS_MAX = 1_000
 """Maximum number of moments of one kind."""
 
 PROOF_REACH, CITED_REACH, LEADER_REACH, OTHER_REACH = 64, 16, 4, 1
 GROWTH = (0, *(1 << power for power in range(18)))
-"""The factors by which reaches are multiplied, one after the other."""
+"""The factors by which the reaches are multiplied, in successive rounds."""
 
 ESTIMATED, PROOF = 4, 8
 """The flags of a row, which are added to the index of its level."""
 
 
 class IncludedLog(NamedTuple):
-    """How much of a log is in the page."""
+    """A log file, with its total number of lines and the number that the page includes."""
 
     path: str
     url: str
-    """Relative to the run's folder."""
+    """The link to the file, relative to the run's folder."""
     lines: int
     included: int
 
 
 class LogExcerpt(NamedTuple):
-    """What the page shows of the logs."""
+    """The part of the server logs that the page shows."""
 
     files: list[IncludedLog]
     hosts: list[str]
     linked_ops: frozenset[int]
-    """The ops whose line is known."""
+    """The indexes of the ops whose log line is known."""
     links_are_inferred: bool
     has_estimates: bool
     packed: str
-    """The rows, for `static/log_rows.js`."""
+    """The compressed rows, which `static/log_rows.js` reads."""
 
 
 class _Moment(NamedTuple):
-    file: LogFile
+    """An important log line, and how many lines of context it deserves on each side."""
+
+    file: ServerLogFile
     row: int
     reach: int
 
 
 class _Row(NamedTuple):
+    """A row in the page's log viewer: one line, or a gap of omitted lines."""
+
     time: int
     file: int
     number: int
     flags: int
     missing: int = 0
-    """The number of lines that are left out from this one on; 0 if the row is a line."""
+    """The number of omitted lines, starting at `number`. 0 if the row is a line."""
     text: str = ""
     message: str | int = 0
-    """The message, or the length of the prefix that it lacks."""
+    """The line without its timestamp and level, or the length of that prefix in `text`."""
 
 
-def excerpt(logs: ServerLogs, timeline: Timeline, violations: Sequence[Violation]) -> LogExcerpt | None:
-    """None if there are no logs.  Call it when the rest of the report has cited its lines."""
+def excerpt(logs: ServerLogs, timeline: Timeline, violations: Sequence[ViolationRecord]) -> LogExcerpt | None:
+    """Selects and compresses the log lines for the page. Returns None if there are no logs.
+
+    Call it after the rest of the report has cited its lines, so that those lines are included.
+    """
     if not logs.files:
         return None
     proofs = [logs.sources[op] for violation in violations for op in violation.ops if op in logs.sources]
@@ -92,6 +101,7 @@ def excerpt(logs: ServerLogs, timeline: Timeline, violations: Sequence[Violation
         if len(packed) <= PACKED_BYTES_MAX or not any(row.text for row in rows):
             break
         used = sum(_cost(logs.files[row.file], row.number - 1) for row in rows if not row.missing)
+        # Try again with less text. Aim 20% below the limit, since the compression ratio is only an estimate.
         bytes_max = int(0.8 * used * PACKED_BYTES_MAX / len(packed))
     files = [
         IncludedLog(visible(file.path), quote(file.path, errors="surrogateescape"), len(file), kept[file].count(1))
@@ -104,9 +114,16 @@ def excerpt(logs: ServerLogs, timeline: Timeline, violations: Sequence[Violation
 
 
 def _moments(
-    logs: ServerLogs, timeline: Timeline, violations: Sequence[Violation], proofs: Sequence[tuple[LogFile, int]]
+    logs: ServerLogs,
+    timeline: Timeline,
+    violations: Sequence[ViolationRecord],
+    proofs: Sequence[tuple[ServerLogFile, int]],
 ) -> Iterator[_Moment]:
-    """The most important come first."""
+    """Yields the log lines to show with context, the most important first.
+
+    These are proofs, cited lines, the times of violations, leader changes and faults, errors, and both ends of each
+    file.
+    """
 
     def at(times: Iterable[int | None], reach: int) -> Iterator[_Moment]:
         for time in _sample([time for time in times if time is not None]):
@@ -130,16 +147,19 @@ def _moments(
 
 
 def _sample(numbers: Sequence[int]) -> Sequence[int]:
-    """At most MOMENTS_MAX of them, spread evenly."""
+    """Returns at most `MOMENTS_MAX` of the numbers, evenly spaced."""
     return numbers[:: len(numbers) // MOMENTS_MAX + 1]
 
 
-def _cost(file: LogFile, row: int) -> int:
+def _cost(file: ServerLogFile, row: int) -> int:
+    """Returns how many bytes a line counts against the excerpt's size limit."""
     return min(TEXT_LENGTH_MAX, file.size_of(row))
 
 
-def _choose(files: Sequence[LogFile], moments: Sequence[_Moment], bytes_max: int) -> dict[LogFile, bytearray]:
-    """For each line of each file, 1 if it is included."""
+def _choose(
+    files: Sequence[ServerLogFile], moments: Sequence[_Moment], bytes_max: int
+) -> dict[ServerLogFile, bytearray]:
+    """Returns a mask for each file, with 1 for each line to include within `LINES_MAX` lines and `bytes_max`."""
     if sum(map(len, files)) <= LINES_MAX and sum(file.offsets[-1] for file in files) <= bytes_max:
         return {file: bytearray(b"\1" * len(file)) for file in files}
     kept = {file: bytearray(len(file)) for file in files}
@@ -156,7 +176,8 @@ def _choose(files: Sequence[LogFile], moments: Sequence[_Moment], bytes_max: int
     return kept
 
 
-def _rows(index: int, file: LogFile, kept: bytearray, proofs: set[tuple[LogFile, int]]) -> Iterator[_Row]:
+def _rows(index: int, file: ServerLogFile, kept: bytearray, proofs: set[tuple[ServerLogFile, int]]) -> Iterator[_Row]:
+    """Yields the viewer's rows for the file at `index`: one for each kept line, and one for each gap."""
     for is_kept, group in groupby(range(len(file)), key=kept.__getitem__):
         rows = list(group)
         if not is_kept:
@@ -165,17 +186,17 @@ def _rows(index: int, file: LogFile, kept: bytearray, proofs: set[tuple[LogFile,
         for row, line in zip(rows, lines_of(file, rows), strict=False):
             flags = file.levels[row] + (ESTIMATED if line.estimated else 0) + (PROOF if (file, row) in proofs else 0)
             prefix = line.text.removesuffix(line.message)
-            # The page counts characters differently outside of ASCII.
+            # JavaScript and Python may disagree on the length of non-ASCII text, so send the message itself then.
             message = len(prefix) if prefix != line.text and prefix.isascii() else line.message
             yield _Row(line.time, index, line.number, flags, 0, line.text, message)
 
 
 def _columns(logs: ServerLogs, rows: Sequence[_Row]) -> dict[str, Any]:
-    """Line numbers are by file, and the others by row.  Times are microseconds."""
+    """Returns the rows as columns for the page, with times in microseconds. Line numbers are stored per file."""
     numbers: list[list[int]] = [[] for _ in logs.files]
     for row in rows:
         numbers[row.file].append(row.number)
-    sources: dict[LogFile, list[tuple[int, int]]] = {file: [] for file in logs.files}
+    sources: dict[ServerLogFile, list[tuple[int, int]]] = {file: [] for file in logs.files}
     for op, (file, row_index) in sorted(logs.sources.items()):
         sources[file].append((op, row_index + 1))
     return {

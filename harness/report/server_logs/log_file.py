@@ -1,4 +1,4 @@
-"""One log in a run's folder, as a table with a row for each line.  The text stays on the disk."""
+"""Indexes one log file in a run's folder, with one row per line. The text itself stays on disk."""
 
 from __future__ import annotations
 
@@ -9,26 +9,28 @@ from pathlib import Path
 from typing import IO
 
 from onethrone.checker.history.op import TIME_MAX
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.systems.logs import log_layout
 from onethrone.harness.systems.logs.log_envelopes import parse_record
 from onethrone.harness.systems.logs.log_layout import LEVELS
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS, MINUTE_NS, SECOND_NS
 
 LINE_BYTES_MAX = 4_000
-"""Maximum number of bytes of a line that are looked at."""
+"""Maximum number of bytes of a line that are parsed or shown."""
 NO_STAMP = -(1 << 62)
+"""The value in `ServerLogFile.stamps` for a line without a timestamp."""
 ERROR, WARN, INFO = range(3)
 """Indexes into `LEVELS`."""
 
 _LEVEL_INDEX = {level: index for index, level in enumerate(LEVELS)}
 
 
-class LogFile:
-    """Reads the first `lines_max` lines of the file `name` of a host, within its first `bytes_max` bytes.
+class ServerLogFile:
+    """An index of the file `name` of one host, with each line's offset, timestamp and log level.
 
-    Rows count from 0, so row 0 is line 1.  With `has_days`, the log may be silent for days, so its dates are read too.
-    Raises OSError.
+    The constructor scans at most `lines_max` lines and `bytes_max` bytes, and raises OSError if it cannot. Rows count
+    from 0, so row 0 is line 1. Set `has_days` if the log may be silent for days, so that dates are parsed as well as
+    times.
     """
 
     def __init__(
@@ -40,16 +42,16 @@ class LogFile:
         self.name = name
         self.path = f"{host}/{name}"
         self.is_candidate = False
-        """Whether its host competes for a lease, so that it has the harness's records of acts."""
+        """True if the host is a lease candidate, whose log also contains Onethrone's own records."""
         self._location = folder / self.path
         self.offsets = array("q", [0])
-        """Where each line begins, and then where the last one ends."""
+        """The byte offset of each line, followed by the end of the last line."""
         self.stamps = array("q")
         """Each line's timestamp in nanoseconds of the server's clock, from any origin; or NO_STAMP."""
         self.resolution_ns = SECOND_NS
         self.levels = bytearray()
         self.times = array("q")
-        """Each line's time in the run, which never decreases.  `harness.report.server_logs.log_times` sets it."""
+        """Each line's time in the run, which never decreases. `harness.report.server_logs.log_times` sets it."""
         self.estimated = bytearray()
         with files.open_below(folder, self.path) as file:
             self._scan(file, lines_max, bytes_max)
@@ -61,6 +63,10 @@ class LogFile:
         return len(self.levels)
 
     def _scan(self, file: IO[bytes], lines_max: int, bytes_max: int) -> None:
+        """Reads the file up to the limits, and records each line's offset, timestamp and level.
+
+        A continuation line, such as part of a stack trace, inherits the level of the previous line.
+        """
         offset, level, previous = 0, INFO, None
         while len(self.levels) < lines_max and offset < bytes_max and (line := file.readline(LINE_BYTES_MAX)):
             part, offset = line, offset + len(line)
@@ -79,6 +85,11 @@ class LogFile:
             self.offsets.append(offset)
 
     def _on_its_day(self, time_ns: int, previous: int | None, line: bytes) -> int:
+        """Converts a line's time of day to a timestamp that keeps counting across midnight.
+
+        It picks the day that is closest to the `previous` timestamp, or uses the line's own date if the log may span
+        days.
+        """
         near = time_ns if previous is None or abs(previous) > TIME_MAX else nearest_day(time_ns, previous)
         is_same_minute = previous is not None and near // MINUTE_NS == previous // MINUTE_NS  # a date is slow to read
         if not self._has_days or is_same_minute or not (dated := parse_record(line.decode(errors="replace")).time):
@@ -89,16 +100,16 @@ class LogFile:
         return near if abs(since_origin) > TIME_MAX else nearest_day(time_ns, since_origin)
 
     def row_at(self, offset: int) -> int | None:
-        """The line that begins at this byte, if there is one."""
+        """Returns the row of the line that begins at this byte offset, or None if no line begins there."""
         row = bisect_left(self.offsets, offset)
         return row if row < len(self) and self.offsets[row] == offset else None
 
     def size_of(self, row: int) -> int:
-        """The length of a line in bytes, with its newline."""
+        """Returns the length of a line in bytes, including its newline."""
         return self.offsets[row + 1] - self.offsets[row]
 
     def read(self, rows: Iterable[int]) -> Iterator[bytes]:
-        """The first LINE_BYTES_MAX bytes of each of these lines, without the newline.  Raises OSError."""
+        """Yields the first `LINE_BYTES_MAX` bytes of each line, without the newline. Raises OSError."""
         with files.open_file(self._location, buffering=-1) as file:
             for row in rows:
                 file.seek(self.offsets[row])
@@ -106,5 +117,5 @@ class LogFile:
 
 
 def nearest_day(time_ns: int, near_ns: int) -> int:
-    """A time of day, on the day that puts it nearest to another time."""
+    """Returns `time_ns` shifted by whole days so that it is as close as possible to `near_ns`."""
     return near_ns + (time_ns - near_ns + DAY_NS // 2) % DAY_NS - DAY_NS // 2

@@ -1,15 +1,15 @@
-"""Finds the line that each op came from, in a log for which the run recorded no index.
+"""Finds the log line that each op came from, in a log for which the run recorded no index.
 
-Such a log is from an earlier version, or is not the one in which its server reports its state.
+Such a log comes from an older version of Onethrone, or is not the log in which the server reports its state.
 
-The rules:
+Matching works as follows:
 
-1.  A server's ops and lines are in the same order.
-2.  Its timestamps differ from the ops' times by an offset.  The best offset puts the most ops on a line, and
-    above all on a line that has the op's own words.  It is chosen again when ops stop fitting, as after a clock fault.
-3.  Of several lines at the same time, the op gets the one that has most of its words.
-4.  In a log without timestamps, an op gets the next line that has its words.
-5.  An op that fits no line gets none.  If it fits several equally well, or only by a common word, that is doubtful.
+1.  A server's ops and log lines are in the same order.
+2.  The log's timestamps differ from the ops' times by an offset. The best offset puts the most ops on a line, above all
+    on a line that contains the op's own text. It is chosen again when ops stop fitting, such as after a clock fault.
+3.  Of several lines with the same time, an op gets the line that contains most of its words.
+4.  In a log without timestamps, an op gets the next line that contains its words.
+5.  An op that fits no line gets none. A match that rests only on a nearby time or on common words is *uncertain*.
 """
 
 from __future__ import annotations
@@ -23,59 +23,60 @@ from typing import NamedTuple
 
 from onethrone.checker.history import Op
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.report.server_logs.log_file import NO_STAMP, LogFile
+from onethrone.harness.report.server_logs.log_file import NO_STAMP, ServerLogFile
 
 SLACK_NS = 2_000_000
 """How long a server may take from reading its clock for an op to reading it for the line."""
 SAME_TIME_NS = 20_000
-"""An op that was dated by a line's timestamp is this near to it."""
+"""If an op's time was taken from a line's timestamp, the two are at most this far apart."""
 PRECISE_NS = 5_000_000
-"""An op with a larger error may have been dated by when its line was read."""
+"""An op with a larger time error may have been dated by when its line was read, not by its timestamp."""
 QUOTED = 4
-"""The likeness of a line that has an op's own words.  Each keyword counts 1."""
+"""The score for a line that contains an op's own text. Each keyword scores 1."""
 VOTING_OPS = 12
+"""Number of ops that are used to choose an offset."""
 LOOKAHEAD_LINES = 3_000
-"""The number of ops that choose an offset, and the number of lines that they choose among."""
+"""Number of upcoming lines that one search covers."""
 NEXT_LINES = 5
-"""The number of lines after the last match in which an op's words count at any time."""
+"""Number of lines after the last match in which an op's text matches regardless of the timestamp."""
 SEARCHES_MAX = 60
 """Maximum number of searches through LOOKAHEAD_LINES lines for one log."""
 MISSES_MAX = 200
-"""Maximum number of ops that are looked for in vain in a log without timestamps."""
+"""Matching in a log without timestamps gives up after this many ops without a line."""
 CANDIDATES_MAX = 100
 """Maximum number of lines with the right time whose words are compared."""
 
 _QUOTE = re.compile(r"[^\"'\\<>&:]{6,60}")
-"""A part of a reason that no log escapes."""
+"""Matches a part of a message that has no characters which a log format might escape."""
 _OP_WORDS = {"started": "start", "act": "act", "lead": "lead", "want": "want"}
 _ROLE_WORDS = {"LEADING": "lead", "FOLLOWING": "follow", "LOOKING": "looking", "OBSERVING": "observ"}
 
 
 class ServerOp(NamedTuple):
-    """What is needed of an op to find its line."""
+    """The parts of an op that are needed to find its log line."""
 
     op: int
     time: int
     host_time: int | None
     error_ns: int
     quote: bytes
-    """The server's own words, in lower case; empty if the op has none."""
+    """A piece of the server's own message, in lowercase. Empty if the op has none."""
     keywords: tuple[bytes, ...]
-    """Words that its line is likely to have."""
+    """Words that the op's line probably contains."""
     is_error: bool
 
     @property
     def clock(self) -> int:
-        """Its time on its host's clock if that is known, or else on the run's."""
+        """The op's time on its host's clock if that is known, or else on the run's clock."""
         return self.time if self.host_time is None else self.host_time
 
     def likeness(self, line: bytes) -> int:
-        """How many of its words a line in lower case has.  The quote counts for more than all others."""
+        """Scores how well a lowercase line matches the op: `QUOTED` for its quote, plus 1 per keyword."""
         return (QUOTED if self.quote and self.quote in line else 0) + sum(word in line for word in self.keywords)
 
 
 def server_op(op: Op) -> ServerOp | None:
-    """None if ops of this kind do not come from a log."""
+    """Extracts what is needed to find the op's log line. Returns None if the op does not come from a log."""
     value = as_dict(op.value)
     is_from_disk = "count" in value and op.f != "symptom"  # errors found on the disk are counted
     if op.f not in ("state", "started", "complaint", "symptom", "act", "lead", "want") or is_from_disk:
@@ -88,11 +89,13 @@ def server_op(op: Op) -> ServerOp | None:
 
 
 def _lower(value: object) -> bytes:
+    """Returns the first 60 characters of the value's text as lowercase bytes."""
     return _encoded(str(value)[:60])
 
 
-@lru_cache(maxsize=1024)  # so that ops share their words
+@lru_cache(maxsize=1024)
 def _encoded(text: str) -> bytes:
+    """Returns the text as lowercase bytes. The cache lets ops share one copy of each word."""
     return text.encode(errors="replace").lower()
 
 
@@ -102,12 +105,12 @@ class Matcher:
     `offset` is how far its timestamps are ahead of the run's clock, if that is known and never changes.
     """
 
-    def __init__(self, file: LogFile, ops: Sequence[ServerOp], offset: int | None = None) -> None:
+    def __init__(self, file: ServerLogFile, ops: Sequence[ServerOp], offset: int | None = None) -> None:
         self._file = file
         self._known_offset = offset
         self._ops = [op for op in ops if op.host_time is not None] or ops
         self._row = 0
-        """The line of the last match."""
+        """The row of the last match."""
         self._scanned = 0
         """The lines before this one are too early for the next op."""
         self._searches = 0
@@ -115,18 +118,20 @@ class Matcher:
         """The ops whose match is good enough to estimate a time, but not to name the line."""
 
     def matches(self) -> list[tuple[ServerOp, int]]:
-        """The ops that have a line, each with its row.  Raises OSError."""
+        """Returns (op, row) for each op whose log line was found. Raises OSError."""
         return list(self._by_time() if self._file.has_stamps else self._by_words())
 
     def _by_time(self) -> Iterator[tuple[ServerOp, int]]:
+        """Yields (op, row) by comparing timestamps, and looks for a new clock offset when ops stop fitting."""
         offset, known = None, self._known_offset
-        misses = {False: 0, True: 0}  # of errors apart: they may be all that a log has
+        misses = {False: 0, True: 0}  # Errors are counted separately, because a log may contain only errors.
         for position, op in enumerate(self._ops):
-            offset = offset if known is None else known + op.time - op.clock
+            if known is not None:
+                offset = known + op.time - op.clock
             row = None if offset is None else self._line_at(op, offset)
-            # An op may have no line at all.  So search only after 0, 1, 2, 4, ... misses in a row.
-            is_due = row is None and known is None and misses[op.is_error].bit_count() <= 1
-            if is_due and (vote := self._vote(position, offset)) is not None:
+            # An op may have no line at all. So search only after 0, 1, 2, 4, ... misses in a row.
+            should_search = row is None and known is None and misses[op.is_error].bit_count() <= 1
+            if should_search and (vote := self._vote(position, offset)) is not None:
                 offset, self._scanned = vote, self._row
                 row = self._line_at(op, offset)
             if row is None and offset is not None:
@@ -137,15 +142,24 @@ class Matcher:
                 yield op, row
 
     def _next_quote(self, op: ServerOp) -> int | None:
-        """One of the very next lines, if it has the op's own words.  No offset holds while a clock runs fast."""
-        rows = range(self._row + 1, len(self._file) if op.quote else 0)[:NEXT_LINES]
+        """Returns the first of the next few rows that contains the op's own text, or None.
+
+        This ignores timestamps, because no fixed offset fits while a clock runs fast.
+        """
+        end = len(self._file) if op.quote else 0
+        rows = range(self._row + 1, end)[:NEXT_LINES]
         lines = zip(rows, self._file.read(rows), strict=True)
         return next((row for row, line in lines if op.quote in line.lower()), None)
 
     def _tolerance_ns(self, op: ServerOp) -> int:
+        """Returns how far a line's timestamp may be from the op's time and still match."""
         return op.error_ns + self._file.resolution_ns + SLACK_NS
 
     def _line_at(self, op: ServerOp, offset: int) -> int | None:
+        """Returns the row that best matches the op at its time plus `offset`, or None if no line is that close.
+
+        A weak match is also added to `uncertain`.
+        """
         stamps, stamp, tolerance_ns = self._file.stamps, op.clock + offset, self._tolerance_ns(op)
         while self._scanned < len(stamps) and stamps[self._scanned] < stamp - tolerance_ns:
             self._scanned += 1
@@ -165,13 +179,16 @@ class Matcher:
         return rows[ranks.index(best)]
 
     def _lines_ahead(self) -> dict[int, bytes]:
-        """The next lines in lower case, by row; none once the searches are used up."""
+        """Returns the next `LOOKAHEAD_LINES` lines in lowercase, by row, or {} after `SEARCHES_MAX` calls."""
         self._searches += 1
         rows = range(self._row, len(self._file) if self._searches <= SEARCHES_MAX else 0)[:LOOKAHEAD_LINES]
         return {row: line.lower() for row, line in zip(rows, self._file.read(rows), strict=True)}
 
     def _vote(self, position: int, current: int | None) -> int | None:
-        """The best offset that gives this op a line; None if the current one suits the next ops as well."""
+        """Returns the clock offset that best fits the op at `position` and the ops after it.
+
+        Returns None if no offset is clearly better than the `current` one.
+        """
         stamps, voters = self._file.stamps, self._ops[position : position + VOTING_OPS]
         lines = sorted((stamps[row], line) for row, line in self._lines_ahead().items() if stamps[row] != NO_STAMP)
         likenesses = [[op.likeness(line) for _, line in lines] for op in voters]
@@ -188,13 +205,17 @@ class Matcher:
         return best if best is not None and support(best) > needed else None
 
     def _fit(self, op: ServerOp, offset: int, times: Sequence[int], likenesses: Sequence[int]) -> float:
-        """How well the best of the lines at an op's time suits it; 0 if there is none."""
+        """Scores the best line at the op's time plus `offset`, by its words and its closeness. 0 if there is none.
+
+        `times` are the sorted timestamps of the lines, and `likenesses` are their word scores for this op.
+        """
         stamp, tolerance_ns = op.clock + offset, self._tolerance_ns(op)
         nearby = range(bisect_left(times, stamp - tolerance_ns), bisect_left(times, stamp + tolerance_ns))
         fits = (1 + likenesses[i] - abs(times[i] - stamp) / tolerance_ns for i in islice(nearby, CANDIDATES_MAX))
         return max(fits, default=0.0)
 
     def _by_words(self) -> Iterator[tuple[ServerOp, int]]:
+        """Yields (op, row) for a log without timestamps: each op gets the next line that contains its words."""
         lines: dict[int, bytes] = {}
         start = misses = 0
 
@@ -213,5 +234,7 @@ class Matcher:
                 if not op.quote:
                     self.uncertain.add(op.op)
                 yield op, row
-            elif (misses := misses + 1) > MISSES_MAX:
-                return
+            else:
+                misses += 1
+                if misses > MISSES_MAX:
+                    return

@@ -1,18 +1,18 @@
-"""Puts the lines of a log on the run's clock.
+"""Converts the timestamps of a log to the run's clock.
 
-The model.  A line's timestamp is on its server's clock, which may be in any zone, and which faults skew.  We know two
-other things.  An *anchor* is a line that an op came from, so it has that op's time.  A *window* is the time in which
-some lines appeared in the file (`harness.results.log_index`).
+A line's timestamp comes from its server's clock, which may be in any time zone and may be skewed by faults. There are
+two other sources of time. An *anchor* is a line that an op came from, so it has that op's time. A *window* is the
+period in which a batch of lines appeared in the file (see `harness.results.log_index`).
 
 The rules:
 
 1.  Lines stay in the order of their file, and so between the anchors around them.
-2.  A line's time is its timestamp less the offset at the last anchor, if that fits its window and the anchors.
+2.  A line's time is its timestamp minus the offset at the last anchor, if that fits its window and the anchors.
 3.  Every other time is *estimated*: that of a line without a timestamp, with one of whole seconds, with one that does
-    not fit, or under a clock fault.  It comes from the line's window, or else from its neighbors.
-4.  Without windows, a clock fault casts doubt on all lines between the two anchors around it.
+    not fit, or under a clock fault. It comes from the line's window, or else from its neighbors.
+4.  Without windows, all times between the two anchors around a clock fault are estimated.
 
-Example: an op at 5.000 s came from a line stamped 12:00:00.000.  A line stamped 12:00:00.250 is at 5.250 s.  If the
+Example: an op at 5.000 s came from a line stamped 12:00:00.000. A line stamped 12:00:00.250 is at 5.250 s. If the
 next says 12:07:00 and appeared between 5.30 s and 5.32 s, the clock has jumped, and the line is at about 5.31 s.
 """
 
@@ -23,17 +23,17 @@ from itertools import pairwise, repeat
 from typing import NamedTuple
 
 from onethrone.checker.history.op import TIME_MAX
-from onethrone.harness.report.server_logs.log_file import NO_STAMP, LogFile, nearest_day
+from onethrone.harness.report.server_logs.log_file import NO_STAMP, ServerLogFile, nearest_day
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS, SECOND_NS, ZONE_STEP_NS
 
 SLACK_NS = 25_000_000
-"""How far a timestamp may miss its bounds.  Threads log out of order, and an op's time has an error."""
+"""How far a timestamp may be outside its expected range. Threads log out of order, and op times are inexact."""
 
 Span = tuple[int, int]
 
 
 class Window(NamedTuple):
-    """The lines from `row` to before `end` appeared between `since` and `until`."""
+    """A batch of lines, from `row` up to but excluding `end`, that appeared between `since` and `until`."""
 
     row: int
     end: int
@@ -42,50 +42,54 @@ class Window(NamedTuple):
 
 
 class Evidence(NamedTuple):
-    """What the run knows about the times of a log."""
+    """Everything that the run recorded that helps to date the lines of one log."""
 
     anchors: Mapping[int, int]
-    """The times of lines, by row."""
+    """The known run times of lines, by row."""
     windows: Sequence[Window]
-    """In order of their rows."""
+    """When each batch of lines appeared, in row order."""
     skews: Sequence[Span]
-    """When its host was under a clock fault."""
+    """The periods in which the host had a clock fault."""
     run: Span
-    """From its server's first op to the end of the run."""
+    """The period from the server's first op to the end of the run."""
     offset: int | None = None
-    """How far its timestamps are ahead of the run's clock, if the run recorded that."""
+    """How far the log's timestamps are ahead of the run's clock, if the run recorded that."""
 
     def is_skewed(self, time: int) -> bool:
-        """Whether a clock fault was in force at this time."""
+        """Returns True if a clock fault was active on the host at this time."""
         return any(start <= time <= stop for start, stop in self.skews)
 
-    def true_offset(self, file: LogFile) -> int | None:
-        """How far the timestamps are ahead of the run's clock without a fault; None if nothing shows it."""
+    def true_offset(self, file: ServerLogFile) -> int | None:
+        """Returns how far the timestamps are ahead of the run's clock without faults, or None if unknown."""
         rows = (row for row, time in self.anchors.items() if file.stamps[row] != NO_STAMP and not self.is_skewed(time))
         return next((file.stamps[row] - self.anchors[row] for row in rows), self.offset)
 
 
-def zone_offset(file: LogFile, wall_offset: int, end: int) -> int | None:
-    """The offset of a log whose host's wall clock is `wall_offset` ahead of the run's, in whatever time zone.
+def zone_offset(file: ServerLogFile, wall_offset: int, end: int) -> int | None:
+    """Returns how far a log's timestamps are ahead of the run's clock, guessing the log's time zone.
 
-    None if no zone puts its first timestamp into the run, which ends at `end`.
+    `wall_offset` is how far the host's wall clock is ahead of the run's clock. Returns None if the log has no
+    timestamps, or if no time zone puts the first one within the run, which ends at `end`.
     """
     if file.first_stamp is None:
         return None
-    # UTC is likeliest.  In a run of more than 15 minutes, any other zone is a guess.
+    # UTC is likeliest. In a run of more than 15 minutes, any other zone is a guess.
     times = ((file.first_stamp - wall_offset) % period for period in (DAY_NS, ZONE_STEP_NS))
     return next((file.first_stamp - time for time in times if time <= end), None)
 
 
 class LogClock:
-    """Dates the lines of one file.  `usual_offset` is the true offset of another log, in case this one shows none."""
+    """Assigns a run time to each line of one log file.
 
-    def __init__(self, file: LogFile, evidence: Evidence, usual_offset: int | None) -> None:
+    `usual_offset` is the clock offset of another log, which is used if this log's own offset is unknown.
+    """
+
+    def __init__(self, file: ServerLogFile, evidence: Evidence, usual_offset: int | None) -> None:
         self._file, self._evidence = file, evidence
         first_stamp = file.first_stamp
         self._true_offset = evidence.true_offset(file)
         self._is_sure = self._true_offset is not None
-        """Whether the present offset is recorded, or that of an anchor."""
+        """True if the current offset was recorded or comes from an anchor, instead of being a guess."""
         if self._true_offset is None and first_stamp is not None and usual_offset is not None:
             self._true_offset = nearest_day(usual_offset, first_stamp)
         self._offset = self._true_offset
@@ -95,7 +99,7 @@ class LogClock:
             self._start = min(self._start, first_stamp - self._offset)
 
     def date_lines(self) -> None:
-        """Sets the file's `times` and `estimated`."""
+        """Fills in the file's `times` and `estimated` for every line."""
         file, anchors = self._file, self._evidence.anchors
         windows = _of_each_row(self._evidence.windows)
         for before, after in pairwise([-1, *sorted(anchors), len(file)]):
@@ -107,12 +111,13 @@ class LogClock:
                     self._offset, self._is_sure = file.stamps[after] - anchors[after], True
 
     def _append(self, time: int, *, estimated: bool) -> None:
+        """Records the next line's time, clamped so that times never decrease."""
         times = self._file.times
         times.append(min(TIME_MAX, max(time, times[-1] if times else 0)))
         self._file.estimated.append(estimated)
 
     def _date_between(self, before: int, after: int, windows: Iterator[Window | None]) -> None:
-        """Dates the lines between two anchors."""
+        """Dates the lines between the anchor rows `before` and `after`, taking one window per line."""
         file, anchors, skews = self._file, self._evidence.anchors, self._evidence.skews
         since, until = anchors.get(before, self._start), anchors.get(after, self._evidence.run[1])
         may_be_skewed = any(start <= until and stop >= since for start, stop in skews)
@@ -132,18 +137,22 @@ class LogClock:
             if stamp == NO_STAMP or (is_coarse and window is not None):
                 self._append(min(guess, latest), estimated=True)
                 continue
-            # A server may write a line long after its timestamp, so only a doubtful one has to be in its window.
+            # A server may write a line long after its timestamp, so only an uncertain timestamp must be in its window.
             earliest = window.since if window is not None and (may_be_skewed or not self._is_sure) else previous
             time = self._fit(stamp, (earliest, latest), next_offset, guess)
             is_skewed = may_be_skewed and (window is None or self._evidence.is_skewed(time))
             self._append(min(time, latest), estimated=is_coarse or is_skewed or not self._is_sure)
 
     def _fit(self, stamp: int, bounds: Span, next_offset: int | None, guess: int) -> int:
-        """The time of a timestamp, by the first known offset that fits, or by a new one that makes it `guess`."""
+        """Converts a timestamp to run time with the first known offset that puts it within `bounds`.
+
+        If no offset fits, it returns `guess`. Either way, the offset that it used becomes the current offset.
+        """
         slack_ns = SLACK_NS + self._file.resolution_ns
         for offset in (self._offset, next_offset, self._true_offset):
             if offset is not None and bounds[0] - slack_ns <= stamp - offset <= bounds[1] + slack_ns:
-                self._is_sure &= offset == self._offset
+                if offset != self._offset:
+                    self._is_sure = False
                 self._offset = offset
                 return stamp - offset
         self._offset, self._is_sure = stamp - guess, False
@@ -151,6 +160,7 @@ class LogClock:
 
 
 def _of_each_row(windows: Iterable[Window]) -> Iterator[Window | None]:
+    """Yields the window of each row in turn, or None for a row outside all windows. It never ends."""
     row = 0
     for window in windows:
         yield from repeat(None, window.row - row)

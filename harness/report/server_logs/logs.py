@@ -1,10 +1,11 @@
-"""The servers' logs on the run's clock, and the line that each op came from.
+"""Loads the server logs, aligns them with the run's clock, and finds the line that each op came from.
 
-A server's logs are the files in its folder of the run that are named like logs, and the one that the run followed.
-`log_file` reads them, `log_matching` finds the lines of ops where the run recorded none, and `log_times` dates them.
+A server's logs are the files in its subfolder of the run that are named like logs, plus the file that the run followed.
+`log_file` indexes them, `log_matching` finds the lines of ops if the run did not record them, and `log_times` dates
+the lines.
 
-The folder may come from anybody.  So links are not followed, only regular files are read, and there are limits on
-their number and size.  Whatever is left out is in `notes`.
+The folder may come from anybody. So symlinks are not followed, only regular files are read, and their number and size
+are limited. `ServerLogs.notes` says what was left out.
 """
 
 from __future__ import annotations
@@ -21,10 +22,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.formatting import as_dict, thousands, visible
-from onethrone.harness.report.server_logs.candidate_log import in_words
-from onethrone.harness.report.server_logs.log_file import ERROR, LogFile
+from onethrone.harness.report.server_logs.candidate_log import readable_line
+from onethrone.harness.report.server_logs.log_file import ERROR, ServerLogFile
 from onethrone.harness.report.server_logs.log_matching import Matcher, ServerOp, server_op
 from onethrone.harness.report.server_logs.log_times import Evidence, LogClock, Span, Window, zone_offset
 from onethrone.harness.results import log_index
@@ -32,62 +32,66 @@ from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.systems.logs import log_layout
 from onethrone.harness.systems.logs.log_formats import Level
 from onethrone.harness.systems.logs.log_layout import LEVELS
+from onethrone.harness.timeline.timeline import Timeline
 
 TEXT_LENGTH_MAX = 1_000
 """Maximum number of characters of a line that are shown."""
 CONTEXT_LINES = 3
+"""Maximum number of lines that are quoted before an op's line."""
 CONTEXT_NS = 500_000_000
-"""Maximum number of lines that are quoted before the line of an op, and their maximum distance from it."""
+"""How long before an op's line those context lines may be."""
 SCANNED_LINES_MAX = 50_000
+"""Maximum number of one server's lines that are read for a period."""
 FIRST_LINES, LAST_LINES = 10, 40
-"""Maximum number of one server's lines that are read for a span, and that are quoted of it."""
+"""Maximum numbers of one server's lines that are quoted from the start and from the end of a period."""
 FILES_MAX = 8
 """Maximum number of logs of one server."""
 LINES_MAX = 3_000_000
+"""Maximum number of lines that are read from all logs together."""
 BYTES_MAX = 2 << 30
-"""Maximum number of lines, and of bytes, that are read of all logs together."""
+"""Maximum number of bytes that are read from all logs together."""
 BATCHES_MAX = 1_000_000
-"""Maximum number of entries that are read of the run's index."""
+"""Maximum number of entries that are read from the run's log index."""
 
 _EVENTS = "events.jsonl"
-"""Where the servers that we bring report their state."""
+"""The file in which Onethrone's own servers report their state."""
 _LOG_NAME = re.compile(r".*\.(?:log|out|err)(?:[.-][\d.-]+)?(?:\.(?P<packed>gz|xz|bz2|zst))?|std(?:out|err)")
 _COLOR = re.compile(r"\x1b\[[\d;]{0,30}m")
 
 
 class LogLine(NamedTuple):
-    """A line of a server's log.  Its texts are truncated, and have no control characters."""
+    """A line of a server's log. Its texts are truncated, and have no control characters."""
 
     host: str
     file: str
     """Relative to the run's folder."""
     number: int
-    """From 1."""
+    """The line number, starting at 1."""
     time: int
-    """Nanoseconds of the run."""
+    """Nanoseconds since the run began."""
     estimated: bool
-    """Whether `time` comes from its neighbors, or from when it was read, and not from a timestamp that we trust."""
+    """True if `time` comes from neighboring lines or the time of reading, not from a trusted timestamp."""
     level: Level
     text: str
     message: str
     """The text without its timestamp and level."""
     is_record: bool = False
-    """Whether it is Onethrone's own record of what a candidate did."""
+    """True if the line is Onethrone's own record of what a candidate did."""
 
     @property
     def place(self) -> str:
-        """Such as `n2/server.log:123`."""
+        """The file and line number, such as `n2/server.log:123`."""
         return f"{self.file}:{self.number}"
 
 
 class ServerLogs:
-    """Feed it every op in the order of the file, and then call `read`.  Until then it has no lines."""
+    """The logs of all servers in a run. Feed it every op in file order, and then call `read` to load the lines."""
 
     def __init__(self) -> None:
-        self.files: list[LogFile] = []
-        self.sources: dict[int, tuple[LogFile, int]] = {}
-        """By op, the file and the row of its line."""
-        self.inferred: set[LogFile] = set()
+        self.files: list[ServerLogFile] = []
+        self.sources: dict[int, tuple[ServerLogFile, int]] = {}
+        """The file and row that each op came from, by op index."""
+        self.inferred: set[ServerLogFile] = set()
         """The files whose lines were matched with ops afterwards, not recorded."""
         self.cited: list[LogLine] = []
         self.notes: list[str] = []
@@ -95,20 +99,21 @@ class ServerLogs:
         self._is_simulated = False
 
     def feed(self, op: Op) -> None:
+        """Remembers the op if it may have come from a log line, so that `read` can find that line."""
         if (op.process, op.f) == ("controller", "run"):
             self._is_simulated = as_dict(op.value).get("simulated") is True
         elif isinstance(op.process, str) and not self._is_simulated and (candidate := server_op(op)) is not None:
             self._ops[op.process].append(candidate)
 
     def line_of(self, op_index: int) -> LogLine | None:
-        """The line that an op came from."""
+        """Returns the log line that an op came from, or None if it is unknown."""
         if op_index not in self.sources:
             return None
         file, row = self.sources[op_index]
         return next(lines_of(file, [row]), None)
 
     def between(self, host: str, since: int, until: int) -> Iterator[LogLine]:
-        """A server's lines from `since` to `until`, both included, in order of time.  They are read as you go."""
+        """Lazily yields a server's lines from `since` to `until`, inclusive, in time order."""
         of_each_file = (
             lines_of(file, range(bisect_left(file.times, since), bisect_right(file.times, until)))
             for file in self.files
@@ -117,7 +122,7 @@ class ServerLogs:
         return merge(*of_each_file, key=lambda line: line.time)
 
     def leading_to(self, op_indexes: Iterable[int]) -> list[LogLine]:
-        """The lines that these ops came from, each after the few that precede it, in order of time."""
+        """Returns the lines that these ops came from, each with a few preceding lines, in time order."""
         lines: dict[str, LogLine] = {}
         for source in filter(None, map(self.line_of, op_indexes)):
             earlier = self.between(source.host, source.time - CONTEXT_NS, source.time)
@@ -126,33 +131,38 @@ class ServerLogs:
         return sorted(lines.values(), key=lambda line: (line.time, line.file, line.number))
 
     def during(self, hosts: Iterable[str], span: Span | None) -> list[LogLine]:
-        """What these servers logged in a span, in order of time.  Of a long log, its beginning and its end."""
+        """Returns what these servers logged during `span`, in time order, or [] if `span` is None.
+
+        Repeated lines are dropped. If a server logged a lot, only its first and last lines are returned.
+        """
+        if span is None:
+            return []
         lines: list[LogLine] = []
-        for host in hosts if span else ():
-            distinct = list(_distinct(islice(self.between(host, *(span or (0, 0))), SCANNED_LINES_MAX)))
+        for host in hosts:
+            distinct = list(_distinct(islice(self.between(host, *span), SCANNED_LINES_MAX)))
             lines += distinct[:FIRST_LINES] + distinct[FIRST_LINES:][-LAST_LINES:]
         return sorted(lines, key=lambda line: (line.time, line.file, line.number))
 
     def cite(self, line: LogLine) -> LogLine:
-        """Notes that the report quotes this line, so that the page has it however the logs are cut."""
+        """Marks the line as quoted, so that the page includes it even if logs are truncated, and returns it."""
         self.cited.append(line)
         return line
 
     def read(self, folder: Path | None, timeline: Timeline) -> None:
-        """Reads and dates the logs in a run's folder."""
+        """Indexes and dates the logs in a run's folder, if there is one. Unreadable files are listed in `notes`."""
         if folder is None:
             return
-        batches: defaultdict[tuple[str, str], list[log_index.Batch]] = defaultdict(list)
+        batches: defaultdict[tuple[str, str], list[log_index.LogBatch]] = defaultdict(list)
         for batch in islice(log_index.read(folder), BATCHES_MAX):
             batches[batch.host, batch.file].append(batch)
         firsts = (of_file[0] for of_file in batches.values())
         wall_offsets = {batch.host: batch.wall - batch.until for batch in firsts if batch.wall is not None}
         names = [(host, name) for host in timeline.transitions for name in self._names(folder, host, batches)]
-        evidence: dict[LogFile, Evidence] = {}
+        evidence: dict[ServerLogFile, Evidence] = {}
         has_days = timeline.run is not None and timeline.run.imported is not None
         for host, name in names:
             try:
-                file = LogFile(folder, host, name, LINES_MAX // len(names), BYTES_MAX // len(names), has_days)
+                file = ServerLogFile(folder, host, name, LINES_MAX // len(names), BYTES_MAX // len(names), has_days)
                 file.is_candidate = host in timeline.candidates
                 if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
                     evidence[file] = self._add(file, batches.get((host, name), []), wall_offsets.get(host), timeline)
@@ -168,6 +178,7 @@ class ServerLogs:
         self._ops.clear()
 
     def _note_missing(self, folder: Path, timeline: Timeline) -> None:
+        """Adds a note that names the servers without a log, if the run was on hosts."""
         is_on_hosts = os.path.exists(RunFolder(folder, folder).log)
         hosts = [host for host in timeline.transitions if all(file.host != host for file in self.files)]
         if hosts and is_on_hosts:
@@ -175,10 +186,13 @@ class ServerLogs:
             self.notes.append(visible(f"There is no log for {', '.join(hosts)}: {reason}."))
 
     def _names(self, folder: Path, host: str, followed: Iterable[tuple[str, str]]) -> list[str]:
-        """The names of a server's logs, with its events last."""
+        """Returns the names of a server's log files, with events.jsonl last, and notes any that are skipped.
+
+        `followed` has the (host, file name) pairs that the run followed. Those files count whatever their names are.
+        """
         present: list[str] = []
         if host not in ("", ".", "..") and "/" not in host and not os.path.islink(folder / host):
-            with contextlib.suppress(OSError, ValueError):
+            with contextlib.suppress(OSError, ValueError):  # The folder may be missing, or the name may contain a NUL.
                 present = os.listdir(folder / host)
         logs = {name: match["packed"] for name in present if (match := _LOG_NAME.fullmatch(name))}
         known = {_EVENTS, *(name for owner, name in followed if owner == host)}.intersection(present)
@@ -189,13 +203,20 @@ class ServerLogs:
         return sorted(names, key=lambda name: name == _EVENTS)
 
     def _has_lines_for_its_ops(self, host: str) -> bool:
-        """Whether the server's text log says all that its events do, so that they would only repeat it."""
+        """Returns True if the host's text log has a line for every op that gives a reason.
+
+        Its events.jsonl would then only repeat the text log. Returns False if there are no such ops.
+        """
         quotes = [op.op in self.sources for op in self._ops[host] if op.quote and not op.is_error]
         return bool(quotes) and all(quotes)
 
     def _add(
-        self, file: LogFile, batches: Sequence[log_index.Batch], wall_offset: int | None, timeline: Timeline
+        self, file: ServerLogFile, batches: Sequence[log_index.LogBatch], wall_offset: int | None, timeline: Timeline
     ) -> Evidence:
+        """Adds a log file, links ops to its lines, and returns the evidence for dating the lines.
+
+        The links come from the recorded `batches` if there are any, and otherwise from matching times and words.
+        """
         self.files.append(file)
         if not file.is_complete:
             self.notes.append(visible(f"Only the first {thousands(len(file))} lines of {file.path} were read."))
@@ -218,9 +239,9 @@ class ServerLogs:
 
 
 def _distinct(lines: Iterable[LogLine]) -> Iterator[LogLine]:
-    """Leaves out lines without words, and repetitions that differ only in numbers.
+    """Yields the lines, skipping lines without words and repetitions that differ only in numbers.
 
-    Stack traces stay whole.  So do a candidate's acts: the late ones are the proof.
+    Stack traces are kept whole. So are a candidate's ACT lines, because the late ones are the evidence.
     """
     seen: set[str] = set()
     for line in lines:
@@ -230,9 +251,12 @@ def _distinct(lines: Iterable[LogLine]) -> Iterator[LogLine]:
             yield line
 
 
-def _recorded(file: LogFile, batches: Iterable[log_index.Batch]) -> tuple[list[Window], dict[int, int]]:
-    """The windows of a file, and the row of each op.  A batch that does not fit the file is ignored."""
-    kept: list[tuple[Window, log_index.Batch]] = []
+def _recorded(file: ServerLogFile, batches: Iterable[log_index.LogBatch]) -> tuple[list[Window], dict[int, int]]:
+    """Returns the time windows of a file's lines, and the row of each op, from the run's log index.
+
+    A batch that does not start at a line of the file is ignored.
+    """
+    kept: list[tuple[Window, log_index.LogBatch]] = []
     for batch in batches:
         while kept and kept[-1][1].offset >= batch.offset:  # a power cut took these lines, and others replaced them
             kept.pop()
@@ -246,23 +270,25 @@ def _recorded(file: LogFile, batches: Iterable[log_index.Batch]) -> tuple[list[W
 
 
 def _skews(timeline: Timeline, host: str) -> list[Span]:
+    """Returns the periods in which the host may have had a clock fault."""
     faults = (fault for fault in timeline.faults.values() if fault.happened and host in fault.affected("clock"))
     return [(fault.since, timeline.until(fault)) for fault in faults]
 
 
-def lines_of(file: LogFile, rows: Sequence[int]) -> Iterator[LogLine]:
-    """These lines of a file; fewer if it can no longer be read."""
+def lines_of(file: ServerLogFile, rows: Sequence[int]) -> Iterator[LogLine]:
+    """Yields the lines at these rows, ready to display. Stops early if the file can no longer be read."""
     host, path = visible(file.host), visible(file.path)
     with contextlib.suppress(OSError):
         for row, data in zip(rows, file.read(rows), strict=True):
             raw = _COLOR.sub("", data.decode(errors="backslashreplace"))
-            text = in_words(raw) if file.is_candidate else raw
-            shown, message = (_shown(part, file.size_of(row)) for part in (text, log_layout.message(text)))
+            text = readable_line(raw) if file.is_candidate else raw
+            shown, message = (_for_display(part, file.size_of(row)) for part in (text, log_layout.message(text)))
             level, estimated = LEVELS[file.levels[row]], bool(file.estimated[row])
             yield LogLine(host, path, row + 1, file.times[row], estimated, level, shown, message, text != raw)
 
 
-def _shown(text: str, size: int) -> str:
+def _for_display(text: str, size: int) -> str:
+    """Escapes a line and truncates it to `TEXT_LENGTH_MAX` characters. A truncated line states its `size` in bytes."""
     escaped = visible(text[: TEXT_LENGTH_MAX + 1]).replace("\n", "\\n")
     if len(escaped) <= TEXT_LENGTH_MAX:
         return escaped

@@ -1,8 +1,8 @@
-/* Messages as arrows between the lanes, once the window is so narrow (SPAN_MAX) that an arrow is more than an upright.
+/* Draws messages as arrows between the lanes, once the view is zoomed in far enough (SPAN_MAX) for arrows to slant.
 
-   All of them if there are few; without pings and writes if that makes them few; else none, and the line below the
-   lanes says how to see them.  A vote is dashed with an open head, what makes an epoch solid with a full one, the rest
-   thin; what never arrived ends half-way in a cross. */
+   All messages are drawn if there are few. Otherwise pings and writes are left out. If there are still too many, none
+   are drawn, and the status line says how to see them. A vote is dashed with an open head, other election messages are
+   solid with a filled head, and routine messages are thin. A message that never arrived ends halfway, in a cross. */
 import { BAR, canvas, ctx, size } from './canvas.js';
 import { colors } from './colors.js';
 import { plural } from './formatting.js';
@@ -16,7 +16,7 @@ const LABELS_MAX = 45;
 const SPAN_MAX = 4e6;
 let shown = [];
 
-/* From where to where a message is drawn. */
+/* Returns the start and end coordinates of message m's arrow. */
 const endsOf = (m) => {
   const source = run.lanes[messages.source[m]].y + BAR / 2;
   const target = run.lanes[messages.target[m]].y + BAR / 2;
@@ -28,7 +28,7 @@ const endsOf = (m) => {
   return { x0, y0, x1: x0 + 14, y1: y0 + (y1 - y0) * 0.45 };
 };
 
-/* The messages to draw, and a note on the others for the line below the lanes. */
+/* Returns the messages to draw, and a note about the omitted ones for the status line. */
 const choose = () => {
   if (view.until - view.from > SPAN_MAX) return [[], '; zoom in to see messages between servers'];
   const all = messagesIn(view.from, view.until, () => true, ARROWS_MAX);
@@ -72,6 +72,7 @@ const drawArrow = (m, { x0, y0, x1, y1 }) => {
   if (arrived(m)) drawHead(x0, y0, x1, y1, vote);
   else drawCross(x1, y1);
 };
+/* Draws a message's label on a pale background, and returns the x at which the next label may start. */
 const drawLabel = (text, x, y) => {
   const extent = ctx.measureText(text).width;
   ctx.fillStyle = colors.sheet;
@@ -83,7 +84,7 @@ const drawLabel = (text, x, y) => {
   return x + extent + 10;
 };
 
-/* Draws the arrows, and returns the note on those that are left out. */
+/* Draws the arrows, and returns the note about omitted messages. */
 export const drawArrows = () => {
   shown = [];
   if (!messages.sent.length) return '';
@@ -110,7 +111,7 @@ export const drawArrows = () => {
   return note;
 };
 
-/* The message under the pointer, or -1. */
+/* Returns the index of the message whose arrow is within 5 pixels of this point, or -1. */
 export const arrowAt = (x, y) => {
   let nearest = -1;
   let least = 5;

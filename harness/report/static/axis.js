@@ -1,5 +1,5 @@
-/* The axis above the lanes: times, the run's phases, and flags on the times of violations; below the phases, from when
-   to when a promise about liveness was broken. */
+/* Draws the area above the lanes: the time axis, the run's phases, a flag at each violation, and a bar for each
+   violation that lasted for a period. */
 import { AXIS, PHASE, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { duration, timestamp } from './formatting.js';
@@ -13,7 +13,7 @@ const STEPS_S = [
 ];
 const STEPS = STEPS_S.map((s) => s * 1e6);
 
-const FLAG = 104; // the room that the flag of a violation needs
+const FLAG = 104; // the width that a violation's flag needs
 
 const drawPhase = (phase, i) => {
   const a = xOf(phase.t);
@@ -32,7 +32,7 @@ export const drawAxis = () => {
   const extent = (size.width - size.gutter) / (view.until - view.from);
   const room = !run.incident ? 76 : run.incident.hasDays ? 130 : 96;
   const step = STEPS.find((s) => s * extent > room) || STEPS[STEPS.length - 1];
-  const shift = (run.incident?.origin ?? 0) % step; // wall times are round on their own clock
+  const shift = (run.incident?.origin ?? 0) % step; // puts ticks on round wall-clock times for imported logs
   ctx.font = `11px ${size.font}`;
   ctx.textAlign = 'center';
   const flag = selection.marker === null ? -Infinity : xOf(selection.marker);
@@ -55,7 +55,7 @@ const drawFlag = (x, y, text, color) => {
   ctx.fillRect(left, y, flagWidth(text), PHASE - 3);
   drawLabel([text], left + 5, y + 8, Infinity, colors.sheet, true);
 };
-/* The time that the reader went to. */
+/* Draws a line and a flag at the time that the reader jumped to. */
 export const drawMarker = (t) => {
   const x = xOf(t);
   if (x < size.gutter || x > size.width) return;
@@ -64,8 +64,9 @@ export const drawMarker = (t) => {
   drawFlag(x, 3, timestamp(t), colors.ink);
 };
 
-/* Violations of liveness, from when to when each lasted: a bar, and a tint over the lanes. */
+/* The height of one row of violation bars. */
 export const SPAN = 17;
+/* Draws each violation that lasted for a period as a bar, with a tint over the lanes below it. */
 export const drawSpans = (top) => {
   for (const v of run.spans) {
     const x0 = Math.max(xOf(v.a), size.gutter);
@@ -85,13 +86,14 @@ export const drawSpans = (top) => {
     const text = v.isLimit ? 'unavoidable overlap' : `✕ ${v.condition || v.guarantee}`;
     const room = x1 - x0 - 10;
     const y1 = y + SPAN / 2 - 1;
-    // With a lease, the row of who acts has the lengths: an overlap's bar also spans its silences.
+    // With a lease, the leader row shows the durations, because an overlap's bar also covers its pauses.
     const length = run.lease ? '' : ` for ${duration(v.b - v.a)}`;
     drawLabel([text + length, text, v.isLimit ? 'overlap' : '✕'], x0 + 6, y1, room, color, true);
   }
 };
 
-/* Flags that would cover each other become one.  Only the violation that you visit has a line across. */
+/* Draws a flag for each violation, merging flags that would overlap. Only the selected violation gets a full-height
+   line. */
 export const flagViolations = () => {
   let group = [];
   const drawGroup = () => {

@@ -1,10 +1,10 @@
-/* The bars of a lane: what its server was, from when to when.
+/* Draws the bars of a lane, which show the server's role over time.
 
-   The cost of a frame follows the pixels, not the transitions.  The run is divided into cells, a pixel wide each,
-   that stay where they are while the view is panned.  A transition that is alone in its cell is a bar, from when to
-   when it lasts.  Of several in one cell the one of the highest rank has the pixel (columns.js finds it in a few
-   steps, however many they are): an established leader never vanishes, whatever stood around it.  What begins last
-   lasts on from there.  Transitions that change nothing that a bar shows make one bar. */
+   The cost of a frame depends on the number of pixels, not on the number of state changes. The run is divided into
+   cells that are one pixel wide, and that stay fixed while the view is panned. A state change that is alone in its cell
+   becomes a normal bar. If a cell has several, the one with the highest rank gets the pixel (columns.js finds it in
+   logarithmic time), so an established leader is never hidden. The cell's last state continues from there. Consecutive
+   states that look the same form one bar. */
 import { BAR, ROOM_MIN, THIN, ctx, drawCrown, drawLabel, size } from './canvas.js';
 import { colors, pixels } from './colors.js';
 import { firstFrom, highest, lastAtMost } from './columns.js';
@@ -15,9 +15,10 @@ import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, PHASES, STARTING } from '
 import { epochOf, hostOf, isEstablished, phaseOf, roleOf, run } from './run.js';
 import { view } from './view.js';
 
-/* The color says what a server is.  Its bar is lower while it starts, and while it joins a leader. */
+/* A bar's color shows the role. The bar is lower while the server starts, and while it joins a leader. */
 const HEIGHTS = [1.5, 6, 16, BAR];
 export const BAR_ROWS = HEIGHTS.length;
+/* Returns the index in HEIGHTS for a state. */
 const heightOf = (state) => {
   const role = roleOf(state);
   if (role <= STARTING) return role;
@@ -25,10 +26,11 @@ const heightOf = (state) => {
 };
 const COLORS = ['dim', 'leaderless', 'leaderless', 'follower', 'elected', 'follower', 'looking'];
 const ENTRIES = ['down', 'looking', 'looking', 'follower', 'leader', 'follower', 'paused'];
-/* The leader of a store is paler than a candidate that acts. */
+/* Returns the color name for a leader. The lock service's leader is paler than a candidate that works as leader. */
 const leaderColorOf = (lane) => (isStore(lane) ? 'elected' : 'leader');
 const colorOf = (lane, state) => (isEstablished(state) ? leaderColorOf(lane) : COLORS[roleOf(state)]);
 
+/* Paints all of the lane's thin bars at once, through the pixel buffer in picture.js. */
 const paintThin = (lane) => {
   const { s, y } = lane;
   const { claims, dots } = picture;
@@ -66,7 +68,7 @@ const drawDown = (x, y, width) => {
   drawLabel(['down'], x + 5, y + BAR / 2, labeled, colors.dim);
 };
 
-/* What a bar says, from the longest form to the shortest. */
+/* Returns the possible labels for the bar of state change k, from the longest to the shortest. */
 const labelsOf = (lane, k) => {
   const { words } = run;
   const role = roleOf(lane.s[k]);
@@ -95,9 +97,9 @@ const drawText = (lane, k, x, width) => {
   drawLabel(labelsOf(lane, k), x + 5 + crown, middle, width - 8 - crown, colors.sheet, true);
 };
 
-let rolesDrawn = 0; // a bit for each
+let rolesDrawn = 0; // a bit mask of the roles in the current lane, for the legend
 
-/* The bar of a lane's transition k, or as much of it as can be seen. */
+/* Draws the visible part of the bar for the lane's state change k. */
 const drawBar = (lane, k, left, right) => {
   const x0 = Math.max(size.gutter - 2, left);
   const x1 = Math.min(size.width + 2, right);

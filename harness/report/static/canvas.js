@@ -1,24 +1,24 @@
-/* The timeline's canvas: its size, and what everything that is drawn on it draws with. */
+/* The timeline's canvas: its size, and the drawing helpers that all of its parts share. */
 import { byId } from './elements.js';
 
 export const stage = byId('stage');
 export const canvas = byId('lanes');
 export const ctx = canvas.getContext('2d', { alpha: false });
 
-/* In CSS pixels: `gutter` is the width of the names on the left, `scale` the device's pixels in each.  `font`: the
-   family in which all is written. */
+/* Sizes are in CSS pixels. `gutter` is the width of the name column on the left, `scale` is the number of device pixels
+   per CSS pixel, and `font` is the font family for all text. */
 export const size = { width: 0, height: 0, gutter: 0, scale: 1, font: '' };
 
-/* Heights: of the axis, the phases below it, a server's bar, a fault's strip, the gap between two lanes. */
+/* The heights of the axis, the phase row, a server's bar, a fault's bar, and the gap between two lanes. */
 export const AXIS = 24;
 export const PHASE = 18;
 export const BAR = 24;
 export const STRIP = 16;
 export const GAP = 6;
-/* Bars of at most so many pixels are painted as a picture (picture.js). */
+/* Bars up to this many pixels wide are painted through a pixel buffer (see picture.js). */
 export const THIN = 3;
 
-/* The width of a label.  Measuring is slow, and most labels come again in the next frame. */
+/* Label widths are cached, because measuring is slow and most labels appear again in the next frame. */
 const WIDTHS_MAX = 5000;
 const widths = new Map();
 export const widthOf = (text, bold) => {
@@ -31,8 +31,9 @@ export const widthOf = (text, bold) => {
   return widths.get(key);
 };
 
-/* Writes the first of the texts that fits into `room`, if any does. */
+/* No label is drawn into fewer pixels than this. */
 export const ROOM_MIN = 8;
+/* Draws the first of `texts` that fits into `room` pixels, or nothing if none fits. */
 export const drawLabel = (texts, x, y, room, color, bold) => {
   const text = room < ROOM_MIN ? undefined : texts.find((choice) => widthOf(choice, bold) <= room);
   if (text === undefined) return;

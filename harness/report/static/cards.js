@@ -1,4 +1,4 @@
-/* Cards: what is under the pointer, as text; as a tooltip, or pinned below the timeline. */
+/* Cards, which describe the item under the pointer. A card appears as a tooltip, or is pinned below the timeline. */
 import { canvas, size } from './canvas.js';
 import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';
@@ -14,6 +14,7 @@ const EVIDENCE_MAX = 260;
 const tip = byId('tip');
 const pinned = byId('pinned');
 
+/* Builds a card from a title, [name, text] rows and an optional reason. Empty rows are skipped. */
 const card = (title, rows, reason) => {
   const box = element('div', undefined, 'card');
   const head = element('p');
@@ -132,7 +133,7 @@ const serviceCard = (lane, k) => {
   return card(`${lane.host.name}: ${doing}`, rows, run.rest ? lookUp(run.rest.texts, lane.w[k]) : '');
 };
 
-/* The card of a hit of pointer.js. `whole`: do not shorten it. */
+/* Builds the card for a hit from `findAt` in pointer.js. If `whole` is true, long evidence is not truncated. */
 const cardOf = (hit, whole) => {
   if (hit.limit) return card('Unavoidable overlap', spanRows(hit.limit.a, hit.limit.b), hit.limit.message);
   if (hit.violation) {
@@ -170,15 +171,17 @@ export const showTip = (hit, x, y) => {
   tip.style.top = `${canvas.offsetTop + y + 18}px`;
 };
 
+/* Returns [element ID, link text] for the section that has the details of a hit, or null. */
 const targetOf = ({ fault, violation }) => {
   if (fault && byId(`fault-${fault.id}`)) return [`fault-${fault.id}`, 'show in the fault table'];
   return violation ? [`violation-${violation.n}`, 'show details'] : null;
 };
+/* Returns the index of the op behind a hit, or null. */
 const opOf = ({ lane, k, fault }) => {
   if (k !== undefined) return run.rest ? lane.i[k] : null;
   return fault ? fault.i : null;
 };
-/* Pins the card of a hit below the timeline, with links; null: none. */
+/* Pins the card for a hit below the timeline, with links. Pass null to remove the pinned card. */
 export const pin = (hit) => {
   pinned.hidden = !hit;
   pinned.replaceChildren();

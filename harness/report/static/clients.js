@@ -1,5 +1,5 @@
-/* What clients saw, below the servers' lanes and on their axis: the latency of requests, and how many were answered a
-   second, by outcome.  report/clients.py describes the columns. */
+/* Draws the client plots below the lanes, on the same time axis: request latency, and responses per second by outcome.
+   report/clients.py describes the columns. */
 import { ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { lastAtMost, sum } from './columns.js';
@@ -7,16 +7,16 @@ import { duration } from './formatting.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
 
-/* Heights. */
+/* The heights of the legend, the latency plot, the gap, and the throughput plot. */
 const KEY = 16;
 const LATENCY = 60;
 const BETWEEN = 18;
 const THROUGHPUT = 40;
-/* A bar of throughput is at least this many pixels wide, and holds this many requests on average if there is room. */
+/* A throughput bar is at least BAR_MIN pixels wide. If there is room, it averages at least REQUESTS_MIN requests. */
 const BAR_MIN = 5;
 const REQUESTS_MIN = 4;
 
-/* In the order of report/clients.py.  The shapes tell them apart without color. */
+/* The marker shapes, which distinguish the series without relying on color. */
 const dot = (x, y, width, height) => ctx.fillRect(x, y, width, height); // a path of thousands is slow to fill
 const box = (x, y, width, height) => ctx.rect(x - 1, y - 1, width + 2, height + 2);
 const cross = (x, y, width, height) => {
@@ -25,16 +25,17 @@ const cross = (x, y, width, height) => {
   ctx.moveTo(x + width + 1.5, y - 1.5);
   ctx.lineTo(x - 1.5, y + height + 1.5);
 };
+/* The series, in the same order as in report/clients.py. */
 const SERIES = [
   { name: 'write ok', color: 'good', shape: dot },
   { name: 'read ok', color: 'looking', shape: dot },
   { name: 'unknown', color: 'fault', shape: box },
   { name: 'failed', color: 'bad', shape: cross },
-  { name: 'custom ok', color: 'link', shape: dot }, // only in a run with operations of the user's
+  { name: 'custom ok', color: 'link', shape: dot }, // only in a run with custom operations
 ];
 const MARK = 2.5;
 const RATE = new Intl.NumberFormat('en', { maximumSignificantDigits: 2 });
-/* More successes than this are drawn paler, so that failures stand out among them. */
+/* If a series has more successes than this, they are drawn paler, so that failures stand out. */
 const CROWDED = 2000;
 
 let plots = null;
@@ -43,7 +44,7 @@ const latencyTop = () => top + KEY;
 const throughputTop = () => latencyTop() + LATENCY + BETWEEN;
 let rateMax = 1;
 
-/* The spans of time in which some fault may have been in force. */
+/* Returns the merged periods in which any fault may have been active. */
 const faultedSpans = () => {
   const spans = [];
   for (const { t } of [...run.faults].sort((one, other) => one.t[0] - other.t[0])) {
@@ -54,6 +55,7 @@ const faultedSpans = () => {
   return spans;
 };
 
+/* Decodes the client columns, and picks the range of the latency axis in powers of ten. */
 const read = ({ latency, throughput, bins_per_decade: perDecade, without_write: withoutWrite }) => {
   const series = latency.map((s) => ({ bin: s.bin_us, bins: sum(s.bins), low: sum(s.low), high: sum(s.high) }));
   const extreme = (pick, name, start) => series.reduce((a, s) => s[name].reduce((b, c) => pick(b, c), a), start);
@@ -66,14 +68,14 @@ const read = ({ latency, throughput, bins_per_decade: perDecade, without_write: 
   return { series, perDecade, low, high, withoutWrite, answers, faulted: faultedSpans() };
 };
 
-/* Returns the bottom of the plots. */
+/* Places the plots at `y`, and returns their bottom edge. */
 export const layoutClients = (y) => {
   top = y;
   if (run.clients) plots ||= read(run.clients);
   return plots ? throughputTop() + THROUGHPUT + 6 : y;
 };
 
-/* Begins the marks of a series.  `ctx.stroke` ends them. */
+/* Starts the path for a series's markers. Call `ctx.stroke` to finish it. */
 const beginMarks = ({ color }) => {
   ctx.fillStyle = ctx.strokeStyle = colors[color];
   ctx.lineWidth = 1.2;
@@ -97,7 +99,7 @@ const drawKey = () => {
   });
 };
 
-/* `decades`: the logarithm of a latency in microseconds. */
+/* Returns the y coordinate for a latency, given as the base-10 logarithm of microseconds. */
 const yOfLatency = (decades) => latencyTop() + (LATENCY * (plots.high - decades)) / (plots.high - plots.low);
 const drawLatencies = (i) => {
   const { bin, bins, low, high } = plots.series[i];
@@ -108,7 +110,7 @@ const drawLatencies = (i) => {
     const y = yOfLatency((high[k] + 0.5) / plots.perDecade);
     shape(first, y - MARK / 2, last - first + width, yOfLatency((low[k] + 0.5) / plots.perDecade) - y + MARK);
   };
-  // By level, the latest run of marks: dots that touch are drawn as one, and marks that would be covered not at all.
+  // The latest series of markers at each level. Touching dots are merged, and hidden markers are skipped.
   const runs = new Map();
   beginMarks(SERIES[i]);
   ctx.globalAlpha = shape === dot && bins.length > CROWDED ? 0.5 : 1;
@@ -128,7 +130,7 @@ const drawLatencies = (i) => {
   ctx.globalAlpha = 1;
 };
 
-/* The bars in view, as [their number, a count for each series], and the microseconds in each. */
+/* Returns the visible throughput bars, each as [bar number, counts by series], and the bar width in microseconds. */
 const barsInView = () => {
   const { bin, bins, kinds, counts, between } = plots.answers;
   const span = view.until - view.from;
@@ -167,7 +169,7 @@ const drawThroughput = () => {
   ctx.globalAlpha = 1;
 };
 
-/* The longest time without an acknowledged write, as a bracket above the bars. */
+/* Draws a bracket above the bars for the longest period without an acknowledged write. */
 const drawWithoutWrite = () => {
   if (!plots.withoutWrite) return;
   const [since, until] = plots.withoutWrite;
@@ -213,7 +215,7 @@ const latencyLabel = (decade) => {
   return `${10 ** (decade - 3 * unit)} ${['µs', 'ms', 's'][unit]}`;
 };
 
-/* The names of the plots, and their axes. */
+/* Draws the plots' names and axis labels in the left column. */
 export const drawClientsGutter = () => {
   if (!plots) return;
   const right = size.gutter - 5;

@@ -1,4 +1,4 @@
-/* The colors of the canvas, as report.css has them for light, dark and paper. */
+/* The canvas colors, which are read from report.css for the current theme: light, dark or print. */
 import { ctx, size } from './canvas.js';
 
 const NAMES = [
@@ -20,11 +20,12 @@ const NAMES = [
   'fault',
   'fault-faint',
 ];
-/* By their names; `stripes` is the pattern over a server that cannot act. */
+/* The colors by name. `stripes` is the pattern that is drawn over a server that cannot work. */
 export const colors = { stripes: null };
 
-/* The same as the numbers that a picture's pixels are; `possibly` is a fault that is not verified. */
+/* The opacity of a fault that is not verified. */
 export const POSSIBLY = 0.45;
+/* The same colors as 32-bit pixel values, for picture.js. `possibly` is the color of an unverified fault. */
 export const pixels = { possibly: 0 };
 const pixelOf = (color, alpha) => {
   const rgb = Number.parseInt(color.slice(1), 16); // report.css has its colors as #rrggbb

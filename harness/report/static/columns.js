@@ -1,7 +1,8 @@
-/* Columns of numbers, as report/columns.py writes them: unpacked, summed up from their differences, and searched. */
+/* Unpacks, decodes and searches the delta-encoded columns that report/columns.py writes. */
 import { byId } from './elements.js';
 
-/* The value of a part. This removes its element, so a part can be read only once. */
+/* Resolves to the decompressed data of one part. This removes the part's element, so each part can be read only
+   once. */
 export const unpack = (part) => {
   const holder = byId(`packed-${part}`);
   const packed = atob(holder.textContent);
@@ -15,7 +16,7 @@ export const unpack = (part) => {
   return new Response(inflate.readable).json();
 };
 
-/* The numbers whose differences report/columns.py wrote: as a list, or as runs of zeros each before a difference. */
+/* Decodes a delta-encoded column into an array of numbers. It accepts the plain form and the sparse form. */
 export const sum = (column) => {
   const sparse = !Array.isArray(column);
   const differences = sparse ? column.d : column;
@@ -33,7 +34,7 @@ export const sum = (column) => {
   return out.fill(value, index);
 };
 
-/* The last index whose number is <= x, or -1. */
+/* Returns the last index in a sorted column whose value is at most x, or -1. */
 export const lastAtMost = (column, x) => {
   let low = 0;
   let high = column.length;
@@ -45,7 +46,8 @@ export const lastAtMost = (column, x) => {
   return low - 1;
 };
 
-/* The first index from k on whose time is t or later: mostly it is near. */
+/* Returns the first index from k on whose time is at least t. It searches outward from k, because the result is usually
+   near. */
 export const firstFrom = (times, k, t) => {
   const n = times.length;
   let far = 1;
@@ -60,8 +62,8 @@ export const firstFrom = (times, k, t) => {
   return low;
 };
 
-/* A tree over ranks: the indexes n and above are the ranked items themselves, each index below n names the higher of
-   the two under it.  The highest of any stretch is found in as many steps as its length has binary digits. */
+/* Builds a segment tree over `ranks`. Entries n and above are the items themselves, and each entry below n is the
+   higher-ranked of its two children. `highest` uses it to find the maximum of any range in logarithmic time. */
 export const peaksOf = (ranks) => {
   const n = ranks.length;
   const peaks = new Int32Array(2 * n);
@@ -74,7 +76,7 @@ export const peaksOf = (ranks) => {
   return peaks;
 };
 
-/* The item of the highest rank from a to before b. */
+/* Returns the index of the highest-ranked item from a up to, but excluding, b. */
 export const highest = ({ ranks, peaks, n }, a, b) => {
   let best = a;
   for (let i = a + n, j = b + n; i < j; i >>= 1, j >>= 1) {
@@ -90,7 +92,7 @@ export const highest = ({ ranks, peaks, n }, a, b) => {
   return best;
 };
 
-/* Gives each item the first row that is free when it begins; returns how many rows there are. */
+/* Sets each item's `row` to the first row that is free when the item begins. Returns the number of rows. */
 export const stacked = (items, from, until, rowsMax) => {
   const ends = [];
   for (const item of items) {

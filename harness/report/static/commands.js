@@ -1,7 +1,7 @@
-/* The timeline's buttons and keys.
+/* The timeline's buttons and keyboard shortcuts.
 
-   Letters, digits and signs work wherever the reader is, and bring the timeline into sight; arrows and paging
-   keys scroll the page, unless the timeline has the focus. */
+   Character keys work anywhere on the page, and scroll the timeline into view. Arrow and paging keys scroll the page,
+   unless the timeline has the focus. */
 import { canvas, size } from './canvas.js';
 import { hideTip, pin } from './cards.js';
 import { byId } from './elements.js';

@@ -1,6 +1,7 @@
-/* The state of the cluster at one instant: links, servers and the healthy majority.
+/* The state of the cluster at one instant: its links, its servers and the healthy majority.
 
-   It is what the checker knows (report/connectivity.py): an effect is not in force, possibly, or surely. */
+   This is what the checker knows (see report/chart/connectivity.py). A fault's effect has a level: 0 is inactive, 1 is
+   possibly active, and 2 is certainly active. */
 import { doingOf, isCandidate, isOnlyStore, isService } from './lease.js';
 import { describeMember, isOutside, memberAt } from './roster.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES } from './run.js';
@@ -8,7 +9,8 @@ import { epochOf, hostOf, run, stateOf } from './run.js';
 
 export const possibly = (level) => (level === 1 ? ' (possibly)' : '');
 
-/* The cluster at `t`: the level of each effect, which servers run, and the healthy majority (null: there is none). */
+/* Returns the cluster's state at `t`: which servers run, the healthy majority (or null), and `has`, which gives an
+   effect's level. `known` is false if the page has no data for that time. */
 export const clusterAt = (t) => {
   const { connectivity } = run;
   const levels = new Map();
@@ -43,7 +45,7 @@ const describeRole = ({ role, established, epoch, leader }) => {
   return `${host ? `${role === OBSERVING ? 'observes' : 'follows'} ${host.name}` : words.follower}${inEpoch}`;
 };
 
-/* What a lane's server is at `t`, as text; the first says what it does. */
+/* Returns phrases that describe a lane's server at `t`: first what it is doing, and then its faults. */
 export const describeState = (lane, t, cluster) => {
   const state = stateOf(lane, t);
   const member = memberAt(lane, t);
@@ -58,7 +60,7 @@ export const describeState = (lane, t, cluster) => {
     const level = cluster.has(kind, lane.index);
     if (level) faults.push(`${text}${possibly(level)}`);
   }
-  // What a probe sees may act while the candidate's process is down.
+  // A probe may still see work while the candidate's process is down, so check candidates first.
   if (isCandidate(lane)) return [...new Set([doingOf(state.role) + epochOf(state.epoch, ', '), ...faults])];
   if (isDown(lane, t, cluster)) return isOutside(lane, t) ? faults : ['down', ...faults];
   if (isService(lane)) return ['running', ...faults];
@@ -68,7 +70,7 @@ export const describeState = (lane, t, cluster) => {
   return [describeRole(state) + (isJoining ? ` in ${PHASES[state.phase]}` : ''), ...faults];
 };
 
-/* The servers whose links to a lane's server are cut or degraded. */
+/* Describes which servers have a blocked or degraded link to this lane's server. */
 export const describeLinks = (lane, cluster) => {
   const cut = [];
   const poor = [];

@@ -1,8 +1,8 @@
-/* The space-time diagram: a line down the page for each server, an arrow for each message between them.
+/* The space-time diagram, with a vertical line for each server and an arrow for each message.
 
-   Time goes down, and not to scale: an instant gets as many lines as its labels need so that none covers another,
-   and idle time is pressed together.  A server's line is wide while it leads, and colored by its role.  The
-   diagram is SVG, so that it prints. */
+   Time runs down the page, but not to scale: each instant gets as much height as its labels need, and idle time is
+   compressed. A server's line is colored by its role, and is wide while it leads. The diagram is SVG, so that it prints
+   well. */
 import { ctx, size } from './canvas.js';
 import { lastAtMost } from './columns.js';
 import { svgElement } from './elements.js';
@@ -21,7 +21,7 @@ const LEFT = 64;
 const COLUMN_MIN = 150;
 const LABEL_GAP = 4;
 
-/* Where the servers' lines stand. */
+/* Returns the horizontal layout: the total width, the distance between servers, and `at`, a server's x. */
 const columnsIn = (boxWidth) => {
   const width = Math.max(boxWidth, COLUMN_MIN * (run.lanes.length + 1)) - 4;
   const step = (width - LEFT - 10) / run.lanes.length;
@@ -30,14 +30,14 @@ const columnsIn = (boxWidth) => {
 
 // ---- what there is to draw ----------------------------------------------------------------------------------------
 
-/* The messages of the window, at most ARROWS_MAX, and until when they reach. */
+/* Returns up to ARROWS_MAX messages in the window, the number left out, and the time at which the diagram ends. */
 const messagesOf = (from, until, isIncluded) => {
   const all = messagesIn(from, until, isIncluded, Infinity);
   const chosen = all.slice(0, ARROWS_MAX);
   const leftOut = all.length - chosen.length;
   return { chosen, leftOut, last: leftOut ? messages.sent[chosen[chosen.length - 1]] : until };
 };
-/* Transitions of servers that are worth a line, and begins and ends of faults. */
+/* Returns the events to mark on the servers' lines: visible state changes, and the starts and ends of faults. */
 const marksOf = (from, last) => {
   const marks = [];
   for (const lane of run.lanes) {
@@ -73,7 +73,7 @@ const describeState = (lane, k) => {
 
 // ---- labels that do not cover each other --------------------------------------------------------------------------
 
-/* A label `aside` of a server's line, or on its other side if there is no room. */
+/* Places a label `aside` pixels from a server's line, or on the other side of the line if there is no room. */
 const label = (t, line, aside, text, columns, { toLeft = false, bold = false, name = 'label' }) => {
   ctx.font = `${bold ? '600 ' : ''}10px ${size.font}`;
   const extent = ctx.measureText(text).width;
@@ -81,7 +81,8 @@ const label = (t, line, aside, text, columns, { toLeft = false, bold = false, na
   const x = isLeft ? line - aside : line + aside;
   return { t, x, text, isLeft, name, left: isLeft ? x - extent : x, right: isLeft ? x : x + extent, row: 0 };
 };
-/* One for all messages that a server sends at once, in one direction, with the same text. */
+/* Returns the message labels. Messages that a server sends at once, in one direction and with the same text, share a
+   label. */
 const messageLabels = (chosen, from, columns) => {
   const labels = new Map();
   for (const m of chosen) {
@@ -99,7 +100,7 @@ const markLabel = ({ t, lane, k, fault, happens }, columns) => {
   const name = fault ? 'fault' : 'state';
   return label(t, columns.at(lane.index), 7, text, columns, { toLeft: true, bold: true, name });
 };
-/* Where a violation stands: an instant; or where its span begins, where its bound is over, and where it ends. */
+/* Returns the times to mark for a violation: its instant, or else its start, its deadline and its end. */
 const instantsOf = (v) => {
   if (v.a === null) return [{ v, t: v.t, text: `✕ ${v.n} ${v.guarantee}` }];
   return [
@@ -111,8 +112,8 @@ const instantsOf = (v) => {
 const violationLabel = ({ t, text }, columns) =>
   label(t, LEFT, 0, text, columns, { bold: true, name: 'violated' });
 
-/* Gives each label the lowest row above its instant where no other of that instant stands; returns how many rows each
-   instant has. */
+/* Puts each label in the lowest row above its instant in which it overlaps no other label. Returns the number of rows
+   for each instant. */
 const stackLabels = (labels) => {
   const rowsAt = new Map();
   for (const one of labels) {
@@ -128,7 +129,8 @@ const stackLabels = (labels) => {
   return new Map([...rowsAt].map(([t, rows]) => [t, rows.length]));
 };
 
-/* How far down each instant is: below all of its labels, and the farther the longer nothing happened. */
+/* Returns the vertical scale. Each instant gets room for its labels, and longer idle times get logarithmically more
+   room. */
 const scaleOf = (instants, rowsAt) => {
   const times = [...new Set(instants)].sort((a, b) => a - b);
   const downs = [];
@@ -242,9 +244,8 @@ const drawLabel = ({ t, x, text, isLeft, name, row }, scale) =>
     text,
   );
 
-/* Draws the window into `box`, with the messages that pass the filter.  Returns how many messages there are in it
-   (`shown`), how many of those never arrived (`lost`), how many are left out, and until when the diagram goes
-   (`last`). */
+/* Draws the window into `box`, with the messages that pass the filter. Returns how many messages are drawn (`shown`),
+   how many of those never arrived (`lost`), how many are omitted (`leftOut`), and the diagram's end time (`last`). */
 export const drawDiagram = (box, from, until, isIncluded) => {
   const { chosen, leftOut, last } = messagesOf(from, until, isIncluded);
   const columns = columnsIn(box.clientWidth || 0);

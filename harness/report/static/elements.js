@@ -16,7 +16,7 @@ export const svgElement = (tag, attributes, text) => {
   return node;
 };
 
-/* A link to an op's line in the history; links.js follows it. */
+/* Returns a link to an op's line in the history viewer. links.js handles the click. */
 export const opLink = (index, text = `op ${index}`) => {
   const link = element('a', text, 'op');
   link.href = '#history';

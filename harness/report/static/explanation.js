@@ -1,6 +1,6 @@
-/* The lines of the story on the timeline: each as its number, with a line down to the server that it is about.
+/* Marks the "What happened" events on the timeline. Each event is a number, with a line down to its server.
 
-   Numbers that would cover each other move apart, and those outside the window wait at its edge. */
+   Numbers that would overlap are moved apart. Events outside the visible range stay at its edge. */
 import { BAR, ctx, size } from './canvas.js';
 import { colors } from './colors.js';
 import { run } from './run.js';
@@ -12,7 +12,7 @@ const HEIGHT = 28;
 let top = 0;
 let places = [];
 
-/* Lays out the row at `y`, and returns its bottom. */
+/* Places the row at `y`, and returns its bottom edge. */
 export const layoutExplanation = (y) => {
   top = y;
   return run.explanation.length ? y + HEIGHT : y;
@@ -22,6 +22,7 @@ export const explanationTop = () => (run.explanation.length ? top : null);
 export const explanationLineAt = (x, y) =>
   y >= top && y < top + HEIGHT ? run.explanation.find((_, n) => Math.abs(places[n] - x) <= RADIUS) : undefined;
 
+/* Returns the sorted x positions moved apart, so that the numbers neither overlap nor leave the canvas. */
 const spread = (xs) => {
   let least = size.gutter + RADIUS + 2;
   const apart = xs.map((x) => (least = Math.max(x, least) + STEP) - STEP);

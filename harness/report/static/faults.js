@@ -1,7 +1,7 @@
-/* The rows of faults above the servers: a bar for each fault, with its name.
+/* Draws the fault rows above the servers, with a named bar for each fault.
 
-   A name is never cut.  It stands in its bar, or else beside it, and a shorter one is used where the next fault is too
-   near.  The faults that the story blames are solid. */
+   A name is never truncated. It goes inside its bar or next to it, and a shorter name is used if the next fault is too
+   close. The faults that the explanation names are drawn solid. */
 import { STRIP, THIN, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { used } from './legend.js';
@@ -14,7 +14,7 @@ const ROW = STRIP + 2;
 const PADDING = 5;
 const NAME_MIN = 20;
 let top = 0;
-let rows = []; // the faults of each, by time
+let rows = []; // the faults in each row, in time order
 
 const rowsNeeded = (faults) => {
   const ends = [];
@@ -25,7 +25,7 @@ const rowsNeeded = (faults) => {
   }
   return Math.min(faults.length, Math.max(ROWS_MIN, ends.length));
 };
-/* Each fault gets the row that has been free for longest, which leaves the most room for names. */
+/* Assigns each fault to the row that has been free the longest, which leaves the most room for names. */
 const arrange = () => {
   const faults = [...run.faults].sort((one, other) => one.t[0] - other.t[0]);
   const reserved = run.focus ? (run.focus[1] - run.focus[0]) / 4 : 0;
@@ -38,7 +38,7 @@ const arrange = () => {
   }
 };
 
-/* Lays out the rows at `y`, and returns their bottom. */
+/* Places the rows at `y`, and returns their bottom edge. */
 export const layoutFaults = (y) => {
   arrange();
   top = y;
@@ -51,7 +51,7 @@ export const faultAt = (x, y) => {
   return row.findLast(({ t }) => xOf(t[0]) - 3 <= x && x <= xOf(t[3]) + 3);
 };
 
-/* Pale while the fault is possibly in force, and stronger from its verification until it is undone. */
+/* Draws a fault's bar: pale while it is possibly active, and stronger from its verification until it is undone. */
 const drawBar = ({ t, blamed }, x0, x1, y) => {
   ctx.fillStyle = colors.fault;
   if (x1 - x0 <= THIN && x0 >= size.gutter) {
@@ -67,7 +67,7 @@ const drawBar = ({ t, blamed }, x0, x1, y) => {
   if (x0 >= size.gutter) ctx.fillRect(x0, y, 2, STRIP);
 };
 
-/* Writes the longest name that fits between `left` and `right`, and returns where the bar and its name end. */
+/* Draws the longest name that fits between `left` and `right`. Returns the x at which the bar and its name end. */
 const drawName = ({ names, blamed }, [left, x0, x1, right], y) => {
   for (const name of names) {
     const width = widthOf(name, blamed) + 2 * PADDING;
@@ -89,7 +89,7 @@ const drawRow = (faults, y) => {
     if (b < size.gutter || a > size.width) return;
     const x0 = Math.max(a, size.gutter - 2);
     const x1 = Math.min(Math.max(b, a + 2), size.width);
-    if (x1 < left + 1 && !fault.blamed) return; // these pixels have a fault already
+    if (x1 < left + 1 && !fault.blamed) return; // another fault already covers these pixels
     const right = n + 1 < faults.length ? Math.min(size.width, xOf(faults[n + 1].t[0])) : size.width;
     used.add(fault.blamed ? 'blamed' : 'fault');
     drawBar(fault, x0, x1, y);

@@ -1,4 +1,5 @@
-/* Find: a server, a fault, an epoch, a time, an op, or text in reasons, faults, messages and violations. */
+/* The search box. It finds a server, a fault, an epoch, a time, an op, or text in reasons, faults, messages and
+   violations. */
 import { canvas } from './canvas.js';
 import { byId, element } from './elements.js';
 import { timestamp } from './formatting.js';
@@ -16,12 +17,13 @@ const list = byId('found');
 let matches = [];
 let matchAt = -1;
 
-/* The first time at which the logs' clock shows this time of day. */
+/* Parses a time of day, and returns the first run time at which the imported logs' clock shows it, or null. */
 const wallTimeIn = (text) => {
   const m = /^(\d\d?):(\d\d)(?::(\d\d(?:\.\d+)?))?$/.exec(text);
   const us = m && ((Number(m[1]) * 60 + Number(m[2])) * 60 + Number(m[3] || 0)) * 1e6;
   return m ? (us - (run.incident.origin % 86400e6) + 86400e6) % 86400e6 : null;
 };
+/* Parses a time such as "9.3 s" or "12:09" into microseconds, or returns null. */
 const timeIn = (text) => {
   if (run.incident) return wallTimeIn(text);
   const s = /^(\d+(?:\.\d+)?)\s*s$/.exec(text);
@@ -77,7 +79,7 @@ const findText = (text, add, isFull) => {
     if (inContents.has(messages.content[m])) add(describeMessage(m), messages.sent[m], () => goToMessage(m));
   }
 };
-/* The matches in the order in which they are offered: for each its description, its time, and how to go there. */
+/* Returns the matches in display order. Each has a description, a time, and a function that navigates to it. */
 const search = (query) => {
   const text = query.trim().toLowerCase();
   const results = [];
@@ -113,6 +115,7 @@ const rowOf = ({ description, t }, n) => {
   row.append(go);
   return row;
 };
+/* Runs the search, and shows the list of matches. */
 const offer = () => {
   matches = search(finder.value);
   matchAt = -1;

@@ -1,7 +1,7 @@
-/* How times and numbers are written. Times are microseconds. */
+/* Formats times and numbers. Times are in microseconds. */
 import { run } from './run.js';
 
-/* A time of imported logs, as they wrote it. */
+/* Formats a time as the wall-clock time of the imported logs. */
 const wallTime = (us, digits, step) => {
   const at = run.incident.origin + Math.round(us);
   const date = new Date(Math.floor(at / 1e3));
@@ -11,7 +11,7 @@ const wallTime = (us, digits, step) => {
   return `${run.incident.hasDays ? `${day} ` : ''}${date.toISOString().slice(11, step >= 60e6 ? 16 : 19)}${fraction}`;
 };
 
-/* A time of the run, with as many decimals as `step` needs. */
+/* Formats a time in the run, with enough decimals to distinguish times that are `step` apart. */
 export const timestamp = (us, step = 1000) => {
   const digits = step >= 1e6 ? 0 : step >= 1e5 ? 1 : step >= 1e4 ? 2 : step >= 1e3 ? 3 : 6;
   if (run.incident) return wallTime(us, digits, step);
@@ -25,12 +25,12 @@ export const timestamp = (us, step = 1000) => {
   return `${sign}${Math.floor(minutes / 60)}:${String(minutes % 60).padStart(2, '0')}:${seconds}`;
 };
 
-/* A length of time. */
+/* Formats a duration. */
 export const duration = (us) => {
   if (us < 1000) return `${us.toFixed(0)} µs`;
   if (us < 1e4) return `${(us / 1e3).toFixed(1)} ms`;
   if (us < 1e6) return `${(us / 1e3).toFixed(0)} ms`;
-  if (us < 60e6) return `${(Math.round(us / 1e3) / 1e3).toFixed(2)} s`; // as the verdict rounds
+  if (us < 60e6) return `${(Math.round(us / 1e3) / 1e3).toFixed(2)} s`; // the verdict rounds the same way
   const seconds = Math.round(us / 1e6);
   if (run.incident && seconds >= 3600) return `${Math.floor(seconds / 3600)} h ${Math.floor(seconds / 60) % 60} min`;
   return `${Math.floor(seconds / 60)} min ${seconds % 60} s`;
@@ -38,5 +38,6 @@ export const duration = (us) => {
 
 export const zxid = (high, low) => (high < 0 ? '–' : `0x${high.toString(16)}${low.toString(16).padStart(8, '0')}`);
 export const orDash = (number) => (number < 0 ? '–' : String(number));
+/* Returns an entry of a string table. A negative index means that the table was full. */
 export const lookUp = (table, index) => (index < 0 ? 'omitted; see history.jsonl' : table[index]);
 export const plural = (n, one, many = `${one}s`) => `${n} ${n === 1 ? one : many}`;

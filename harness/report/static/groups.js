@@ -8,7 +8,7 @@ import { schedule, selection } from './view.js';
 
 const chooser = byId('group'); // null in a run without groups
 
-/* `index` counts the groups that the page has, and 0 is the one that it opens with. */
+/* Switches the timeline to the group at this index in the page's groups. The page opens with group 0. */
 export const showGroup = (index) => {
   if (index === run.group || !enterGroup(index)) return;
   chooser.value = index;
@@ -19,7 +19,7 @@ export const showGroup = (index) => {
   schedule();
 };
 
-/* Call this when the groups are read. */
+/* Enables the group selector. Call this after the groups have been read. */
 export const initGroups = () => {
   if (!chooser) return;
   chooser.value = run.group; // a browser restores the choice from before a reload

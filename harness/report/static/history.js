@@ -1,4 +1,4 @@
-/* The viewer for the lines of history.jsonl that are in the page: one op, and its neighbors. */
+/* The history viewer, which shows one op and its neighbors from the lines of history.jsonl that the page includes. */
 import { lastAtMost } from './columns.js';
 import { byId, element } from './elements.js';
 import { plural } from './formatting.js';

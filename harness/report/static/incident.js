@@ -1,8 +1,9 @@
-/* What differs if the history was made from logs: times are wall times, and nothing is known where a log is silent.
+/* Special handling for a history that was imported from logs. Times are wall-clock times, and a server's state is
+   unknown wherever its log is silent.
 
-   `run.incident` has `origin`, the logs' local time of time 0 in microseconds since 1970, `hasDays`, and for each lane
-   in `logEnds` the time of its last line, or null if it has no log.  Of a long history, the lanes have only the span
-   `shown`. */
+   In `run.incident`, `origin` is the logs' local time at run time 0, in microseconds since 1970. `hasDays` says whether
+   to show dates. `logEnds` has the time of each lane's last log line, or null if it has no log. For a long history, the
+   lanes cover only the period `shown`. */
 import { BAR, ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { lastAtMost } from './columns.js';
@@ -10,7 +11,7 @@ import { used } from './legend.js';
 import { isEstablished, run } from './run.js';
 import { xOf } from './view.js';
 
-/* Why the state of a server at `t` is not known; empty if it is. */
+/* Returns why a server's state at `t` is unknown, or '' if it is known. */
 export const whyUnknown = (lane, t) => {
   if (!run.incident) return '';
   const end = run.incident.logEnds[lane.index];
@@ -29,6 +30,7 @@ export const describeLeader = (t) => {
   return isGap ? `According to the logs, there is no ${leader}.` : `The logs do not show who the ${leader} is.`;
 };
 
+/* Fills part of a lane: opaque with `text`, or translucent without. Returns false if the part is too narrow to draw. */
 const cover = (lane, from, until, style, text) => {
   const x0 = Math.max(xOf(from), size.gutter);
   const x1 = Math.min(xOf(until), size.width);
@@ -41,8 +43,8 @@ const cover = (lane, from, until, style, text) => {
   return true;
 };
 
-/* In the row of leaders, the spans in which the logs do not show when the gap began or ended.  And the primaries
-   that the servers watch, which have no lanes. */
+/* Draws two things in the leader row: the primaries that the servers monitor, which have no lanes, and the periods in
+   which the logs do not show when an outage began or ended. */
 export const drawUnknownLeader = (y) => {
   for (const [a, b, name] of run.primaries) {
     if (!cover({ y }, a, b, colors.leader, '')) continue;
@@ -57,7 +59,7 @@ export const drawUnknownLeader = (y) => {
   }
 };
 
-/* Stripes over a leader that the others have lost, and a blank after the end of a log. */
+/* Draws stripes over a leader that the other servers have lost, and blanks the parts of the lane without log data. */
 export const drawUnknown = (lane) => {
   for (const { h, b } of run.leaderships) {
     const k = h === lane.index ? lastAtMost(lane.t, b) : -1;

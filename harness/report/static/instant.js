@@ -1,7 +1,7 @@
-/* The links between servers at one instant: as a graph, and as a table.
+/* Shows the servers and their links at one instant, as a graph and as a table.
 
-   An arrow from n1 to n3 means that n3 receives from n1, and a dashed one that the link is degraded.  A stub with a
-   bar means that the link is cut.  Above SERVERS_MAX servers, only links that are degraded or cut are drawn. */
+   An arrow from n1 to n3 means that n3 receives from n1. A dashed arrow is a degraded link, and a stub with a bar is a
+   blocked link. With more than SERVERS_MAX servers, only degraded and blocked links are drawn. */
 import { clusterAt, describeLinks, describeState, isDown, possibly } from './connectivity.js';
 import { byId, element, svgElement } from './elements.js';
 import { timestamp } from './formatting.js';
@@ -20,7 +20,7 @@ const positionOf = (n) => {
   const far = run.lanes.length > 3 ? 82 : 70;
   return [SIZE / 2 + far * Math.cos(turn), SIZE / 2 + 6 + far * Math.sin(turn)];
 };
-/* Small nodes, where there are many. */
+/* Returns the factor by which nodes shrink when there are many servers. */
 const nodeScale = () => (run.lanes.length > 8 ? Math.max(0.35, 8 / run.lanes.length) : 1);
 
 const describeLink = (receiver, sender, cut, poor) => {
@@ -35,7 +35,7 @@ const linkShape = (receiver, sender, cut) => {
   const long = Math.hypot(bx - ax, by - ay);
   const ux = (bx - ax) / long;
   const uy = (by - ay) / long;
-  const aside = 3.2; // the link the other way lies on the other side
+  const aside = 3.2; // leaves room for the link in the opposite direction
   const x0 = ax + ux * (node + 3) - uy * aside;
   const y0 = ay + uy * (node + 3) + ux * aside;
   const x1 = bx - ux * (node + 5) - uy * aside;
@@ -141,7 +141,8 @@ const describeMajority = (t, cluster) => {
   return `${healthy}: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };
 
-/* Two leaders are no violation while one has a lower epoch, but a reader has to be told. */
+/* Returns a sentence about leaders of an earlier epoch, or ''. They are not a violation, but would confuse the
+   reader. */
 const describeOldLeader = (t, cluster) => {
   const leaders = run.lanes.filter((lane) => stateOf(lane, t).established && !isDown(lane, t, cluster));
   const epochs = leaders.map((lane) => stateOf(lane, t).epoch);
@@ -151,7 +152,7 @@ const describeOldLeader = (t, cluster) => {
   return names && ` ${names} still ${verb} to be ${run.words.leader} in an earlier ${run.words.epoch}.`;
 };
 
-/* Calls `listener` with the time whenever the instant changes, be it under the pointer or pinned. */
+/* The functions to call with the new time whenever the instant changes, by hovering or by pinning. */
 const listeners = [];
 export const onInstant = (listener) => listeners.push(listener);
 

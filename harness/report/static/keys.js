@@ -1,11 +1,10 @@
-/* Keys that do something, by their names. The report's pages and those of `onethrone serve` share this. */
+/* Binds keyboard shortcuts. The report and the pages of `onethrone serve` share this module. */
 
 const FIELD = 'input:not([type="checkbox"]), select, textarea, [contenteditable]';
 const isField = (node) => node instanceof Element && node.closest(FIELD) !== null;
 
-/* Calls `actions[key]` when that key goes down in `target`; not in a field where somebody types, not with Ctrl, Alt
-   or Meta, and not if an element inside has dealt with the key.  An action that returns false leaves the key to the
-   browser. */
+/* Calls `actions[key]` when that key is pressed in `target`. It ignores keys in input fields, keys with Ctrl, Alt or
+   Meta, and keys that a nested element has handled. If an action returns false, the browser's default still applies. */
 export const onKeys = (target, actions) => {
   target.addEventListener('keydown', (event) => {
     if (event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey || isField(event.target)) return;

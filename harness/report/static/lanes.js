@@ -1,4 +1,4 @@
-/* A lane: the bars of a server, and below them a line for each server that it receives nothing from. */
+/* Draws one lane: a server's bars, and below them a line for each peer whose packets it does not receive. */
 import { drawBars } from './bars.js';
 import { BAR, THIN, ctx, drawLabel, size } from './canvas.js';
 import { POSSIBLY, colors, pixels } from './colors.js';
@@ -11,7 +11,7 @@ import { selection, view, xOf } from './view.js';
 
 const LINE = 3;
 
-/* Lays out a lane at `y`, and returns its bottom. */
+/* Places a lane at `y`, and returns its bottom edge. */
 export const layoutLane = (lane, y) => {
   const isAnyBlocked = run.lanes.some(({ blocked }) => blocked.length);
   lane.y = y;
@@ -20,7 +20,7 @@ export const layoutLane = (lane, y) => {
   return y + lane.height;
 };
 
-/* Below the bar, a line for each server that this one receives nothing from, in lane order; pale if unverified. */
+/* Draws a line below the bar for each peer whose packets are blocked, in lane order. Unverified faults are pale. */
 const drawBlocked = (lane) => {
   if (!lane.blocked.length) return;
   const { levels, dots } = picture;
@@ -53,7 +53,7 @@ const drawBlocked = (lane) => {
   for (let row = 0; row < rows; row++) drawRow(row, top + row * LINE, LINE - 1);
 };
 
-/* Stripes over a server while it is paused. */
+/* Draws stripes over a server while it is paused. */
 const drawPauses = (lane) => {
   ctx.fillStyle = colors.stripes;
   ctx.globalAlpha = 0.35;
@@ -67,7 +67,7 @@ const drawPauses = (lane) => {
   }
   ctx.globalAlpha = 1;
 };
-/* A tint behind the servers that a blamed fault hit. */
+/* Tints the lane's background during each fault on this server that the explanation names. */
 const drawBlamed = (lane) => {
   ctx.fillStyle = colors['fault-faint'];
   for (const { blamed, t } of lane.faults) {

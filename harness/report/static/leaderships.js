@@ -1,5 +1,5 @@
-/* The lane above the servers': who was the established leader when, when nobody was, and when the leader could not
-   lead (it was paused, it had no quorum, or a healthy majority was without it). */
+/* Draws the leader row above the servers. It shows who was the established leader, when there was none, and when the
+   leader was impaired: paused, without a quorum, or outside a healthy majority. */
 import { BAR, ROOM_MIN, THIN, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { duration } from './formatting.js';
@@ -10,10 +10,11 @@ import { view, xOf } from './view.js';
 
 const HALF = BAR / 2;
 const LABEL = 110;
-/* An outage keeps this much of the row under a leader that no quorum follows, so it is as long as its label says. */
+/* The height of an outage's strip under a leader that no quorum follows. It keeps the outage as long as its label
+   says. */
 const FOOT = BAR / 4;
 
-/* The longest part of a span that no leadership covers.  A leader that is cut off is drawn over an outage. */
+/* Returns the longest part of a period that no leadership covers. An isolated leader is drawn on top of an outage. */
 const widestGap = (leaderships, from, until) => {
   let widest = [from, from];
   let free = from;
@@ -23,7 +24,7 @@ const widestGap = (leaderships, from, until) => {
   }
   return widest;
 };
-/* Fills the outages in view.  Returns those that are wide enough for a label. */
+/* Fills the visible outages, and returns those that are wide enough for a label. */
 const fillOutages = (top, height, extent) => {
   const wide = [];
   ctx.fillStyle = colors.leaderless;
@@ -48,7 +49,7 @@ const drawOutages = (inView, top, extent) => {
 
 const titleOf = (r) => run.hosts[r.h].name + epochOf(r.e);
 
-/* Over a leadership, the times in which its leader could not lead. */
+/* Draws stripes and a reason over the parts of a leadership in which the leader was impaired. */
 const drawImpaired = (r, top) => {
   for (const { a, b, why } of r.impaired) {
     const x0 = Math.max(xOf(a), size.gutter - 2);
@@ -74,7 +75,8 @@ const drawImpaired = (r, top) => {
   }
 };
 
-/* The name stands where the leader leads alone, or else in its half.  It ends where the leader is impaired. */
+/* Draws the leader's name where it leads alone, or else in its half of the row. The name ends where the leader is
+   impaired. */
 const drawName = (r, x0, x1, top) => {
   const joint = Math.max(xOf(r.joint), x0);
   const isLower = joint > x0 && x1 - joint < Math.min(LABEL, joint - x0);
@@ -88,7 +90,7 @@ const drawName = (r, x0, x1, top) => {
   drawLabel([...shared, titleOf(r), run.hosts[r.h].name], x + 5, y, end - x - 8, colors.sheet, true);
 };
 
-/* While the leader before it still leads, a leader has only the lower half of the row. */
+/* Draws one leadership. While the previous leader still leads, it gets only the lower half of the row. */
 const drawLeadership = (r, x0, x1, top) => {
   const joint = Math.min(Math.max(xOf(r.joint), x0), x1);
   if (joint > x0) {

@@ -1,7 +1,7 @@
-/* What is special in a run whose candidates compete for a lease (report/lease_view.py has the data).
+/* Special handling for a run whose candidates compete for a lease. report/elections/lease_view.py provides the data.
 
-   A candidate's lane has the states of a server: an established leader acts, LOOKING waits, and in place of an epoch
-   stands the number of the leadership.  The row of leaders shows who acts.  The store's servers are below. */
+   A candidate's lane reuses the states of a server: an established leader is working, LOOKING is waiting, and the epoch
+   is the number of the leadership. The leader row shows who works as leader. The lock service's lanes come last. */
 import { BAR, ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { duration } from './formatting.js';
@@ -10,21 +10,21 @@ import { DOWN, LEADING, PAUSED, epochOf, run } from './run.js';
 import { xOf } from './view.js';
 
 const WIDTH_MIN = 3;
-const LAST_WORK_REPORT = 1e6; // the sure overlap ends one act before the last one; that sliver gets its color too
+const LAST_WORK_REPORT = 1e6; // the certain overlap ends one ACT line early, so color the remainder too
 
 export const isCandidate = (lane) => lane.host.role === 'candidate';
-/* A service reports nothing: it runs, or is down. */
+/* A service reports no state. It is either running or down. */
 export const isService = (lane) => ['service', 'coordinator'].includes(lane.host.role);
 export const isStore = (lane) => Boolean(run.lease) && !isCandidate(lane) && !isService(lane);
-/* A store of one server has no elections to speak of. */
+/* A lock service with a single server has no elections worth showing. */
 export const isOnlyStore = (lane) => isStore(lane) && run.lanes.filter(isStore).length === 1;
 
-/* What a candidate does in a role. */
+/* Returns the word for a candidate's state: 'down', 'paused', 'leader' or 'waiting'. */
 export const doingOf = (role) => ({ [DOWN]: 'down', [PAUSED]: 'paused', [LEADING]: 'leader' })[role] ?? 'waiting';
 
 const namesOf = (hosts) => hosts.map((h) => run.hosts[h].name).join(' and ');
 
-/* Who acts at `t`, as a sentence. */
+/* Returns a sentence that says who works as leader at `t`. */
 export const describeActing = (t) => {
   const isWorking = (h) => run.leaderships.some((r) => r.h === h && r.a <= t && t <= r.b);
   const hosts = [...run.hosts.keys()].filter(isWorking);
@@ -41,7 +41,7 @@ const drawPart = (a, b, y, color, texts) => {
   drawLabel(texts, x0 + 5, y + BAR / 2 + 0.5, x1 - x0 - 8, colors.sheet, true);
   return true;
 };
-/* The acts of the old holder within each overlap: on its lane, and on the row of who acts, which begins at `top`. */
+/* Highlights each overlap on the old holder's lane, and in the leader row, which begins at `top`. */
 export const drawOverlaps = (top) => {
   for (const { spans, hosts, stale, isLimit } of run.lease?.overlaps ?? []) {
     const color = isLimit ? colors.limit : colors.bad;

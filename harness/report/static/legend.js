@@ -1,6 +1,7 @@
-/* The legend of the timeline.  The template has every entry, and this shows those that the last frame used. */
+/* The timeline's legend. The template contains every entry, and this module shows only those that the last frame
+   used. */
 
-/* Whoever draws something adds the name of its entry. */
+/* Code that draws something adds the name of its legend entry to this set. */
 export const used = new Set();
 const entries = [...document.querySelectorAll('#legend [data-entry]')];
 

@@ -1,4 +1,4 @@
-/* The page's own links: to ops, times, violations; parts that are inserted later; buttons that copy. */
+/* Handles links within the page (to ops, times and violations), deferred sections, and the Copy buttons. */
 import { focusTimeline } from './commands.js';
 import { byId, element } from './elements.js';
 import { showGroup } from './groups.js';
@@ -7,7 +7,7 @@ import { goToExplanation, goToTime, goToViolation } from './navigation.js';
 
 const COPIED_MS = 1500;
 
-/* The group that a link is about: that of the element around it, or else the one that the page opens with. */
+/* Returns the index of the group that a link refers to: that of its enclosing element, or else 0. */
 const groupOf = (link) => Number(link.closest('[data-group]')?.dataset.group ?? 0);
 const follow = (event) => {
   const line = event.target.closest('a[data-op]');
@@ -35,7 +35,7 @@ const copy = async (event) => {
   try {
     await navigator.clipboard.writeText(source.textContent);
   } catch {
-    // not allowed here: as by hand
+    // The clipboard API is not allowed here, so select the text and copy the selection.
     getSelection().selectAllChildren(source);
     document.execCommand('copy');
   }
@@ -45,7 +45,7 @@ const copy = async (event) => {
   }, COPIED_MS);
 };
 
-/* What the address names is opened, and stands in sight. */
+/* Expands the element that the URL's fragment names, and scrolls it into view. */
 const openTarget = () => {
   const target = location.hash.length > 1 && byId(decodeURIComponent(location.hash.slice(1)));
   const line = /^#op-(\d+)$/.exec(location.hash);
@@ -60,8 +60,7 @@ const openTarget = () => {
   for (let e = folded; e; e = e.parentElement.closest('details')) e.open = true;
   if (folded) target.scrollIntoView();
 };
-/* The commands name the run's folder as it was when the page was made.  A relative path stays while it leads to the
-   page.  Otherwise, if the page lies in that folder still, they get its full path, so that they work on any machine. */
+/* Matches a path that needs no quoting in a shell. */
 const UNQUOTED = /^[\w@%+=:,./-]+$/;
 const SMALLEST_CASE = 'failing'; // the link that `shrink` makes to a run
 const pathOfPage = () => {
@@ -71,6 +70,11 @@ const pathOfPage = () => {
     return ''; // not UTF-8
   }
 };
+/* Returns a word of a command, with the run's folder updated to where the page is now.
+
+   Commands name the folder as it was when the page was written. A relative path is kept if it still leads to the page.
+   Otherwise, if the page is still in the run's folder, the word gets that folder's full path, so that the command works
+   on any machine. */
 const locate = (word) => {
   const { folder } = document.querySelector('main').dataset;
   const start = `/${word}/`.indexOf(`/${folder}/`); // above 0: the folder is relative, and the word its full path
@@ -81,7 +85,7 @@ const locate = (word) => {
   for (const hint of document.querySelectorAll('.where')) hint.remove();
   return (UNQUOTED.test(here) ? here : `'${here.replaceAll("'", "'\\''")}'`) + word.slice(start + folder.length);
 };
-/* Each word is an element, so that a line does not break at the hyphens of an option. */
+/* Wraps each word of a command in an element, so that lines do not break at the hyphens of an option. */
 const layoutCommands = () => {
   for (const code of document.querySelectorAll('.command code')) {
     const words = code.textContent.split(' ').map((word, n) => element('span', n < 2 ? word : locate(word)));
@@ -95,21 +99,21 @@ export const bindLinks = () => {
   window.addEventListener('hashchange', openTarget);
 };
 
-/* A noscript of class `later` holds a part of this page as the parser would have read it: its text, escaped where a
-   host wrote it, is inserted in its place. */
+/* Replaces a `noscript.later` element with the markup that it contains. Any text from hosts in it is already
+   escaped. */
 const insertBlock = (block) => {
   block.insertAdjacentHTML('afterend', block.textContent);
   block.remove();
 };
 const deferredBlocks = () => document.querySelectorAll('noscript.later');
 export const insertDeferredNow = () => deferredBlocks().forEach(insertBlock);
-/* One after the other, each when `pause` is over. */
+/* Inserts the deferred sections one at a time, awaiting `pause` before each. */
 export const insertDeferred = async (pause) => {
   for (const block of deferredBlocks()) {
     await pause();
     if (block.isConnected) insertBlock(block);
   }
-  // A link to what has only now come to be is followed again.
+  // Follow the URL's fragment again if its target did not exist until now.
   if (location.hash.length > 1 && !document.querySelector(':target')) location.replace(location.hash);
   openTarget();
   // A smooth scroll fixes its destination as it starts, and sections that are laid out on the way move the target.

@@ -1,4 +1,5 @@
-/* The rows of the servers' logs, as report/log_excerpt.py writes them: in order of time, each a line or a gap. */
+/* The rows of the server logs, as report/server_logs/log_excerpt.py writes them. They are in time order, and each row
+   is a line or a gap of omitted lines. */
 import { lastAtMost, sum, unpack } from './columns.js';
 import { element } from './elements.js';
 
@@ -6,10 +7,11 @@ export const LEVELS = ['error', 'warn', 'info', 'debug'];
 const ESTIMATED = 4;
 const PROOF = 8;
 
-/* A file has the `numbers` of its lines and their `rows`, and its `ops` with the numbers of their `sources`. */
+/* For each file, `numbers` has its line numbers and `rows` the matching row indexes. `ops` has the indexes of its ops,
+   and `sources` the line number of each op. */
 export const logs = { files: [], t: [] };
 
-/* The row that has this line of a file, or the gap that it is in. */
+/* Returns the row that shows this line of a file, or the row of the gap that contains it. */
 export const rowOf = (file, number) => file.rows[Math.max(0, lastAtMost(file.numbers, number))];
 
 export const readLogs = async () => {
@@ -45,7 +47,8 @@ export const lineAt = (row) => {
   };
 };
 
-/* The rows of these `hosts` that match `pattern`, if there is one.  `level` is the index of the lowest, or 'ops'. */
+/* Returns the rows of these `hosts` that match `pattern`, if one is given. `level` is the index of the least severe
+   level to show, or 'ops' for only the lines that became ops. */
 export const rowsWith = (hosts, level, pattern) => {
   const isShown = logs.files.map((file) => hosts.has(file.host));
   const lowest = Number(level);
@@ -60,7 +63,7 @@ export const rowsWith = (hosts, level, pattern) => {
   return rows;
 };
 
-/* The line that an op came from, as {file, number}; null if there is none. */
+/* Returns the line that an op came from as {file, number}, or null. */
 export const sourceOf = (op) => {
   for (const file of logs.files) {
     const k = lastAtMost(file.ops, op);
@@ -69,7 +72,7 @@ export const sourceOf = (op) => {
   return null;
 };
 
-/* A link to the line that an op came from, in a list that is empty if there is none.  logs.js follows it. */
+/* Returns a list with a link to the line that an op came from, or an empty list. logs.js handles the click. */
 export const logLinks = (op) => {
   const source = sourceOf(op);
   if (!source) return [];

@@ -1,6 +1,6 @@
-/* The viewer for the servers' logs.  It follows the timeline's cursor, and choosing a line moves that cursor.
+/* The viewer for the server logs. It follows the timeline's cursor, and selecting a line moves that cursor.
 
-   Only the rows in sight are elements.  A `position` is an index into the rows that pass the filters. */
+   Only the visible rows exist as elements. A `position` is an index into the rows that pass the filters. */
 import { lastAtMost } from './columns.js';
 import { byId, element, opLink } from './elements.js';
 import { timestamp } from './formatting.js';
@@ -10,8 +10,8 @@ import { onKeys } from './keys.js';
 import { lineAt, logs, readLogs, rowOf, rowsWith, sourceOf } from './log_rows.js';
 import { selection, setView, view } from './view.js';
 
-const ROWS_BEYOND = 8; // above and below those in sight
-const CURSOR_AT = 0.65; // of the list's height: more of what led to the instant than of what followed
+const ROWS_BEYOND = 8; // extra rows above and below the visible ones
+const CURSOR_AT = 0.65; // as a fraction of the list's height, to show more before the instant than after it
 
 const list = byId('log-list');
 const state = { rows: [], times: [], pattern: null, selected: -1, instant: 0, mustFollow: false, rowHeight: 0 };
@@ -24,7 +24,8 @@ const selectedPosition = () => {
   const position = lastAtMost(state.rows, state.selected);
   return state.rows[position] === state.selected ? position : -1;
 };
-/* The last row up to the instant.  Of many at that very time, the selected one. */
+/* Returns the position of the last row up to the current instant. Of several rows at exactly that time, the selected
+   row wins. */
 const cursorPosition = () => {
   const position = selectedPosition();
   return state.times[position] === state.instant ? position : lastAtMost(state.times, state.instant);
@@ -72,7 +73,7 @@ const draw = () => {
   const first = Math.max(0, Math.floor(list.scrollTop / state.rowHeight) - ROWS_BEYOND);
   const count = Math.min(state.rows.length - first, rowsInSight() + 2 * ROWS_BEYOND);
   const picture = [first, count, cursor, state.selected].join();
-  if (picture === drawn) return; // to replace the rows would end a click, or a selection of text
+  if (picture === drawn) return; // replacing the rows would interrupt a click or a text selection
   drawn = picture;
   const now = Object.assign(element('div'), { id: 'log-now' });
   now.style.top = `${cursor}px`;
@@ -134,7 +135,7 @@ const showDetail = (line, number) => {
   byId('log-detail').replaceChildren(heading, highlighted(line.text));
   byId('log-detail').hidden = false;
 };
-/* `number`: the line that was asked for, if the row may be a gap. */
+/* Selects a row, and moves the timeline to its time. `number` is the requested line, in case the row is a gap. */
 const select = (row, number) => {
   const line = lineAt(row);
   const half = (view.until - view.from) / 2;
@@ -156,7 +157,7 @@ const move = (by) => {
   select(state.rows[position]);
 };
 
-/* The line that an address names: `#log-op-17`, or `#log-n2/server.log:123`. */
+/* Returns the {file, number} that a URL fragment such as `#log-op-17` or `#log-n2/server.log:123` names, or null. */
 const lineNamed = (hash) => {
   const [, op, path, number] = /^#log-(?:op-(\d+)|(.+):(\d+))$/.exec(hash) ?? [];
   if (op) return sourceOf(Number(op));
@@ -198,7 +199,8 @@ const listen = () => {
   window.addEventListener('hashchange', () => goToLine(location.hash));
 };
 
-/* The rows come after the script in the page, so that they do not delay the timeline. */
+/* Resolves once the whole page is parsed. The log rows come after the script, so that they do not delay the
+   timeline. */
 const whenParsed = () =>
   new Promise((done) => {
     if (document.readyState === 'loading') document.addEventListener('DOMContentLoaded', done);

@@ -1,7 +1,7 @@
-/* The entry point: reads the data and draws the page.
+/* The entry point, which reads the data and draws the page.
 
-   The timeline is drawn first.  The long tables and the rest of the data follow at once, in steps between which the
-   page responds. */
+   The timeline is drawn first. The long tables and the rest of the data follow in separate tasks, so that the page
+   stays responsive. */
 import { bindCommands } from './commands.js';
 import { byId, element } from './elements.js';
 import { bindFind } from './find.js';
@@ -22,9 +22,9 @@ const nextTask = () =>
   new Promise((done) => {
     setTimeout(done);
   });
-/* A page has loaded when all of it is read: whoever prints it as soon as it has (chromium --print-to-pdf) prints all of
-   it.  A browser waits for a frame that is still being written.  (In a sandbox, as in `onethrone serve`, no frame is
-   ours.)  Returns a function that ends the wait. */
+/* Delays the page's load event until all data is read, and returns a function that ends the delay. Tools that print on
+   load, such as chromium --print-to-pdf, then print the whole page. This works because a browser waits for a frame that
+   is still being written. In a sandbox, as in `onethrone serve`, the frame is not accessible, so nothing is delayed. */
 const holdLoad = () => {
   const frame = element('iframe');
   frame.hidden = true;

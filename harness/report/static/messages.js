@@ -1,6 +1,7 @@
-/* The messages between servers (report/messages.py), by the time when they were sent: columns that main.js fills.
+/* The messages between servers, as columns sorted by the time sent (see report/chart/messages.py). main.js loads them.
 
-   `took` is -1 of a message that never arrived; `content` is the index in `contents` of [kind, text, label]. */
+   `took` is -1 for a message that never arrived. `content` is an index into `contents`, whose entries are [kind, text,
+   label]. */
 import { lastAtMost, sum, unpack } from './columns.js';
 import { run } from './run.js';
 
@@ -23,8 +24,8 @@ export const messageLabel = (m) => contentOf(m)[2];
 export const describeMessage = (m) =>
   `${run.hosts[messages.source[m]].name} to ${run.hosts[messages.target[m]].name}: ${contentOf(m)[1]}`;
 
-/* Messages that touch the window, by number; those that were sent long before it and arrive in it too.
-   Null: there are more than `limit`. */
+/* Returns the indexes of the included messages that overlap the window, even if they were sent long before it. Returns
+   null if there are more than `limit`. */
 export const messagesIn = (from, until, isIncluded, limit) => {
   const { sent, took, longestTrip } = messages;
   const matches = [];

@@ -8,7 +8,7 @@ import { run } from './run.js';
 import { followInSpaceTime } from './spacetime.js';
 import { middleOfView, selection, setView, show, showFocus, view } from './view.js';
 
-/* Chooses a lane's transition k; `near`: and zooms in on it. */
+/* Selects the lane's state change k. If `near` is true, it also zooms in on that time. */
 export const choose = (lane, k, near) => {
   const chosen = { lane, k };
   const t = lane.t[k];
@@ -21,7 +21,7 @@ export const choose = (lane, k, near) => {
   setInstant(Math.max(t, 0));
 };
 export const chooseAt = (lane, t) => choose(lane, Math.max(0, lastAtMost(lane.t, t)));
-/* The op before or after the one that is chosen. */
+/* Selects the previous (-1) or next (1) state change in the selected lane. */
 export const step = (by) => {
   const { chosen } = selection;
   if (!chosen) {
@@ -81,14 +81,14 @@ export const goToTime = (t, until = t) => {
   setInstant(t);
   show(t, until);
 };
-/* To a time of the story, without losing the rest of it from sight. */
+/* Goes to the time of a "What happened" event, and keeps the other events in view. */
 export const goToExplanation = (t) => {
   const [from, until] = run.focus || run.observed;
   goToTime(t);
   if (from <= t && t <= until) showFocus();
 };
 
-/* To a violation by its number in the report, and to its group. */
+/* Goes to the violation with this number in the report, and switches to its group. */
 export const goToViolation = (number) => {
   const violation = run.allViolations[number - 1];
   if (!violation || violation.g < 0) return;

@@ -1,4 +1,4 @@
-/* The row of a test's notes: a mark for each, and its text as far as the next one leaves room. */
+/* Draws the row of notes that a test added: a mark for each note, and as much of its text as fits before the next. */
 import { STRIP, ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { run } from './run.js';
@@ -8,7 +8,7 @@ const PADDING = 5;
 const LENGTHS = [60, 30, 15, 6];
 let top = 0;
 
-/* Lays out the row at `y`, and returns its bottom. */
+/* Places the row at `y`, and returns its bottom edge. */
 export const layoutNotes = (y) => {
   top = y;
   return run.notes.length ? y + STRIP + 6 : y;

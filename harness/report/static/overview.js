@@ -1,4 +1,4 @@
-/* The strip above the timeline: all of the run, and in it the window that the timeline shows. */
+/* The strip above the timeline, which shows the whole run and marks the range that the timeline shows. */
 import { size } from './canvas.js';
 import { colors } from './colors.js';
 import { byId } from './elements.js';
@@ -8,7 +8,7 @@ import { schedule, selection, setView, view } from './view.js';
 const HEIGHT = 24;
 const strip = byId('overview');
 const ctx = strip.getContext('2d', { alpha: false });
-let whole = null; // a picture of all the run, until colors or the size change
+let whole = null; // a cached image of the whole run, valid until the colors or the size change
 
 const xOf = (t) => size.gutter + (t / run.end) * (size.width - size.gutter - 1);
 const timeAt = (x) => Math.min(run.end, Math.max(0, ((x - size.gutter) / (size.width - size.gutter - 1)) * run.end));

@@ -1,14 +1,15 @@
-/* A picture with rows one pixel high, into which thousands of thin bars are painted at once.
+/* A pixel buffer for painting thousands of thin bars at once.
 
-   Bars of at most THIN pixels, of which there may be thousands, are not drawn one by one.  Each pixel of a lane goes to
-   the bar of the highest rank on it (`claims`); then all are painted at once, each row stretched to its height. */
+   Bars that are at most THIN pixels wide are not drawn one by one. Each pixel column of a lane goes to the
+   highest-ranked bar that covers it. The buffer's rows are one pixel high, and each is stretched to its bar's height
+   when it is drawn. */
 import { ctx, size } from './canvas.js';
 
 const holder = document.createElement('canvas');
 const holderCtx = holder.getContext('2d', { willReadFrequently: true });
 
-/* `dots`: the pixels of all rows.  `claims`: for each pixel of a row, which bar has it, or -1.
-   `levels`: the same for LINES rows of lines. */
+/* `dots` has the pixels of all rows. `claims` has, for each pixel column, the index of the bar that owns it, or -1.
+   `levels` has the fault level of each pixel in the LINES rows that show blocked links. */
 export const picture = { dots: null, claims: null, levels: null };
 export const LINES = 4;
 let image = null;
@@ -23,7 +24,7 @@ export const layoutPicture = (rows) => {
   picture.dots = new Uint32Array(image.data.buffer);
 };
 
-/* Claims the pixels from x0 to x1, where the rank of k is higher than that of who has them. */
+/* Gives bar k the pixel columns from x0 to x1 that are free, or that belong to a bar of lower rank. */
 export const claim = (ranks, k, x0, x1) => {
   const { claims } = picture;
   const from = Math.max(0, Math.floor(x0));

@@ -1,4 +1,4 @@
-/* The pointer on the timeline: what is under it, pan, zoom, a window that is dragged out. */
+/* Handles the pointer on the timeline: hit testing, panning, zooming, and dragging to select a range. */
 import { arrowAt } from './arrows.js';
 import { AXIS, BAR, PHASE, canvas, size } from './canvas.js';
 import { hideTip, pin, showTip } from './cards.js';
@@ -27,7 +27,8 @@ const inLane = (lane, y, t) => {
   if (member && (k < 0 || y > lane.y + BAR)) return { member, lane };
   return k < 0 ? null : { lane, k };
 };
-/* The hit at a point: one of violation, limit, line, message, blocked, member, phase, gap, leadership, fault, lane. */
+/* Returns the *hit* at a point, or null. A hit is an object whose keys say what is there: violation, limit, line,
+   message, blocked, member, phase, gap, leadership, fault or lane. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);
@@ -136,7 +137,7 @@ export const bindPointer = () => {
   canvas.addEventListener('pointerleave', leave);
   canvas.addEventListener('dblclick', (event) => zoom(0.35, pointIn(event)[0]));
   canvas.addEventListener('wheel', turnWheel, { passive: false });
-  // A page that is being scrolled past the timeline scrolls on: the wheel zooms once the pointer has moved over it.
+  // Scrolling the page past the timeline must not zoom it. So the wheel zooms only after the pointer moves over it.
   window.addEventListener(
     'wheel',
     (event) => {

@@ -1,4 +1,4 @@
-/* Who is a member when (report/members.py): a strip below each server's bar, in a run whose members can change. */
+/* Draws each server's membership status as a strip below its bar, if membership can change (see report/members.py). */
 import { ctx, drawLabel, size } from './canvas.js';
 import { colors } from './colors.js';
 import { used } from './legend.js';
@@ -6,11 +6,11 @@ import { run } from './run.js';
 import { xOf } from './view.js';
 
 const STRIP = 13;
-/* How strongly a strip is filled.  A host that is no member has only its label. */
+/* The opacity of the strip for each status. A host that is not a member gets only a label. */
 const ALPHAS = { voter: 0.22, learner: 0.3 };
 
 export const rosterHeight = () => (run.roster ? STRIP + 1 : 0);
-/* A lane's status at `t`; undefined in a run without a roster. */
+/* Returns a lane's membership status at `t`, or undefined if the run's membership is fixed. */
 export const memberAt = (lane, t) => run.roster?.[lane.index].findLast(({ a }) => a <= t);
 export const isOutside = (lane, t) => ['spare', 'removed'].includes(memberAt(lane, t)?.status);
 export const describeMember = ({ status, isUndecided }) => (isUndecided ? `${status} (pending)` : status);

@@ -1,14 +1,15 @@
-/* The run that the page is about: hosts, lanes, faults, leaders, connectivity.
+/* The data of the run that the page shows: hosts, lanes, faults, leaders and connectivity.
 
-   It is empty until main.js has read it: first what the timeline is drawn from, then the rest, which an op's card, the
-   search, the diagram and the history's lines need.
+   `run` is empty until main.js loads it in two steps: first the data for the timeline, and then the rest, which the
+   cards, the search, the space-time diagram and the history viewer need.
 
-   A lane is a host's set of columns, sorted by time (report/columns.py wrote them as differences): `t` the time of a
-   transition, `s` its state (see roleOf, phaseOf and isEstablished), `e` the epoch, `l` the leader's sid; with the rest
-   also `i` the op, `d` the clock's error, `r` the round, `a` and `c` the accepted and the current epoch, `zh` and `zl`
-   the last zxid, and `v`, `w`, `x` the indexes of the texts of its vote, reason and evidence.
+   A lane is one host's columns, sorted by time, with one entry per state change (see report/chart/lanes.py). `t` is the
+   time, `s` the state (see roleOf, phaseOf and isEstablished), `e` the epoch, and `l` the leader's server ID. The
+   second step adds more: `i` is the op, `d` the clock error, `r` the round, `a` and `c` the accepted and current
+   epochs, and `zh` and `zl` the halves of the last zxid. `v`, `w` and `x` are string table indexes for the vote, the
+   reason and the evidence.
 
-   Times are microseconds of the run. */
+   Times are in microseconds since the run began. */
 import { lastAtMost, peaksOf, stacked, sum, unpack } from './columns.js';
 
 const ROLES = ['down', 'starting', 'LOOKING', 'FOLLOWING', 'LEADING', 'OBSERVING', 'paused'];
@@ -26,14 +27,14 @@ export const run = {
   hosts: [],
   faults: [],
   phases: [],
-  notes: [], // a test's: the time `t`, and `text`
+  notes: [], // notes from a test, each with its time `t` and `text`
   outages: [],
   primaries: [], // in imported logs, the leaders that have no lane
-  unknown: [], // in imported logs, the spans that hold a gap somewhere
-  words: null, // the system's own (checker/vocabulary.py)
+  unknown: [], // in imported logs, the periods that contain an outage whose exact times are unknown
+  words: null, // the system's own terms (checker/vocabulary.py)
   wording: null, // for the row of leaders, with or without a lease
-  observed: [0, 0], // from the first start of a server to the end of the last quorum
-  wholeExplanation: [], // its lines: the number `n`, the time `t`, the host `h` or null, and `text`
+  observed: [0, 0], // from the first server start until the final shutdown
+  wholeExplanation: [], // the "What happened" lines: the number `n`, the time `t`, the host `h` or null, and `text`
   explanationGroup: 0,
   explanation: [], // the same, but empty while another group is shown
   focus: null, // the span that the page opens on
@@ -55,17 +56,18 @@ export const run = {
   rest: null, // what cards and the history's lines need, once it is read
 };
 
-/* A role in the system's words; it follows "is". */
+/* Returns the name of a role in the system's own terms, as a phrase that follows "is". */
 export const nameOfRole = (role) => run.words.roles[ROLES[role]] || ROLES[role];
-/* Such as " · term 3" or " · token 17", for the `e` of a leadership; empty if it has none. */
+/* Returns a suffix such as " · term 3" or " · token 17" for a leadership's `e`, or '' if it has none. */
 export const epochOf = (e, separator = ' · ') =>
   run.wording.number(e) ? `${separator}${run.wording.epoch} ${run.wording.number(e)}` : '';
 export const roleOf = (state) => state % 10;
 export const phaseOf = (state) => Math.floor((state % 100) / 10);
 export const isEstablished = (state) => state >= 100;
 
-/* Which of the states that share a pixel is drawn: an established leader, then what RANK of its role says. */
+/* The drawing priority of each role when several states share a pixel. An established leader outranks them all. */
 const RANK = [3, 2, 2, 1, 4, 1, 3];
+/* Decodes a host's columns into a lane, and adds the indexes that make it fast to draw. */
 const laneOf = (columns, index) => {
   const faults = run.faults.filter(({ hosts }) => hosts.includes(index));
   const lane = { index, host: run.hosts[index], isMember: run.members.includes(index), faults, blocked: [] };
@@ -87,7 +89,7 @@ const laneOf = (columns, index) => {
   return lane;
 };
 
-/* Before the first start and after the last stop, the time is the harness's and not the system's. */
+/* Adds setup and shutdown phases for the time before the first start and after the last stop, which is not checked. */
 const readPhases = () => {
   const [since, until] = run.observed;
   const ours = (name, t) => ({ name, t, details: "Onethrone's own work; not checked", isOurs: true });
@@ -96,17 +98,17 @@ const readPhases = () => {
   run.phases = [ours('setup', 0), ...phases, ours('shutdown', until)];
 };
 
-/* Who was the established leader of which epoch (`e`), on which host (`h`), from when (`a`) to when (`b`). */
+/* Decodes the leaderships. Each has an epoch `e`, a host `h`, a start `a` and an end `b`. */
 const readLeaderships = ({ e, h, a, b }) => {
   const { epoch: name, leader } = run.words;
   run.wording = run.lease
     ? { epoch: 'token', row: 'leader', nobody: 'no leader', gap: 'No leader', number: (n) => run.lease.tokens[n] }
     : { epoch: name, row: leader, nobody: `no ${leader}`, gap: `No ${leader}`, number: (n) => (n < 0 ? '' : `${n}`) };
   const leaderships = (run.leaderships = e.map((epoch, i) => ({ e: epoch, h: h[i], a: a[i], b: b[i] })));
-  const holders = new Map(); // of an epoch, the server; or a set of them, as soon as there is another
+  const holders = new Map(); // each epoch's leader, or a set of them if it had several
   let until = -1;
   leaderships.forEach((r, i) => {
-    // Two lead at once, mostly because the old one has not noticed yet: until `joint`, and again from `rivaled` on.
+    // This leader overlaps with the previous leader until `joint`, and with the next from `rivaled` on.
     r.joint = Math.min(Math.max(until, r.a), r.b);
     r.rivaled = run.lease ? r.b : Math.min(leaderships[i + 1]?.a ?? r.b, r.b);
     until = Math.max(until, r.b);
@@ -118,7 +120,7 @@ const readLeaderships = ({ e, h, a, b }) => {
   run.sharedEpochs = new Set(leaderships.filter((r) => r.shared).map((r) => r.e));
 };
 
-/* For each lane, the intervals in which it receives nothing from another (report/connectivity.py). */
+/* Decodes the connectivity columns, and gives each lane the periods in which a peer's packets were blocked. */
 const readConnectivity = () => {
   const { connectivity, lanes } = run;
   for (const key of ['t', 'a', 'l', 'rt', 'rh', 'ru']) connectivity[key] = sum(connectivity[key]);
@@ -137,8 +139,8 @@ const readConnectivity = () => {
   }
 };
 
-/* For each leadership, from when to when its leader could not lead: it was paused, a healthy majority was without
-   it, or it stayed too long without a quorum. */
+/* Gives each leadership the periods in which its leader was impaired: paused, outside a healthy majority, or without a
+   quorum for too long. */
 const readImpaired = () => {
   const { connectivity, leaderships } = run;
   const intervals = [];
@@ -177,7 +179,7 @@ const readImpaired = () => {
   }
 };
 
-/* Violations of liveness last from `a` to `b`; they are drawn in rows, and so are the limits of a lease. */
+/* Assigns rows to the violations that last from `a` to `b`, and to the unavoidable lease overlaps. */
 const readSpans = () => {
   const limits = run.lease?.overlaps.filter(({ isLimit }) => isLimit) ?? [];
   run.spans = [...run.violations.filter((v) => v.a !== null), ...limits].sort((v, w) => v.a - w.a);
@@ -191,7 +193,7 @@ const readSpans = () => {
     : 0;
 };
 
-/* Each group's part of the run, as it was packed until the group is first shown. */
+/* The keys of `run` that differ between groups. A group's data is decoded when the group is first shown. */
 const OF_GROUP = [
   'members',
   'lanes',
@@ -217,7 +219,7 @@ const readGroup = () => {
   readSpans();
   groups[run.group] = Object.fromEntries(OF_GROUP.map((key) => [key, run[key]]));
 };
-/* Makes `run` that of another group.  Returns false if the page does not have it, or has not read it yet. */
+/* Switches `run` to another group. Returns false if the page does not include that group, or has not loaded it yet. */
 export const enterGroup = (index) => {
   if (!groups[index]) return false;
   Object.assign(run, { group: index }, groups[index]);
@@ -243,10 +245,10 @@ export const readRest = async () => {
   groups.push(...read.groups);
 };
 
-/* The host of a server, by its sid; undefined if it is not in the run. */
+/* Returns the host with this server ID, or undefined if there is none. */
 export const hostOf = (sid) => run.hosts.find((host) => host.sid === String(sid));
 
-/* A lane's state at `t`. */
+/* Returns a lane's state at `t`. Before its first state change, the server counts as down. */
 export const stateOf = (lane, t) => {
   const k = lastAtMost(lane.t, t);
   if (k < 0) return { role: DOWN, established: false, epoch: -1, leader: -1, phase: 0 };

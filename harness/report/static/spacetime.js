@@ -1,4 +1,4 @@
-/* The window of the space-time diagram: where it begins, its buttons, and how it follows the timeline. */
+/* Controls the time window of the space-time diagram: its initial position, its buttons, and following the timeline. */
 import { lastAtMost } from './columns.js';
 import { drawDiagram } from './diagram.js';
 import { byId } from './elements.js';
@@ -20,7 +20,7 @@ export const isShown = () => box !== null && shown !== null;
 /* Pings and writes are left out, unless they never arrived. */
 const isIncluded = (m) => withRoutine.checked || !isRoutine(m) || !arrived(m);
 
-/* The window that ends with FIRST messages before `t`, and goes on a little after it. */
+/* Returns a window that covers the last FIRST messages before `t`, and a short time after it. */
 const around = (t) => {
   let from = t;
   let count = 0;
@@ -32,7 +32,7 @@ const around = (t) => {
   return [Math.max(0, from - 1e3), Math.min(run.end, t + Math.max(20e3, (t - from) * 0.25))];
 };
 
-/* The window of a violation: its whole span, or what led to its instant. */
+/* Returns the window for a violation: its whole period, or the messages that led up to its instant. */
 const ofViolation = ({ t, a, b }) => (a === null ? around(t) : [a - (b - a) * 0.02, b + (b - a) * 0.02]);
 
 export const drawSpaceTime = () => {
@@ -55,11 +55,10 @@ const showSpaceTime = (from, until) => {
   const flag = box.querySelector('.violated line');
   box.scrollTop = flag ? flag.getAttribute('y1') - box.clientHeight * 0.7 : 0;
 };
-/* The timeline's window. */
+/* Shows the same time range as the timeline. */
 export const showWindow = () => showSpaceTime(view.from, view.until);
 
-/* The diagram follows the timeline to a violation: after the frame in which the timeline itself moves there, and once
-   for many. */
+/* Moves the diagram to a violation after a short delay, so that the timeline draws first and rapid moves are merged. */
 export const followInSpaceTime = (violation) => {
   clearTimeout(following);
   following = setTimeout(() => showSpaceTime(...ofViolation(violation)), FOLLOW_MS);
@@ -75,7 +74,7 @@ const buttons = {
   violation: () => showSpaceTime(...ofViolation(run.allViolations[Math.max(0, selection.violation - 1)])),
   window: showWindow,
 };
-/* Where to begin: at the first violation; or where the first leader was established; or at the start. */
+/* Opens the diagram at the first violation, or else at the first leader or the start, and binds its buttons. */
 export const initSpaceTime = () => {
   if (!box) return;
   const [violation] = run.violations;

@@ -1,4 +1,4 @@
-/* The timeline: all lanes on one canvas, laid out and drawn. */
+/* Lays out and draws the timeline, with all lanes on one canvas. */
 import { drawArrows } from './arrows.js';
 import { SPAN, drawAxis, drawMarker, drawSpans, flagViolations } from './axis.js';
 import { BAR_ROWS } from './bars.js';
@@ -21,13 +21,13 @@ import { drawWith, selection, view, xOf } from './view.js';
 
 const SPANS_TOP = AXIS + PHASE;
 let leadersTop = 0;
-const shortened = new Map(); // the names as they fit into the gutter
+const shortened = new Map(); // cached names, truncated to fit the left column
 
-/* The lanes of a store and of services stand apart, below the others. */
+/* The lanes of the lock service and of other services are set apart, below the rest. */
 const isBeside = (lane) => isStore(lane) || isService(lane);
 
 export const isOnLeaders = (y) => y >= leadersTop && y < leadersTop + BAR;
-/* The row of spans of violations at `y`; -1: none. */
+/* Returns the row of violation bars at `y`, or -1. */
 export const spanRowAt = (y) => {
   const row = Math.floor((y - SPANS_TOP) / SPAN);
   return row >= 0 && row < run.spanRows ? row : -1;
@@ -66,6 +66,7 @@ const drawName = (text, y, color, height, bold) => {
   }
   ctx.fillText(shortened.get(text), 12, y);
 };
+/* Draws the left column, with the names of the rows and lanes. */
 const drawGutter = () => {
   ctx.fillStyle = colors.sheet;
   ctx.fillRect(0, 0, size.gutter, size.height);

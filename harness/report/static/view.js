@@ -1,4 +1,4 @@
-/* The part of the run that the timeline shows, and what in it the reader has chosen. */
+/* The time range that the timeline shows, and the reader's selection. */
 import { size } from './canvas.js';
 import { run } from './run.js';
 
@@ -6,10 +6,10 @@ const SPAN_MIN = 200;
 
 export const view = { from: 0, until: run.end };
 
-/* `instant`: that of the graph beside the timeline.  `marker`: a time with a flag, or null.  `cursor`: the time
-   under the pointer, or null.  `chosen`: {lane, k}, or null.  `choice`: the window that is being dragged out, {a,
-   b}, or null; `overview` in it: on the strip above.  `violation`: the number of the last one visited, or
-   0. */
+/* `instant` is the time that the link graph shows. `marker` is a flagged time, and `cursor` is the time under the
+   pointer. `chosen` is the selected state change, as {lane, k}. `choice` is the range {a, b} that is being dragged,
+   with `overview` set if the drag is on the overview strip. Those four are null when unused. `violation` is the number
+   of the last violation visited, or 0. */
 export const selection = {
   instant: 0,
   isPinned: false, // whether the reader chose the instant
@@ -24,7 +24,7 @@ export const xOf = (t) => size.gutter + ((t - view.from) / (view.until - view.fr
 export const timeAt = (x) => view.from + ((x - size.gutter) / (size.width - size.gutter)) * (view.until - view.from);
 export const middleOfView = () => (view.from + view.until) / 2;
 
-/* However often it is scheduled, the painter of timeline.js runs once a frame. */
+/* timeline.js registers its draw function here. It runs at most once per frame, however often it is scheduled. */
 let paint = () => {};
 let scheduled = false;
 export const drawWith = (painter) => {
@@ -57,14 +57,14 @@ export const pan = (share) => {
 };
 const showWithMargin = ([from, until]) => setView(from - (until - from) * 0.03, until + (until - from) * 0.03);
 export const showFocus = () => showWithMargin(run.focus || run.observed);
-/* The page opens on the story of the worst violation, or of an incident.  Without one, the verdict is about all the
-   time in which servers ran. */
+/* Shows the initial range: the explanation of the worst violation or of an incident, or else the whole time in which
+   servers ran. */
 export const showOpening = () => {
   const [since, until] = run.observed;
   if (run.focus && (run.allViolations.length || run.incident)) showFocus();
   else showWithMargin(until - since > run.end * 0.9 ? [0, run.end] : run.observed);
 };
-/* Shows all of a span, or an instant, with something around it. */
+/* Shows a period or an instant, with some margin around it. */
 export const show = (from, until) => {
   const span = until > from ? until - from : 0;
   const around = Math.max(span * 0.35, Math.min(run.end / 10, 750e3));

@@ -1,11 +1,10 @@
-"""The start of a run's candidates: it ends with the first act, or with the reason why none came.
+"""Waits for the first work report from a run's lease candidates, or explains why none arrived.
 
-The rules:
-
-1.  The candidates start together, once the store serves.  The run begins when one acts and the others have lined up.
-2.  Nobody is accused before the first act.  Without one, we cannot tell a broken election from a wrong command.
-3.  The wait ends early when it is hopeless: every candidate keeps exiting, or just one prints ACT in the wrong way.
-4.  Candidates that all act at once are not refused.  The checker judges that (`LeaseRules.objection`).
+1.  The candidates start together, once the lock service is up. The run begins when one of them works as leader and the
+    others have had time to start competing.
+2.  No violation is reported before the first work report. Without one, a broken election looks like a wrong command.
+3.  The wait ends early if it is hopeless: every candidate keeps exiting, or exactly one prints ACT in the wrong form.
+4.  Candidates that all work as leader at once are not refused here. The checker decides that (`LeaseRules.objection`).
 """
 
 from __future__ import annotations
@@ -18,19 +17,22 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.servers.boot_timeout import more_time
+from onethrone.harness.runs.servers.boot_timeout import more_time_advice
 from onethrone.harness.systems.interface import Profile
 from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, by_hosts, printable
 
 EXITS_MAX = 3
 """The wait ends when every candidate has exited this many times."""
 LOOK_EVERY_S = 2.0
-"""Seconds between two looks at the candidates' output."""
+"""Seconds between two reads of the candidates' output."""
 LINE_UP_S = (1.0, 5.0)
-"""The range of seconds that the others get after the first act.  Within it: as long as the first one took."""
+"""The minimum and maximum seconds that the other candidates get to start after the first work report.
+
+Within this range, they get as long as the first candidate took.
+"""
 QUOTED_LINES = 8
 NEAR_MISSES = 3
-"""How many lines that resemble ACT show that the program means to act."""
+"""This many lines that resemble ACT show that the program is trying to report work."""
 
 _NEAR_MISS = re.compile(r"(?<![\w-])ACT(?![a-zA-Z-])|^\W*(?i:act|acting)\W*\d*\W*$")
 _LOGS = "No fault was injected. The logs are in {}."
@@ -42,16 +44,20 @@ _CONTRACT = (
 
 
 class NoWorkReported(UsageError):
-    """No candidate acted in a way that can be judged, so there is nothing to test."""
+    """No candidate reported working as leader in a way that can be checked, so there is nothing to test."""
 
     def __init__(
         self, headline: str, *, remedy: Text, host: str = "", output: Sequence[str] = (), where: str = ""
     ) -> None:
-        """`output` is what the candidate on `host` printed, if that may explain it."""
+        """`output` is what the candidate on `host` printed, if that may explain the problem."""
         self.headline = headline
-        last = list(dict.fromkeys(reversed(output)))[:QUOTED_LINES]  # each life of a process repeats them
+        last = list(dict.fromkeys(reversed(output)))[:QUOTED_LINES]  # a restarted process repeats its lines
         self.quotes = tuple(printable(line) for line in reversed(last))
-        heading = f"Last lines of output from {host}:" if output else host and "The candidates printed nothing."
+        heading = ""
+        if output:
+            heading = f"Last lines of output from {host}:"
+        elif host:
+            heading = "The candidates printed nothing."
         super().__init__(
             joined("\n", [headline, heading, *(f"  | {line}" for line in self.quotes)]), where=where, remedy=remedy
         )
@@ -63,9 +69,9 @@ class NoWorkReported(UsageError):
 
 
 def await_first_work(deployment: Deployment, monitor: ClusterMonitor, profile: Profile, logs: str) -> None:
-    """Wait until a candidate acts, and the others have lined up.  `logs` is the run's folder.
+    """Waits until a candidate works as leader, and the others have had time to start. Raises NoWorkReported.
 
-    Raises NoWorkReported.
+    `logs` is the run's folder, which errors point to.
     """
     hosts, started, timeout = list(profile.candidates), time.monotonic(), deployment.order.timeout
     timeout_s = timeout.step_s if timeout.is_from_user else profile.candidate_traits.first_work_s
@@ -80,13 +86,12 @@ def await_first_work(deployment: Deployment, monitor: ClusterMonitor, profile: P
     while not monitor.wait(lambda _: bool(monitor.working()) or is_refused(monitor) or keep_exiting(), LOOK_EVERY_S):
         output = {host: deployment.files.output(host) for host in hosts}
         is_late = time.monotonic() - started >= timeout_s
-        is_hopeless = (
-            profile.candidate_traits.prints_act_lines and len(_near_misses(output)) == 1
-        )  # if all do, it may be "waiting to ACT"
+        # If several candidates print such lines, they may just say something like "waiting to ACT".
+        is_hopeless = profile.candidate_traits.prints_act_lines and len(_near_misses(output)) == 1
         if (is_late or is_hopeless) and not monitor.working():
-            raise _silence(output, deployment.files.log_problems(), profile, timeout_s, logs)
+            raise _silence_error(output, deployment.files.log_problems(), profile, timeout_s, logs)
     if not (monitor.working() or is_refused(monitor)):
-        raise _exits({host: deployment.files.output(host) for host in hosts}, monitor, logs)
+        raise _exits_error({host: deployment.files.output(host) for host in hosts}, monitor, logs)
     least_s, most_s = LINE_UP_S
     monitor.wait(is_refused, max(least_s, min(most_s, time.monotonic() - started)))
     if refusal := deployment.intake.refusal:
@@ -94,15 +99,17 @@ def await_first_work(deployment: Deployment, monitor: ClusterMonitor, profile: P
 
 
 def _near_misses(output: Mapping[str, Sequence[str]]) -> list[str]:
-    """The hosts that have printed several lines which resemble ACT."""
+    """Returns the hosts that have printed several lines which resemble ACT."""
     return [host for host, lines in output.items() if sum(map(_resembles_act_line, lines)) >= NEAR_MISSES]
 
 
 def _resembles_act_line(line: str) -> bool:
+    """Returns True if the line looks like an attempt to print ACT, for example in lowercase or with extra text."""
     return _NEAR_MISS.search(line) is not None
 
 
-def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: str) -> NoWorkReported:
+def _exits_error(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: str) -> NoWorkReported:
+    """Returns the error for candidates that cannot be run or keep exiting. `output` has their last lines by host."""
     host = max(output, key=lambda name: bool(output[name]))
     end = monitor.processes.last_stop(host)
     how = f"with exit code {end.get('code')}" if end.get("how") == "exit" else "because of a signal"
@@ -125,9 +132,10 @@ def _exits(output: Mapping[str, Sequence[str]], monitor: ClusterMonitor, logs: s
     return _error(problem, host, output[host], remedy, logs)
 
 
-def _silence(
+def _silence_error(
     output: Mapping[str, Sequence[str]], log_problems: Mapping[str, str], profile: Profile, timeout_s: float, logs: str
 ) -> NoWorkReported:
+    """Returns the error for candidates that keep running but report no work, with advice for the likely cause."""
     if profile.candidate_traits.prints_act_lines and (host := next(iter(_near_misses(output)), "")):
         remedy = (
             f"{_CONTRACT}\n  The line must contain nothing else. To use a different line, set `act` under [patterns] "
@@ -155,8 +163,9 @@ def _silence(
         )
     else:
         remedy = "`act` under [patterns] must match a line that the leader prints repeatedly."
-    return _error(problem, host, output[host], joined(" ", [remedy, more_time(timeout_s)]), logs)
+    return _error(problem, host, output[host], joined(" ", [remedy, more_time_advice(timeout_s)]), logs)
 
 
 def _error(problem: str, host: str, lines: Sequence[str], remedy: Text, logs: str) -> NoWorkReported:
+    """Builds a NoWorkReported that quotes the host's `lines`, and points to the run's folder `logs`."""
     return NoWorkReported(problem, remedy=Message(remedy, f"\n  {_LOGS.format(logs)}"), host=host, output=lines)

@@ -1,15 +1,15 @@
-"""What a run on hosts does in one way among servers, and in another with a lease (`checker.election_kinds`).
+"""The steps of a run that differ between an election among servers and a lease (`checker.election_kinds`).
 
-The model.  Every run takes the same steps.  It asks its `ElectionRules` at those that differ:
+Every run takes the same steps, and asks its `ElectionRules` wherever they differ:
 
     step                    among servers                         through a lease
-    draw the faults         `nemesis.generator`                       `nemesis.lease_generator`, in units of the lease
-    start the servers       they are under test                   they are the store, and get their whole bound
-    start the candidates    there are none                        the run begins with the first act
-    end a wait              when the checker sees convergence     when one candidate acts steadily
+    generate the faults     `nemesis.generator`                   `nemesis.lease_generator`, in units of the lease
+    start the servers       they are under test                   they are the lock service, and get the full deadline
+    start the candidates    there are none                        the run begins with the first work report
+    end a wait              when the checker sees convergence     when one candidate works steadily as leader
 
-The rule.  Code outside this package does not test the kind of election to choose a step.  It may go through
-`Profile.candidates`, which is empty among servers.
+Code outside this package does not branch on the kind of election. It may loop over `Profile.candidates`, which is
+empty for an election among servers.
 
 Example:
 
@@ -39,7 +39,7 @@ from onethrone.nemesis.script import Impossible
 
 
 class RunWatch:
-    """Feeds a `Watch` with `run_op` and whatever the recorder writes after it.  Any thread may ask it about now."""
+    """A thread-safe wrapper that feeds a `Watch` with `run_op` and every op that the recorder writes after it."""
 
     def __init__(self, watch: Watch, recorder: Recorder, run_op: Op) -> None:
         self._watch = watch
@@ -49,18 +49,18 @@ class RunWatch:
         recorder.listener = self._ops.append
 
     def catch_up(self) -> None:
-        """Takes in the new ops."""
+        """Feeds the watch the ops that were recorded since the last call."""
         with self._lock:
             self._watch.feed([self._ops.popleft() for _ in range(len(self._ops))])
 
     def outcome(self) -> str:
-        """Returns `CONVERGED` or `DEADLINE_PASSED` if a wait is over now; otherwise ""."""
+        """Returns `CONVERGED` or `DEADLINE_PASSED` if the current wait is over, or "" to keep waiting."""
         with self._lock:
             self.catch_up()
             return self._watch.outcome(self._recorder.now())
 
     def is_late(self) -> bool:
-        """Returns whether a fast run has missed a fast bound, and has neither recovered nor missed the user's own."""
+        """Returns True if the cluster has missed a shortened deadline, but may still meet the normal one."""
         with self._lock:
             self.catch_up()
             return self._watch.is_late(self._recorder.now())
@@ -76,13 +76,13 @@ class ElectionRules(Protocol):
     def generate(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
-        """Draws a schedule from the plan's seed.
+        """Generates a schedule from the plan's seed.
 
         Args:
-            plan: The plan, with the kinds of fault to draw from and the time limit.
-            capabilities: By host, the capabilities that it has.
-            run: The value of the op `run`.
-            limits: What faults may hit.  The caller removes the faults that still exceed them.
+            plan: The plan, with the fault types to pick from and the time limit.
+            capabilities: The available fault back ends of each host.
+            run: The value of the `run` op.
+            limits: The limits on faults. The caller removes any faults that still exceed them.
 
         Raises:
             ScheduleError: The time is too short, or no fault is possible.
@@ -91,36 +91,36 @@ class ElectionRules(Protocol):
     def scenarios(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
     ) -> dict[str, Impossible | None]:
-        """Returns what each scenario lacks, by its name; None if `draw` can have it.  The arguments are as there."""
+        """Maps each scenario to what it lacks, or to None if it is possible. See `generate` for the arguments."""
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """Yields a warning for each part of a written schedule that cannot prove anything."""
 
-    def describe_untried(self, generated: Schedule) -> str:
-        """Returns a line that names the faults which a default run has and this schedule lacks; "" if it has all."""
+    def describe_untried(self, generated: Schedule) -> str | None:
+        """Returns a note about what the generated schedule leaves untested, or None if there is nothing to say."""
 
     def describe_start(self) -> str:
-        """Returns the line of progress for servers that have been started."""
+        """Returns the progress message to show once the servers have been started."""
 
     def describe_failed_start(self, problem: str) -> str:
-        """Returns the error for servers that elected no first leader, because of this problem."""
+        """Returns the error message for servers that elected no first leader because of `problem`."""
 
     def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         """Starts the candidates, if there are any, and returns when one of them leads.
 
         Args:
-            deployment: Its servers have a leader.
+            deployment: The run's deployment, whose servers already have a leader.
             monitor: The run's monitor.
             deadline_s: Seconds for starting the processes.
             logs: The run's folder, for errors.
 
         Raises:
-            NoWorkReported: No candidate acted.
+            NoWorkReported: No candidate worked as leader.
             HostError: A host did not start its candidate.
         """
 
-    def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str:
-        """Returns why no fault could make this run valid, or "".  Call it just before the first fault."""
+    def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str | None:
+        """Returns why the run cannot pass whatever faults follow, or None. Call it just before the first fault."""
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
         """Returns a watch that listens to the recorder.  Call this right after recording `run_op`, the first op."""
@@ -128,5 +128,5 @@ class ElectionRules(Protocol):
     def leader_timeout_s(self, run: RunOp) -> float:
         """Returns the seconds after which somebody must lead, even if every process has just been started."""
 
-    def describe_end(self, monitor: ClusterMonitor) -> str:
-        """Returns a line of progress on who has led; "" if there is nothing to say."""
+    def describe_end(self, monitor: ClusterMonitor) -> str | None:
+        """Returns a progress message that summarizes the run's leaders, or None if there is nothing to say."""

@@ -1,4 +1,4 @@
-"""The rules of a run whose candidates compete for a lease.  Its servers are the store, and are not under test."""
+"""The rules for a run whose candidates compete for a lease. Its servers are the lock service, and not under test."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import Impossible
 
 CATCH_UP_S = 10.0
-"""Seconds that the hosts get to send their latest acts."""
+"""Seconds that the hosts get to send their latest work reports."""
 
 
 class LeaseRules:
-    """Implements `ElectionRules`."""
+    """The `ElectionRules` for candidates that compete for a lease."""
 
     def __init__(self, system: System, lease: LeaseTerms) -> None:
         self._system = system
@@ -44,6 +44,7 @@ class LeaseRules:
     def generate(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
+        """Generates a schedule of faults for the candidates and the lock service, timed in units of the lease."""
         generator.check_fault_types(plan.nemesis.faults, BACKENDS)
         return lease_generator.generate(
             run["seed"],
@@ -57,13 +58,13 @@ class LeaseRules:
     def scenarios(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
     ) -> dict[str, Impossible | None]:
-        """None can be chosen: every storm goes through all that a lease has to survive."""
+        """Returns no scenarios, because every lease schedule already covers all that a lease has to survive."""
         return {}
 
     def _roles(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
     ) -> lease_generator.Roles:
-        """A kind is drawn for the store or for the candidates if all hosts of that role can do it."""
+        """Returns the number of lock service hosts and of candidates, and the fault types that each role supports."""
         system, asked_for = self._system, plan.nemesis.faults
 
         def can_do(host: str, fault_type: str) -> bool:
@@ -73,11 +74,14 @@ class LeaseRules:
             )
 
         def fault_types_of(role: Collection[str], where: DefaultUse) -> list[str]:
-            """A fault of links has ends on hosts of both roles."""
-            wanted = asked_for or default_fault_types(where)
-            return [
-                k for k in wanted if all(can_do(host, k) for host in (capabilities if FAULT_TYPES[k].shaped else role))
-            ]
+            """Returns the wanted fault types that all hosts of the role support."""
+            supported = []
+            for fault_type in asked_for or default_fault_types(where):
+                # A network fault affects links between the hosts of both roles.
+                hosts = capabilities if FAULT_TYPES[fault_type].shaped else role
+                if all(can_do(host, fault_type) for host in hosts):
+                    supported.append(fault_type)
+            return supported
 
         run_op = msgspec.convert(run, RunOp)
         stores, candidates = run_op.voters, run_op.candidates
@@ -88,44 +92,56 @@ class LeaseRules:
         return lease_generator.Roles(len(stores), len(candidates), of_stores, of_candidates, allowances_s(run_op))
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
-        """None are known before the run.  The verdict says if no fault outlasted the lease."""
+        """Yields nothing, because none are known before the run. The verdict says if no fault outlasted the lease."""
         return iter(())
 
-    def describe_untried(self, generated: Schedule) -> str:
-        if not (untried := lease_generator.untried(generated, generated.servers - len(self._profile.candidates))):
-            return ""
+    def describe_untried(self, generated: Schedule) -> str | None:
+        """Returns a note about the standard lease faults that the schedule omits, or None if it has them all."""
+        if not (
+            untried := lease_generator.missing_basic_faults(
+                generated, generated.servers - len(self._profile.candidates)
+            )
+        ):
+            return None
         return (
             f"this run does not include the {join_with_and(untried)}; for full coverage, raise --time-limit, and "
             "check that --faults, --never and --max-down allow these faults"
         )
 
     def describe_start(self) -> str:
+        """Returns the progress message for waiting until the lock service is ready."""
         return f"waiting for {self._lease.store} to be ready"
 
     def describe_failed_start(self, problem: str) -> str:
+        """Returns the error message for a lock service that did not start because of `problem`."""
         return f"the lock service {self._lease.store} did not start: {problem}"
 
     def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
+        """Starts all candidates, and waits until one works as leader. Raises NoWorkReported and HostError."""
         deployment.start_candidates(deadline_s)
         monitor.log("started the candidates; waiting for one to work as leader")
         await_first_work(deployment, monitor, self._profile, str(logs))
 
-    def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str:
-        """The checker decides whether the candidates act together, so the verdict is sure to give the same reason."""
+    def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str | None:
+        """Returns a reason to skip all faults if several candidates already seem to work at once, or else None.
+
+        The checker makes this decision, so the verdict is sure to give the same reason.
+        """
         if len(monitor.view().worked) < 2:
-            return ""
+            return None
         deployment.catch_up(CATCH_UP_S)
         is_unclear = any(reason.code == TURNS_UNCLEAR for reason in check(history).inconclusive)
-        return "several candidates already seem to be working as leader at once" if is_unclear else ""
+        return "several candidates already seem to be working as leader at once" if is_unclear else None
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
+        """Returns a watch that ends a wait once one candidate works steadily as leader."""
         return RunWatch(LeaseFailoverWatch(monitor), recorder, run_op)
 
     def leader_timeout_s(self, run: RunOp) -> float:
-        """The store elects its leader, an old lease runs out, and a candidate takes over."""
+        """Returns the seconds for the lock service to start, an old lease to expire, and a candidate to take over."""
         store_s = (run.boot_deadline_ns + longest_clock_ns(run)) / 1e9
         return store_s + PAST_DEADLINE * (self._lease.duration_s + (run.lease or self._lease).failover_deadline_s)
 
-    def describe_end(self, monitor: ClusterMonitor) -> str:
-        """The epochs of the store are of no interest."""
-        return ""
+    def describe_end(self, monitor: ClusterMonitor) -> str | None:
+        """Returns None, because the lock service's epochs are of no interest."""
+        return None

@@ -24,7 +24,7 @@ from onethrone.nemesis.dns_rounds import DNS
 from onethrone.nemesis.faults import FAULT_TYPES, resolve
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.limits import Limits
-from onethrone.nemesis.member_rounds import Changes
+from onethrone.nemesis.member_rounds import MembershipOptions
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import SUPPORTING, Context, Impossible
@@ -34,11 +34,11 @@ REPORT_LAG_S = 0.15
 """Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""
 
 _CLEAN_PARTITIONS = ("isolate", "split", "halves", "shatter", FROM_STORE, FROM_PEERS)
-"""The shapes that cut each pair of servers in both directions or not at all, and leave no server in between."""
+"""The shapes that split servers into disjoint sides, with no one-way link and no server that bridges them."""
 
 
 class ServerRules:
-    """Implements `ElectionRules`."""
+    """The `ElectionRules` for servers that elect a leader among themselves."""
 
     def __init__(self, system: System) -> None:
         self._system = system
@@ -47,6 +47,7 @@ class ServerRules:
     def generate(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
+        """Generates a schedule from the plan's seed, using the plan's fault types and scenarios."""
         return generated_schedule.generate(
             run,
             self._context(plan, capabilities, run),
@@ -59,11 +60,12 @@ class ServerRules:
     def scenarios(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
     ) -> dict[str, Impossible | None]:
+        """Maps each scenario that suits this system to what it lacks, or to None if it can be generated."""
         context = self._context(plan, capabilities, run)
         return {name: scenario.why_not(context) for name, scenario in SCENARIOS.items() if scenario.suits(context)}
 
     def _context(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> Context:
-        """Any server may be the leader, so a kind is drawn only if every host can do it."""
+        """Returns the generator's context, with only the fault types that every host supports, since any may lead."""
         system, spares = self._system, plan.hosts.spares or 0
         common = set.intersection(*map(set, capabilities.values()))
         generator.check_fault_types(plan.nemesis.faults, common)
@@ -85,59 +87,69 @@ class ServerRules:
         )
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
+        """Yields a warning for each part of a written schedule that cannot test anything, such as a short fault."""
         yield from _short_phases(schedule, run)
         yield from _short_faults(schedule, self._profile)
         yield from _unused_ports(schedule, self._profile)
         yield from _lost_majority(schedule, msgspec.convert(run, RunOp))
         yield from _partial_partitions(schedule)
 
-    def describe_untried(self, generated: Schedule) -> str:
-        """No fault is part of every storm.  But a wrong name needs a fault beside it."""
+    def describe_untried(self, generated: Schedule) -> str | None:
+        """Returns a warning if the schedule has only DNS faults, which test little by themselves, or else None."""
         if {fault.type for fault in generated.faults} != {DNS}:
-            return ""
+            return None
         return (
             f"{DNS} faults alone test little, because open connections keep working; add kill or partition to --faults"
         )
 
     def describe_start(self) -> str:
+        """Returns the progress message for waiting for the first leader."""
         return "started the servers; waiting for the first leader"
 
     def describe_failed_start(self, problem: str) -> str:
+        """Returns `problem` unchanged, as the error message for servers that elected no first leader."""
         return problem
 
     def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
-        """There are none."""
+        """Does nothing, because this kind of election has no candidates."""
 
-    def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str:
-        """The servers have a leader by now, which is all that a run needs."""
-        return ""
+    def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str | None:
+        """Returns None, because the servers have a leader by now, which is all that a run needs."""
+        return None
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
+        """Returns a watch that ends a wait once the servers have converged on one leader."""
         return RunWatch(ConvergenceWatch(self._profile.timing.detect_s, REPORT_LAG_S), recorder, run_op)
 
     def leader_timeout_s(self, run: RunOp) -> float:
+        """Returns the seconds that the servers may take to boot and then elect a leader."""
         return (run.boot_deadline_ns + longest_clock_ns(run)) / 1e9
 
-    def describe_end(self, monitor: ClusterMonitor) -> str:
-        return f"{plural(monitor.epochs, monitor.epoch_word)} had an established leader" if monitor.epochs else ""
+    def describe_end(self, monitor: ClusterMonitor) -> str | None:
+        """Returns a progress message with the number of epochs that had a leader, or None if none had."""
+        return f"{plural(monitor.epochs, monitor.epoch_word)} had an established leader" if monitor.epochs else None
 
 
-def _possible_changes(server: ServerSpec, spares: int) -> Changes:
+def _possible_changes(server: ServerSpec, spares: int) -> MembershipOptions:
+    """Returns which membership changes the generator may use for this server and number of spare hosts."""
     if (rules := server.membership) is None:
-        return Changes()
-    return Changes(spares, rules.same_host, rules.settle_s, rules.removes_leader or bool(server.step_down))
+        return MembershipOptions()
+    return MembershipOptions(spares, rules.same_host, rules.settle_s, rules.removes_leader or bool(server.step_down))
 
 
 # ---- the weaknesses of a written schedule ----------------------------------------------------------------------------
 
 
 def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
+    """Yields a warning for each fixed-length recovery phase that is shorter than the failover deadline."""
     needed_s = generated_schedule.recovery_phase_s(run)
     deadline_s = round(needed_s / PAST_DEADLINE, 1)
     lengths_s = {"full recovery": schedule.duration_s - schedule.full_recovery_at_s}
     if schedule.full_recovery_at_s > schedule.majority_at_s or any(fault.for_s is None for fault in schedule.faults):
         lengths_s = {"majority recovery": schedule.full_recovery_at_s - schedule.majority_at_s} | lengths_s
-    for phase, length_s in lengths_s.items() if not schedule.until and "convergence" not in run["unjudged"] else ():
+    if schedule.until or "convergence" in run["unjudged"]:
+        return
+    for phase, length_s in lengths_s.items():
         if length_s < deadline_s:
             yield (
                 f"{phase} lasts only {length_s:g} s, too short to show a missed deadline of {deadline_s:g} s; extend "
@@ -146,7 +158,10 @@ def _short_phases(schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
-    """A cut or a pause is noticed only by its silence.  A process that ends is noticed at once."""
+    """Yields a warning if all faults are partitions or pauses that end before the system can detect them.
+
+    Such faults are noticed only by a timeout, whereas a process that ends is noticed at once.
+    """
     detection_s = profile.timing.silence_s
     is_silent = all(
         FAULT_TYPES[fault.type].effect in ("drops", "paused") and not fault.when for fault in schedule.faults
@@ -162,8 +177,11 @@ def _short_faults(schedule: Schedule, profile: Profile) -> Iterator[str]:
 
 
 def _unused_ports(schedule: Schedule, profile: Profile) -> Iterator[str]:
+    """Yields a warning for each network fault on a port that the servers do not use to talk to each other."""
     ports = [port.number for port in profile.ports if port.peers]
-    for fault in schedule.faults if ports else ():
+    if not ports:
+        return
+    for fault in schedule.faults:
         if FAULT_TYPES[fault.type].shaped and (port := fault.params.get("port")) and port not in ports:
             advice = (
                 "use the fault type isolate-clients"
@@ -174,9 +192,10 @@ def _unused_ports(schedule: Schedule, profile: Profile) -> Iterator[str]:
 
 
 def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
-    """Assumes that the first server leads.  Each permanent fault avoids the servers of those before it.
+    """Yields a warning if the permanent faults leave no majority of the servers running.
 
-    Nothing is known beforehand of a majority whose members change.  A primary needs none.
+    It assumes that the first server leads, and that each permanent fault avoids the servers of earlier ones. It skips
+    schedules with membership changes, whose majority is not known in advance, and primaries, which need no majority.
     """
     if run.replication or any(FAULT_TYPES[fault.type].changes_members for fault in schedule.faults):
         return
@@ -184,9 +203,10 @@ def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
     view = ClusterView(members, leader=next(iter(run.voters)))
     permanent = [fault for fault in schedule.faults if fault.for_s is None]
     stopping = [fault for fault in permanent if FAULT_TYPES[fault.type].effect in ("down", "paused")]
-    for fault in stopping if not schedule.missing_roles(len(run.ensemble), 0) else ():
-        if "@" not in fault.targets:
-            view = msgspec.structs.replace(view, broken=view.broken | {*resolve(fault, view, schedule.seed).hosts})
+    if not schedule.missing_roles(len(run.ensemble), 0):
+        for fault in stopping:
+            if "@" not in fault.targets:
+                view = msgspec.structs.replace(view, broken=view.broken | {*resolve(fault, view, schedule.seed).hosts})
     if not run.quorums().is_quorum(run.ensemble[host].sid for host in run.voters if host not in view.broken):
         yield (
             f"the permanent faults ({', '.join(fault.id for fault in stopping)}) leave no majority, so the majority "
@@ -195,7 +215,10 @@ def _lost_majority(schedule: Schedule, run: RunOp) -> Iterator[str]:
 
 
 def _partial_partitions(schedule: Schedule) -> Iterator[str]:
-    """A majority is healthy only if each other voter is offline, or cut from it in both directions."""
+    """Yields a warning for each permanent network fault that lets some packets through.
+
+    A majority counts as healthy only if every other voter is offline, or partitioned from it in both directions.
+    """
     for fault in schedule.faults:
         fault_type = FAULT_TYPES[fault.type]
         is_clean = fault_type.effect == "drops" and "port" not in fault.params and fault.shape in _CLEAN_PARTITIONS

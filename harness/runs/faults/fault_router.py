@@ -1,4 +1,4 @@
-"""Takes each request of a fault to whoever applies it: an injector, the power command, the mover, or the workload."""
+"""Routes each fault request to whatever applies it: an injector, the power command, `Moves`, or the workload."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Any
 
 from onethrone.checker import synonyms
 from onethrone.harness.hosts import reboots
-from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.plan import latency
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.faults.loads import Loads
 from onethrone.harness.runs.faults.moves import Moves
 from onethrone.harness.runs.faults.power_faults import PowerFaults
@@ -29,22 +29,22 @@ from onethrone.nemesis.fault_types.load import WORKLOAD
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, Request, When
 
 CLOCK_ACTIONS = {fault_type.request["do"] for fault_type in FAULT_TYPES.values() if fault_type.effect == "clock"}
-"""The requests after which a server's lines may have wrong times."""
+"""The requests that change a host's clock, after which the timestamps in its server's log may be wrong."""
 
 ANSWER_S = 10.0
-"""Seconds that a host has for a fault that waited for an event, beyond the time that it waited."""
+"""Seconds that a host gets to answer a triggered fault, in addition to the wait for the trigger."""
 
 
 class FaultRouter:
-    """Prepares the hosts for faults, and sends them.
+    """Prepares the hosts for faults, and sends each fault request to the component that applies it.
 
-    `reboot(host, log_tails)` restarts a host after a power cut.  A server gets at least `restart_s` to restart.
+    `reboot(host, log_tails)` restarts a host after a power cut. A server gets at least `restart_s` seconds to restart.
     """
 
     def __init__(
         self,
         plan: Plan,
-        cluster: Cluster,
+        cluster: ConnectedHosts,
         system: System,
         installation: Installation,
         injectors: Injectors,
@@ -68,7 +68,7 @@ class FaultRouter:
         self.rejoin_checks = RejoinChecks(system.profile(), monitor, injectors.send_all, intake.fail, restart_s)
 
     def prepare_backends(self, deadline_s: float) -> None:
-        """Set up the back ends that this run's faults will use, before any server starts.  Raises HostError."""
+        """Sets up the back ends that this run's faults will use, before any server starts. Raises HostError."""
         for backend in BACKENDS.values():
             if backend.prepare and (hosts := self._cluster.hosts_with(backend)):
                 paths = {
@@ -80,7 +80,7 @@ class FaultRouter:
                 )
 
     def start_latency(self, deadline_s: float, hosts: Collection[str] = ()) -> None:
-        """Put the plan's latency in force on these hosts, or on all.  Raises HostError."""
+        """Adds the plan's constant network latency, if any, on `hosts` (by default, on all). Raises HostError."""
         if self._latency is not None:
             requests = self._latency.requests(self._cluster.addresses)
             self._injectors.expect_all(
@@ -88,24 +88,27 @@ class FaultRouter:
             )
 
     def stop_latency(self, deadline_s: float) -> dict[str, dict[str, Any]]:
-        """End the plan's latency, and return what each host has measured.  The shutdown retries where this fails."""
+        """Removes the plan's network latency, and returns each host's measurements.
+
+        Hosts that fail are left out of the result. They try again when they shut down.
+        """
         if self._latency is None:
             return {}
         answers = self._injectors.send_all(self._latency.undo(self._cluster.addresses), deadline_s)
         return {host: answer.verified for host, answer in answers.items() if answer.ok}
 
     def copy_data(self, hosts: Iterable[str], times_s: Sequence[float], deadline_s: float) -> None:
-        """Have these hosts copy their servers' data at these times, in seconds from now.  Raises HostError."""
+        """Tells the hosts to copy their servers' data at these times, in seconds from now. Raises HostError."""
         if times_s and (requests := {host: Request(do="copy-data", at_s=list(times_s)) for host in hosts}):
             self._injectors.expect_all(requests, deadline_s)
 
     def sync_data(self, hosts: Collection[str], deadline_s: float) -> None:
-        """Let all that these servers have written so far count as synced in a power cut.  Raises HostError."""
+        """Marks all data that these servers have written as synced, so it survives power cuts. Raises HostError."""
         if hosts := [host for host in self._cluster.hosts_with(SNAPSHOTS) if host in hosts]:
             self._injectors.expect_all({host: Request(do="sync-data") for host in hosts}, deadline_s)
 
-    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
-        """Apply these requests at one instant.  Both they and the answers are by host."""
+    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
+        """Applies one step of a fault on several hosts at once. The requests and the answers are keyed by host."""
         requests = {host: self._completed(host, request) for host, request in requests.items()}
         if any(_is_for_power_command(request) for request in requests.values()):
             return self.power.send_all(requests)
@@ -122,19 +125,19 @@ class FaultRouter:
                 self.rejoin_checks.begin(host, requests[host]["fault"])
         return answers
 
-    def arm(self, requests: Mapping[str, Request], when: When, cancelled: threading.Event) -> dict[str, Answer]:
-        """Have each host apply its request when its server reports the event; see `Injectors.send_armed`."""
+    def arm(self, requests: Mapping[str, Request], when: When, cancelled: threading.Event) -> dict[str, InjectorAnswer]:
+        """Tells each host to apply its request when its server logs the trigger event. See `Injectors.send_armed`."""
         self._intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
-        bounds = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
+        timing = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
         armed = {}
         for host, request in requests.items():
             events = synonyms.SynonymDict(self._installation.release_on[host].system.server(host).events)
             path, lines = self._intake.log_path(host), events[when.event]
-            armed[host] = {**self._completed(host, request), "when": {"path": path, "lines": lines, **bounds}}
+            armed[host] = {**self._completed(host, request), "when": {"path": path, "lines": lines, **timing}}
         return self._injectors.send_armed(armed, when.within_s + when.after_ms / 1000 + ANSWER_S, cancelled)
 
     def _completed(self, host: str, request: Request) -> Request:
-        """The request, with what a kind of fault cannot know: the host's back end, the releases, the clients' ports."""
+        """Returns the request with run-specific details added: the back end, the release, or the client ports."""
         for name in request.get("backends", ()):
             if host in self._cluster.hosts_with(BACKENDS[name]):
                 request = {**request, "backend": name}
@@ -150,7 +153,10 @@ class FaultRouter:
         return request
 
     def _client_access(self, host: str) -> dict[str, Any]:
-        """How clients reach a server.  The other servers are spared, because they may use the same ports."""
+        """Returns what an injector needs to block a server's clients: the client ports and the server's user.
+
+        The other servers' addresses are listed as `spared`, because servers may use the same ports.
+        """
         profile, server = self._system.profile(), self._installation.servers[host]
         ports = {port.number for port in profile.ports if port.protocol == "tcp" and not port.peers}
         ports = ports.union([server.client_port or profile.default_port]) - {0}
@@ -159,12 +165,14 @@ class FaultRouter:
         return {"ports": sorted(ports), "spared": spared, "user": server.user}
 
     def _on_power_loss(self, host: str) -> None:
-        """The host has lost power.  Its server's last lines have arrived."""
+        """Records that the host's server stopped in a power cut. Its last log lines have already arrived."""
         self._monitor.report(host, "stopped", {"how": "power"}, controller_ns=time.monotonic_ns())
 
     def _log_tails(self, host: str) -> str:
+        """Fetches the ends of the host's logs, so that they can be restored after a power cut."""
         return reboots.save_log_tails(self._installation.folders[host], self._installation.servers[host].logs)
 
 
 def _is_for_power_command(request: Request) -> bool:
+    """Returns True if the request needs the power command, rather than being simulated with snapshots."""
     return request.get("by") == POWER_COMMAND and request.get("backend") != SNAPSHOTS.name

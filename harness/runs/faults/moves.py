@@ -1,19 +1,20 @@
-"""Moves hosts to other addresses (the fault `new-address`), so that no other fault leaks meanwhile.
+"""Moves hosts to new IP addresses (the fault `new-address`) without weakening any other active fault.
 
-The model.  A move has three steps, and each is verified on all of its hosts before the next one begins:
+A move has three steps. Each is verified on all of its hosts before the next one begins:
 
-1.  The hosts that move kill their servers, and cut themselves off.
-2.  If their names are to follow late, every resolver begins to answer with the addresses that they have now.
-3.  Every host gets the new address book.  It renders its firewall anew, and updates its records.  A host that moves
-    takes its new address.
+1.  The moving hosts kill their servers, and isolate themselves.
+2.  If DNS is meant to lag behind, every resolver is pinned to the hosts' current addresses.
+3.  Every host gets the new *address book*, which lists the current addresses. It rebuilds its firewall, and updates its
+    DNS records. A moving host takes its new address.
 
 The rules:
 
-1.  One move at a time goes through these steps.
-2.  A host stays cut off until every host has confirmed the book.  So no packet ever meets rules for another book.
-3.  The end of the fault starts the servers, and leaves the addresses as they are.  The hosts get their first ones
-    back when their injectors end.
-4.  A host does not move if another server has its address, from its files or from a command that changed the members.
+1.  Only one move at a time goes through these steps.
+2.  A host stays isolated until every host has confirmed the new book, so no packet meets outdated firewall rules.
+3.  When the fault ends, the servers start and the hosts keep their new addresses. They return to their original
+   (*home*)
+    addresses when their injectors exit.
+4.  A host does not move if another server knows it by address, from a config file or a membership command.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ import threading
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.hosts.injectors import Injectors
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.interface import ServerSpec
 from onethrone.nemesis.fault_types.interface import Request
 from onethrone.nemesis.fault_types.new_address import MOVE, SWAP
@@ -33,9 +34,11 @@ from onethrone.nemesis.injector.network.addresses import address_pattern
 
 
 class Moves:
-    """Applies the requests of moves.  Safe to use from any thread."""
+    """Applies the requests of `new-address` faults. Thread-safe."""
 
-    def __init__(self, cluster: Cluster, injectors: Injectors, servers: Mapping[str, ServerSpec], folder: str) -> None:
+    def __init__(
+        self, cluster: ConnectedHosts, injectors: Injectors, servers: Mapping[str, ServerSpec], folder: str
+    ) -> None:
         """`folder` is the run's folder on the hosts."""
         self._book = cluster.book
         self._homes = {host: addresses[0] for host, addresses in cluster.addresses.items()}
@@ -45,35 +48,36 @@ class Moves:
         self._lock = threading.Lock()
         self._faults: set[str] = set()
         self._outdated: set[str] = set()
-        """The hosts that have not confirmed the book."""
+        """The hosts that have not confirmed the current address book."""
         self._pattern = re.compile(address_pattern(self._homes.values()))
         self._in_commands: dict[str, set[str]] = {host: set() for host in self._homes}
-        """By host, the home addresses in the commands of `with_current_addresses`."""
+        """For each host, the original addresses in the commands that were passed to `with_current_addresses`."""
 
     def with_current_addresses(self, host: str, argv: Sequence[str]) -> list[str]:
-        """A command to run beside the host's server, with each home address replaced by where that host is now."""
+        """Returns `argv`, a command to run on `host`, with each host's original address replaced by its current one."""
         self._in_commands[host].update(self._pattern.findall(" ".join(argv)))
         current = {self._homes[name]: address for name, address in self._book.current(self._homes).items()}
         return [self._pattern.sub(lambda match: current[match[0]], word) for word in argv]
 
     def handles(self, requests: Mapping[str, Request]) -> bool:
-        """Whether these requests are a step of a move."""
+        """Returns True if these requests start or end an address move."""
         return any(request["do"] == MOVE or request.get("fault") in self._faults for request in requests.values())
 
-    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
-        """Like `Injectors.send_all`."""
+    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
+        """Starts or ends an address move, and returns the answers by host, like `Injectors.send_all`."""
         with self._lock:
             if any(request["do"] == MOVE for request in requests.values()):
                 return self._start(requests, deadline_s)
             if error := _errors(self._publish(deadline_s)):
-                return {host: Answer(False, error=error, unknown=True, host=host) for host in requests}
+                return {host: InjectorAnswer(False, error=error, unknown=True, host=host) for host in requests}
         return self._injectors.send_all(requests, deadline_s)
 
-    def _start(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def _start(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
+        """Performs a move: isolates the moving hosts, pins DNS if requested, and publishes the new addresses."""
         moving = {host: request for host, request in requests.items() if request["do"] == MOVE}
         request, before = next(iter(moving.values())), self._book.current(self._homes)
         if error := self._obstacle(moving):
-            return {host: Answer(False, error=error, host=host) for host in requests}
+            return {host: InjectorAnswer(False, error=error, host=host) for host in requests}
         self._faults.add(request["fault"])
         answers = self._injectors.send_all(moving, deadline_s)
         if request["stale"] and not _errors(answers):
@@ -81,19 +85,20 @@ class Moves:
             answers = _combined(answers, self._injectors.send_all(stale, deadline_s))
         if _errors(answers):
             return answers
-        new = (self._book.rotate if request["address"] == SWAP else self._book.fresh)(list(moving), self._homes)
+        assign_addresses = self._book.rotate if request["address"] == SWAP else self._book.fresh
+        new = assign_addresses(list(moving), self._homes)
         self._outdated.update(self._homes)
         confirmed = self._publish(deadline_s)
         if error := _errors(confirmed):
-            return {host: Answer(False, error=error, unknown=True, host=host) for host in requests}
+            return {host: InjectorAnswer(False, error=error, unknown=True, host=host) for host in requests}
         for host, answer in answers.items():
             answer.verified.pop("owners", None)  # those from before the move
             if host in new:
                 answer.verified.update({"from": before[host], "to": confirmed[host].verified["address"]})
         return answers
 
-    def _obstacle(self, moving: Iterable[str]) -> str:
-        """Why these hosts cannot move now; empty if they can."""
+    def _obstacle(self, moving: Iterable[str]) -> str | None:
+        """Returns why these hosts cannot change their addresses now, or None if they can."""
         if offline := [host for host, injector in self._injectors.items() if injector.offline or injector.lost]:
             return (
                 f"{offline[0]} is frozen or unreachable, so its network rules could not be updated with the new address"
@@ -104,10 +109,10 @@ class Moves:
                 return f"the command or config files of {users[0]} refer to {host} by address instead of by name"
             if re.search(address_pattern([self._homes[host]]), self._servers[host].identity):
                 return f"the server ID of {host} contains its address"
-        return ""
+        return None
 
     def _named(self) -> dict[str, set[str]]:
-        """By host, the addresses that its server is configured with."""
+        """Returns, for each host, the original addresses that appear in its server's commands, environment or files."""
         named = {}
         for host, server in self._servers.items():
             files = [content.decode("latin-1") for content in server.read_files().values() if b"\0" not in content]
@@ -115,8 +120,8 @@ class Moves:
             named[host] = self._in_commands[host].union(self._pattern.findall(text))
         return named
 
-    def _publish(self, deadline_s: float) -> dict[str, Answer]:
-        """Send the book to the hosts that have not confirmed it, and return their answers."""
+    def _publish(self, deadline_s: float) -> dict[str, InjectorAnswer]:
+        """Sends the address book to the hosts that have not confirmed it, and returns their answers."""
         current = self._book.current(self._homes)
         book = {self._homes[host]: current[host] for host in self._book.moved}
         requests = {
@@ -128,16 +133,18 @@ class Moves:
         return answers
 
     def _files(self, host: str) -> list[str]:
+        """Returns the paths on the host of its server's configured and generated files."""
         server = self._servers[host]
         return [f"{self._folder}/{path}" for path in (*server.files, *server.generated_files)]
 
 
-def _errors(answers: Mapping[str, Answer]) -> str:
-    return "; ".join(f"{host}: {answer.error}" for host, answer in answers.items() if not answer.ok)
+def _errors(answers: Mapping[str, InjectorAnswer]) -> str | None:
+    """Returns one message with the errors of all failed answers, or None if every answer is ok."""
+    return "; ".join(f"{host}: {answer.error}" for host, answer in answers.items() if not answer.ok) or None
 
 
-def _combined(first: Mapping[str, Answer], second: Mapping[str, Answer]) -> dict[str, Answer]:
-    """The answers to two steps.  A host that did the first one and failed at the second has something to undo."""
+def _combined(first: Mapping[str, InjectorAnswer], second: Mapping[str, InjectorAnswer]) -> dict[str, InjectorAnswer]:
+    """Merges the answers to two steps. A host that failed only the second gets `unknown`, so that it is undone."""
     answers = dict(second)
     for host, answer in first.items():
         verified = answer.verified | second[host].verified

@@ -1,12 +1,12 @@
-"""Messages between a test's process and its controller: one JSON object a line, over two pipes.
+"""Messages between a test's process and its controller: one JSON object per line, over two pipes.
 
     {"id": 3, "do": "leader", "arguments": {...}}       a request
     {"id": 3, "value": "n2"}                            its answer, or one with "error"; answers come in any order
-    {"log": "n2 leads epoch 1"}                         a line of progress
+    {"log": "n2 became leader in epoch 1"}              a progress message
     {}                                                  a heartbeat
     {"ended": {...}}                                    the controller's last message
 
-A thread does the writing.  So a sender never blocks, and Ctrl-C cannot leave half a line in the pipe.
+A background thread does the writing, so a sender never blocks, and Ctrl-C cannot leave half a line in the pipe.
 """
 
 from __future__ import annotations
@@ -37,7 +37,10 @@ class Channel:
         self._writer.start()
 
     def send(self, message: Message, *, optional: bool = False) -> None:
-        """Raises TypeError, ValueError or RecursionError if the message is not JSON."""
+        """Queues a message without blocking. An `optional` message is dropped if the backlog is large.
+
+        Raises TypeError, ValueError or RecursionError if the message cannot be encoded as JSON.
+        """
         if not optional or self._lines.qsize() < BACKLOG_MAX:
             self._lines.put(json.dumps(message).encode() + b"\n")
 
@@ -49,11 +52,12 @@ class Channel:
                     yield json.loads(line)
 
     def close(self, deadline_s: float = 0.0) -> None:
-        """Send what is left, and then the end of the file.  Waits this long for that."""
+        """Closes the sending pipe after the queued messages, and waits up to `deadline_s` seconds for that."""
         self._lines.put(b"")
         self._writer.join(deadline_s)
 
     def _write(self, fd: int) -> None:
+        """Writes queued messages to the pipe until the channel is closed or the other end is gone."""
         with contextlib.suppress(OSError), open(fd, "wb") as pipe:
             while line := self._lines.get():
                 pipe.write(line)
@@ -61,7 +65,7 @@ class Channel:
 
 
 def encode_error(error: BaseException, context: str = "") -> Message:
-    """An error as the nearest of the public classes, with `context` at its end.  Any other is a HarnessError."""
+    """Serializes an exception as its nearest public error class, or as HarnessError, with `context` appended."""
     kind = next((kind for kind in type(error).__mro__ if getattr(harness, kind.__name__, None) is kind), None)
     if kind is None:
         failure = harness.HarnessError(f"the controller failed: {harness.describe_unexpected(error)}")
@@ -76,10 +80,10 @@ def encode_error(error: BaseException, context: str = "") -> Message:
 
 
 def decode_error(message: Message) -> Exception:
-    """The inverse of `encode_error`."""
+    """Rebuilds the exception that `encode_error` serialized."""
     kind: type[Exception] = getattr(harness, message["class"])
     error = kind.__new__(kind)
-    vars(error)["texts"] = {}  # the controller has spelled its options
+    vars(error)["texts"] = {}  # the controller has already formatted the option names in the text
     error.args = tuple(message["args"])
     vars(error).update(message["fields"])
     return error

@@ -1,7 +1,7 @@
-"""The controller of a live cluster, as the test's process sees it.
+"""The test process's handle on the controller of a live cluster.
 
-Nothing here reads a clock or opens a socket, because tests replace both.  Time is counted in waits for a lock.  That
-also keeps a process that was suspended from taking its controller for hung.
+Nothing here reads a clock or opens a socket, because tests may mock both. Time is measured by counting timed waits on
+a lock. That also keeps a process that was suspended from concluding that its controller has hung.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ EXIT_S = 30.0
 QUOTED_BYTES = 2000
 
 
-class Ended(Exception):
+class ControllerExited(Exception):
     """The controller has exited, so the request has no answer."""
 
 
 class Proxy:
-    """Starts the controller, and sends it requests.  Safe to use from any thread.
+    """Starts the controller process, and sends it requests. Thread-safe.
 
     Attributes:
-        ending: The controller's last message; None while it runs, or if it died.
-        death: How it died, if it did.
+        ending: The controller's final message. None while it runs, or if it died.
+        death: How the controller died, such as "was killed by signal 9", or "" if it did not.
     """
 
     def __init__(self) -> None:
@@ -73,10 +73,12 @@ class Proxy:
 
     @property
     def pid(self) -> int:
+        """The process ID of the controller."""
         return self._process.pid
 
     @property
     def running(self) -> bool:
+        """Whether the controller process has not exited yet."""
         return not self._exited.is_set()
 
     @property
@@ -85,7 +87,10 @@ class Proxy:
         return os.getpid() != self._owner
 
     def call(self, do: str, /, **arguments: Any) -> Any:
-        """Send a request, and return the value of its answer.  Raises its error, or `Ended`."""
+        """Sends the request `do`, waits for its answer, and returns the value.
+
+        Raises the error in the answer, or `ControllerExited` if the controller exits first.
+        """
         if self.is_inherited:
             raise UsageError(
                 "a cluster can be used only by the process that started it",
@@ -100,34 +105,38 @@ class Proxy:
         finally:
             del self._pending[number]
         if call.answer is None:
-            raise Ended
+            raise ControllerExited
         if "error" in call.answer:
             raise decode_error(call.answer["error"])
         return call.answer["value"]
 
     def post(self, do: str, /, **arguments: Any) -> None:
-        """Send a request, and ignore its answer."""
+        """Sends the request `do` without waiting for an answer. Does nothing in a fork or after the exit."""
         if self.running and not self.is_inherited:
             self._channel.send({"id": 0, "do": do, "arguments": arguments})
 
     def wait(self) -> None:
-        """Wait until the controller has exited."""
+        """Waits until the controller has exited, and kills it if it hangs."""
         self._wait(self._exited)
 
     def _wait(self, event: threading.Event) -> None:
+        """Waits until `event` is set or the controller exits. Kills the controller if it stays silent too long."""
         received, silent_s = self._received, 0.0
         while not event.wait(HEARTBEAT_S) and self.running:
-            received, silent_s = self._received, (silent_s + HEARTBEAT_S if received == self._received else 0.0)
+            previous, received = received, self._received
+            silent_s = silent_s + HEARTBEAT_S if received == previous else 0.0
             if silent_s >= SILENCE_MAX_S:
                 self.death = f"did not respond for {SILENCE_MAX_S:g} s, and was killed"
                 self._kill()
 
     def _kill(self) -> None:
+        """Kills the controller's process group, unless the controller has already exited."""
         if self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)
 
     def _receive(self) -> None:
+        """Delivers the controller's answers and log lines until it ends, and then wakes all pending calls."""
         try:
             for message in self._channel.receive():
                 self._received += 1
@@ -146,6 +155,7 @@ class Proxy:
                 call.done.set()
 
     def _reap(self) -> None:
+        """Waits for the controller to exit, killing it after EXIT_S. Sets `death` if it sent no final message."""
         self._channel.close()
         watchdog = threading.Timer(EXIT_S, self._kill)
         watchdog.daemon = True
@@ -161,6 +171,8 @@ class Proxy:
 
 
 class _Call:
+    """A pending request. `done` is set when its `answer` arrives, or when the controller exits without one."""
+
     def __init__(self) -> None:
         self.done = threading.Event()
         self.answer: Message | None = None

@@ -1,8 +1,8 @@
-"""Tells the violations that are new at a checkpoint from those of earlier ones.
+"""Separates the violations that are new at a checkpoint from those that earlier checkpoints reported.
 
-Each checkpoint judges the whole history, so it finds the old violations again.  Their messages and their last ops may
-have changed, since an overlap or a wait can go on.  Their first op stays.  Lost values are different: every later final
-read lacks them again, and that is news only if it lacks more of them.
+Each checkpoint checks the whole history, so it finds the old violations again. Their messages and last ops may have
+changed, because an overlap or a wait can continue, but their first op stays the same. Lost writes are different: every
+later final read misses them again, which counts as new only if it misses more of them.
 """
 
 from __future__ import annotations
@@ -10,17 +10,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 
 
 class ReportedViolations:
-    """The violations that a test has been given."""
+    """Remembers the violations that have already been reported to a test."""
 
     def __init__(self) -> None:
         self._counts: Counter[object] = Counter()
 
-    def add(self, violations: Iterable[Violation]) -> list[Violation]:
-        """Take all violations of a verdict, by time.  Returns the new ones."""
+    def add(self, violations: Iterable[ViolationRecord]) -> list[ViolationRecord]:
+        """Takes all violations of a verdict, sorted by time, and returns those that were not reported before."""
         counts: Counter[object] = Counter()
         new = []
         for violation in violations:
@@ -31,6 +31,7 @@ class ReportedViolations:
                 key = violation.code, violation.group, min(violation.ops, default=None)
                 is_new = counts[key] >= self._counts[key]
             counts[key] += 1
-            new += [violation] if is_new else []
+            if is_new:
+                new.append(violation)
         self._counts |= counts
         return new

@@ -1,8 +1,8 @@
-"""What a live cluster is doing now, by its servers' last reports.  No verdict rests on it.
+"""The current state of a live cluster, according to its servers' last reports. No verdict depends on it.
 
-`harness.common.leaders` says who leads, so a leader that is cut off leads until it steps down or has a successor.  With
-a lease, the leader is the candidate that began to act last.  A leader that is paused is of no use to a test: then there
-is none, until it resumes or has a successor.
+`harness.timeline.leaders` decides who leads, so an isolated leader counts until it steps down or has a successor. In a
+lease run, the leader is the candidate that most recently began to work as leader. A paused leader is of no use to a
+test, so there is no leader until it resumes or has a successor.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from onethrone.harness import UsageError
-from onethrone.harness.common.leaders import Leaders
-from onethrone.harness.common.transitions import Transition
 from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.timeline.leaders import Leaders
+from onethrone.harness.timeline.transitions import ServerTransition
 from onethrone.nemesis.formatting import join_names
 
 ROLES = {"FOLLOWING": "follower", "OBSERVING": "observer", "LOOKING": "looking", "LEADING": "elected"}
@@ -20,7 +20,7 @@ GROUPS_LISTED = 10
 
 
 class ClusterStatus:
-    """Reads a monitor.  A `group` of None stands for all groups.  Safe to use from any thread."""
+    """Answers a test's questions about roles from the monitor. A `group` of None means all groups. Thread-safe."""
 
     def __init__(self, monitor: ClusterMonitor, hosts: Sequence[str], candidates: Collection[str]) -> None:
         self._monitor = monitor
@@ -28,7 +28,10 @@ class ClusterStatus:
         self._candidates = candidates
 
     def leader(self, group: str | None = None, other_than: Collection[str] = ()) -> str | None:
-        """The host that leads most groups; None unless each of them has a leader that is not in `other_than`."""
+        """Returns the group's leader or, with several groups, the host that leads most of them.
+
+        Returns None if any of the groups has no leader, or its leader is paused or in `other_than`.
+        """
         leader, of_groups = self._monitor.read(lambda leaders: self._leaders(leaders, group))
         is_usable = all(
             host and host not in other_than and not self._monitor.processes.is_paused(host) for host in of_groups
@@ -36,7 +39,10 @@ class ClusterStatus:
         return leader if is_usable else None
 
     def followers(self, leader: str, group: str | None = None) -> list[str]:
-        """The other voters that run, whether or not they have joined the leader yet; or the waiting candidates."""
+        """Returns the other voters that are running and not paused, even if they have not joined the leader yet.
+
+        In a lease run, it returns the waiting candidates.
+        """
         view = self._monitor.view()
         if self._candidates:
             return [host for host in self._hosts if host in view.waiting and host != leader]
@@ -45,11 +51,11 @@ class ClusterStatus:
         return [host for host in members if host not in left_out and not self._monitor.processes.is_paused(host)]
 
     def of_hosts(self, group: str | None = None) -> dict[str, tuple[str, int | None]]:
-        """The role and the epoch of each host; with a `group`, of its members."""
+        """Returns the role and epoch of each host, or of each member of `group`."""
         return {host: self._of_host(host, group) for host in self._hosts if not group or self._reports(host, group)}
 
     def describe(self) -> str:
-        """Such as "n1 down, n2 leader (epoch 2), n3 follower (epoch 2)"."""
+        """Returns a summary such as "n1 down, n2 leader (epoch 2), n3 follower (epoch 2)"."""
         word = self._monitor.epoch_word
         return ", ".join(
             f"{host} {role}" if epoch is None else f"{host} {role} ({word} {epoch})"
@@ -57,7 +63,7 @@ class ClusterStatus:
         )
 
     def find_group(self, text: str | None) -> str | None:
-        """The name of the group that has this name or label, such as "stream a" or "a".  Raises UsageError."""
+        """Returns the name of the group with this name or label, such as "stream a" or "a". Raises UsageError."""
         if text is None:
             return None
         labels = {name: self._monitor.labels.get(name, name) for name in self._groups(None) if name is not None}
@@ -69,19 +75,22 @@ class ClusterStatus:
         raise UsageError(f"unknown group {text!r}", remedy=f"Known groups: {known}.")
 
     def _groups(self, group: str | None) -> list[str | None]:
+        """Returns the names of all groups or, if `group` is given, only that name."""
         return list(dict.fromkeys(name for host in self._hosts for name in self._reports(host, group)))
 
-    def _reports(self, host: str, group: str | None) -> dict[str | None, Transition | None]:
+    def _reports(self, host: str, group: str | None) -> dict[str | None, ServerTransition | None]:
+        """Returns the host's last report for each of its groups, or only for `group` if that is given."""
         return {name: report for name, report in self._monitor.reports(host).items() if group in (None, name)}
 
     def _leaders(self, leaders: Leaders, group: str | None) -> tuple[str | None, list[str | None]]:
-        """The leader of these groups together, and that of each."""
+        """Returns the overall leader of the selected groups, and a list with the leader of each."""
         if self._candidates:
             holder = self._monitor.view().holder
             return holder, [holder]
         return leaders.leader(group), [leaders.leader(name) for name in self._groups(group)]
 
     def _of_host(self, host: str, group: str | None) -> tuple[str, int | None]:
+        """Returns a host's role, such as "leader", "down" or "spare", and its epoch if it has one."""
         if not self._monitor.members.is_member(host):
             return ("removed" if host in self._monitor.view().removed else "spare"), None
         if not self._monitor.processes.all_running([host]):
@@ -94,6 +103,7 @@ class ClusterStatus:
         return self._as_reported(host, group)
 
     def _as_reported(self, host: str, group: str | None) -> tuple[str, int | None]:
+        """Returns a running server's role and epoch from its reports. The epoch is None with several groups."""
         reports = self._reports(host, group)
         first = next(iter(reports.values()), None)
         epoch = first.epoch if first and len(reports) == 1 else None

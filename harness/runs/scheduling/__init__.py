@@ -1,1 +1,1 @@
-"""Which faults a run on hosts gets, and when: from a schedule, or at the request of a test."""
+"""Decides which faults a run on hosts gets and when, either from a schedule or at the request of a test."""

@@ -1,8 +1,8 @@
-"""The faults that a live cluster can be asked for, and the storms that it can draw.
+"""Validates the faults that a test requests from a live cluster, and generates random faults for it.
 
-A scheduled run knows its faults before it starts a server.  A live cluster does not.  Most kinds need no preparation,
-and are always there.  Those that change how a server starts (a library for its clock, a disk of its own) have to be
-announced in the plan's `faults`.
+A scheduled run knows its faults before it starts a server, but a live cluster does not. Most fault types need no
+preparation, and are always available. Those that change how a server starts (such as a preloaded clock library or a
+separate disk) must be declared in the plan's `faults`.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ from onethrone.nemesis.faults import (
     BACKENDS,
     CONVERGED,
     FAULT_TYPES,
-    Fault,
     FaultError,
+    FaultSpec,
     check,
     conflicts,
     fault_type_hint,
@@ -39,13 +39,14 @@ from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, SPARE, TARGETS, ClusterView
 
 UNANNOUNCED = "this fault type must be set up before the servers start"
-WORDS = tuple(word for word in TARGETS if word != REPORTER)
+SYMBOLIC_TARGETS = tuple(word for word in TARGETS if word != REPORTER)
+"""The symbolic targets that a test may use, such as "leader"."""
 TURN = 4
-"""The default time for each server in a fault of several parts, as a multiple of the system's `detect_s`."""
+"""The default time per server in a multi-part fault, as a multiple of the system's `detect_s`."""
 
 
 def _announced(fault_types: Collection[str], capabilities: Mapping[str, str]) -> dict[str, str]:
-    """A host's capabilities, less those that need a preparation, and that it uses for none of these kinds."""
+    """Returns a host's capabilities, with a back end marked unavailable if it needs setup that no `fault_types` use."""
     used = {FAULT_TYPES[fault_type].backend_on(capabilities) for fault_type in fault_types if fault_type in FAULT_TYPES}
     unprepared = {name for name, backend in BACKENDS.items() if backend.is_prepared and backend not in used}
     return {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in capabilities.items()}
@@ -53,26 +54,29 @@ def _announced(fault_types: Collection[str], capabilities: Mapping[str, str]) ->
 
 _LIVE_SCENARIOS = tuple(
     name
-    for name, each in scenarios.SCENARIOS.items()
-    if each.introduces or each in (scenarios.random_faults, scenarios.failover, *generator.PRIMARY_BASIC)
+    for name, scenario in scenarios.SCENARIOS.items()
+    if scenario.introduces or scenario in (scenarios.random_faults, scenarios.failover, *generator.PRIMARY_BASIC)
 )
-"""A test may end its storm at any instant, and has clients of its own.  So it gets no long or triggered sequences."""
+"""The scenarios that a live cluster's random faults may use.
+
+Long and triggered scenarios are excluded, because a test may stop the faults at any moment and has its own clients.
+"""
 
 
 class LiveFaults:
-    """What this system can do on these hosts.
+    """Validates and generates the faults that a live cluster of this system can get on these hosts.
 
     Attributes:
-        schedule: A schedule without faults, which has conditions.
-        capabilities: Those of the hosts, less the ones that need a preparation that nobody asked for.
-        prepare: Puts on the hosts what these faults need.  Raises UsageError and HostError.
+        schedule: A schedule without faults, which waits for convergence between steps.
+        capabilities: The hosts' capabilities, without those that need setup that was not requested.
+        prepare: A callback that installs what the given faults need on the hosts. Raises UsageError and HostError.
     """
 
     def __init__(self, plan: Plan, system: System, ensemble: Ensemble, capabilities: run_schedule.Capabilities) -> None:
-        """Raises UsageError if no host can do a kind that the plan announces."""
+        """Raises UsageError if no host supports a fault type that the plan declares."""
         self.plan = plan
         self.profile = profile = system.profile()
-        self.prepare: Callable[[Sequence[Fault]], None] = lambda faults: None
+        self.prepare: Callable[[Sequence[FaultSpec]], None] = lambda faults: None
         self._system = system
         self._ensemble = ensemble
         self._hosts = host_names(plan)
@@ -92,10 +96,10 @@ class LiveFaults:
 
     def request(
         self, fault_type: str, targets: Sequence[str], shape: str, params: Mapping[str, Any], for_s: float | None
-    ) -> Fault:
-        """A valid fault, with the usual values for what was left out.  Raises UsageError.
+    ) -> FaultSpec:
+        """Builds and validates a Fault from a test's request, filling in defaults. Raises UsageError.
 
-        Its `for_s` is None if it lasts until it is stopped.
+        The fault's `for_s` is None if it lasts until it is stopped.
         """
         self._check_names([fault_type])
         text = ", ".join(map(self._target, targets)) or FAULT_TYPES[fault_type].usual_targets
@@ -108,9 +112,9 @@ class LiveFaults:
                 where=f"{fault_type}: copy_at_s",
                 remedy="Omit copy_at_s, or use a schedule.",
             )
-        if for_s is None and params.get(LATE_S):  # the server starts at once, and has to in a repeat, too
+        if for_s is None and params.get(LATE_S):  # the server starts at once, and must do so in a rerun too
             params = {**params, LATE_S: ENDLESS_S}
-        fault = Fault(
+        fault = FaultSpec(
             "f0", fault_type, 0.0, self._several_parts_s() if for_s is None else for_s, text, shape, dict(params)
         )
         try:
@@ -123,7 +127,7 @@ class LiveFaults:
             raise UsageError(mistake.message, where=fault_type)
         if len(FAULT_TYPES[fault_type].parts(fault, self.schedule.servers)) == 1:
             return replace(fault, for_s=for_s)
-        if text not in WORDS:
+        if text not in SYMBOLIC_TARGETS:
             example = FAULT_TYPES[fault_type].usual_targets
             raise UsageError(
                 f"a {fault_type} is a sequence of faults, each of which picks its own servers",
@@ -132,7 +136,7 @@ class LiveFaults:
         return fault
 
     def check_hosts(self, fault_type: str, hosts: Collection[str], earlier_fault_types: Collection[str] = ()) -> None:
-        """Raises UsageError unless these hosts can do a fault of this kind, after faults of those kinds."""
+        """Raises UsageError if one of `hosts` does not support the fault type, or it conflicts with an earlier type."""
         by_reason: dict[str, list[str]] = {}
         for host in hosts:
             if reason := self._refusal(fault_type, host):
@@ -148,8 +152,8 @@ class LiveFaults:
         if together := conflicts({fault_type, *earlier_fault_types, *self.plan.nemesis.faults}):
             raise UsageError("\n".join(together))
 
-    def check_members(self, fault: Fault, view: ClusterView) -> None:
-        """Raises UsageError if the fault is impossible with the members of this instant."""
+    def check_members(self, fault: FaultSpec, view: ClusterView) -> None:
+        """Raises UsageError if the fault is impossible with the current membership."""
         if not isinstance(fault_type := FAULT_TYPES[fault.type], MembershipFaultType):
             names = target_lists.names(fault.targets) if fault_type.effect in ("down", "paused") else ()
             if any(name == SPARE or target_lists.host_of(name) in view.spares for name in names):
@@ -172,9 +176,13 @@ class LiveFaults:
             )
 
     def random_schedule(self, fault_types: Collection[str], number: int, damaged: str = "") -> Schedule:
-        """The rounds of the storm with this number, from time 0 on, without recovery phases.  Raises UsageError.
+        """Generates a schedule of random faults that starts at time 0 and has no recovery phases. Raises UsageError.
 
-        `damaged` is the id of a fault by which an earlier storm has changed a server's data.
+        It also prepares the hosts for these faults.
+
+        Args:
+            number: Counts the random schedules of this cluster. It determines the seed and the fault IDs.
+            damaged: The ID of an earlier random fault that has changed a server's data, if any.
         """
         plan = self.plan.replace(
             seed=random.Random(f"storm {self.plan.seed} {number}").randrange(SEED_MAX),
@@ -191,25 +199,31 @@ class LiveFaults:
             )
         self.prepare(faults)
         moved = (replace(fault, at_s=round(fault.at_s - faults[0].at_s, 3)) for fault in faults)
-        return self.alone(generator.numbered(moved, f"s{number}f", damaged))
+        return self.schedule_of(generator.numbered(moved, f"s{number}f", damaged))
 
-    def alone(self, faults: tuple[Fault, ...]) -> Schedule:
-        """A schedule that ends with the last of these faults."""
+    def schedule_of(self, faults: tuple[FaultSpec, ...]) -> Schedule:
+        """Returns a schedule that has only these faults, and ends when the last of them ends."""
         end_s = max(part.at_s + (part.for_s or 0.0) for fault in faults for part in self.parts(fault))
         return Schedule.fault_phase_only(faults, servers=self.schedule.servers, end_s=end_s, seed=self.plan.seed)
 
-    def parts(self, fault: Fault) -> Sequence[Fault]:
+    def parts(self, fault: FaultSpec) -> Sequence[FaultSpec]:
+        """Returns the steps of a multi-part fault, such as a rolling restart. A simple fault has one part."""
         return FAULT_TYPES[fault.type].parts(fault, self.schedule.servers)
 
     def _several_parts_s(self) -> float:
+        """Returns the default duration in seconds of a multi-part fault, long enough to visit every server."""
         turn_s = max(
             TURN * self.profile.timing.detect_s, 2 * self.profile.timing.restart_s, 2 * self.schedule.lease_time_s
         )
         return round(self.schedule.servers * turn_s, 3)
 
     def _target(self, target: str) -> str:
+        """Converts a host, service or symbolic target to its spelling in a schedule.
+
+        Raises UsageError if the target is unknown, or is excluded from all faults.
+        """
         hosts = self._roles.hosts
-        if target in WORDS and target not in self.plan.hosts.names:
+        if target in SYMBOLIC_TARGETS and target not in self.plan.hosts.names:
             return target
         target = target.removeprefix(target_lists.HOST_PREFIX)
         target = target if target in hosts else hosts_of_services(self.plan).get(target, target)
@@ -220,16 +234,17 @@ class LiveFaults:
         if target not in hosts:
             raise UsageError(
                 f"unknown host or target {target!r}",
-                remedy=f"The hosts are {join_names(list(hosts))}. The targets are: {', '.join(WORDS)}.",
+                remedy=f"The hosts are {join_names(list(hosts))}. The targets are: {', '.join(SYMBOLIC_TARGETS)}.",
             )
         return target_lists.name_of(target)
 
-    def _refusal(self, fault_type: str, host: str) -> str:
+    def _refusal(self, fault_type: str, host: str) -> str | None:
+        """Returns why the host or its server does not support the fault type, or None if both do."""
         lacking = FAULT_TYPES[fault_type].why_not(self.capabilities[host])
-        return self._whole.server(host).unsupported_faults.get(fault_type) or lacking
+        return self._whole.server(host).unsupported_faults.get(fault_type) or lacking or None
 
     def check_fault_types(self, fault_types: Collection[str], earlier_fault_types: Collection[str] = ()) -> None:
-        """Raises UsageError unless some host can do each of these kinds, after faults of those kinds."""
+        """Raises UsageError if a fault type is unknown, is unsupported on all hosts, or conflicts with another type."""
         self._check_names(fault_types)
         for fault_type in fault_types:
             if all(self._refusal(fault_type, host) for host in self._hosts):
@@ -237,6 +252,7 @@ class LiveFaults:
             self.check_hosts(fault_type, (), [*fault_types, *earlier_fault_types])
 
     def _check_names(self, fault_types: Collection[str]) -> None:
+        """Raises UsageError if one of the names is not a known fault type."""
         for fault_type in fault_types:
             if fault_type not in FAULT_TYPES:
                 raise UsageError(f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")

@@ -1,19 +1,20 @@
-"""Drives the nemesis scheduler (`nemesis.scheduler`) on real hosts: its timers, its threads, and its ops.
+"""Drives the nemesis scheduler (`nemesis.scheduler`) on real hosts, by supplying timers, threads and history ops.
 
-The scheduler's calls and the ops that follow from them are made under one lock, so that the history's order is the
-order of the scheduler's decisions.  Requests are sent from a thread pool of fixed size;
-a host that does not answer occupies one of them until the deadline.
+The scheduler is called, and the resulting ops are written, under one lock. So the order of the history is the order of
+the scheduler's decisions. Requests are sent from a thread pool of fixed size. A host that does not answer occupies one
+thread until the request times out.
 
-At a condition (`nemesis.timeline`), the driver polls the `RunWatch`.  It also asks before
-every other step: while a fast run is late (`checker.fast_runs`), the faults are held, and the storm gets shorter.
+When the schedule waits for a condition (`nemesis.schedule_cursor`), the driver polls the `RunWatch`. It also consults
+the watch before every other step. While a run with shortened timeouts is late (`checker.shortened_timeouts`), the
+active faults stay as they are, and the rest of the fault phase is shortened.
 
-A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), and the rest of the schedule
-comes later by as much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of
-the schedule.  A server that misses its deadline is not waited for again, and faults that would exceed the limit with it
-are refused.  The schedule ends at once when a fault cannot be undone.
+A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), which delays the rest of the
+schedule. Each wait takes at most `rejoin_s`, and all waits together take at most that plus the length of the schedule.
+A server that misses its deadline is not waited for again, and faults that would then take too many servers down are
+skipped. The schedule ends at once if a fault cannot be undone.
 
-A recovery phase begins only when no change of members is under way.  Recovery phases and conditions also wait for a
-triggered fault whose answer is overdue: it may be in force, and no op says so yet.  Both have deadlines of their own.
+A recovery phase begins only when no membership change is in progress. Recovery phases and conditions also wait for a
+triggered fault whose answer is overdue, because it may be active without any op saying so. Both waits have timeouts.
 """
 
 from __future__ import annotations
@@ -33,16 +34,16 @@ from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.watch import DEADLINE_PASSED
 from onethrone.harness import describe_unexpected
-from onethrone.harness.common import signals
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.hosts.injectors import STEP_DEADLINE_S
+from onethrone.harness.process import signals
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.faults import (
     FAULT_TYPES,
-    Fault,
+    FaultSpec,
     Request,
     ResolvedFault,
     When,
@@ -54,6 +55,7 @@ from onethrone.nemesis.generator import ISOLATE
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, on_members
 from onethrone.nemesis.scenarios import random_faults
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.schedule_cursor import START, STOP, WAIT, ScheduleCursor, TimelineEntry
 from onethrone.nemesis.scheduler import (
     ARM,
     CHANGE,
@@ -70,29 +72,28 @@ from onethrone.nemesis.scheduler import (
     UndoFailure,
 )
 from onethrone.nemesis.targets import ClusterView
-from onethrone.nemesis.timeline import START, STOP, WAIT, ScheduleCursor, TimelineEntry
 
 LOG = logging.getLogger("onethrone.nemesis")
 
 STEPS_AT_ONCE = 6
 LONG_WAIT, LONG_WAIT_MIN_S = 3, 3.0
-"""From this multiple of `detect_s` on, and from this time on, the progress lines name a wait between two rounds."""
+"""A wait between two rounds is logged if it exceeds both this multiple of `detect_s` and this many seconds."""
 POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
 EVENT_POLL_S = 0.005
-"""The same for an event, which the next step has to follow closely."""
+"""The shorter polling interval for events that the next step must follow closely, in seconds."""
 AT_ONCE_S, ANSWER_WAIT_S = 0.02, 0.5
 """Steps of a scenario that are this close are sent together.  The next one waits this long for their answers."""
 
-SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
-"""Sends each host its request, all at once, and returns what each answered within the deadline (s) for its speed."""
-SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str, Answer]]
-"""Sends each host a request that waits for an event, and returns when one has done it, or the run is over."""
+SendAll = Callable[[Mapping[str, Request], float], Mapping[str, InjectorAnswer]]
+"""Sends each host its request concurrently, and returns the answers. The timeout (s) is scaled for slow hosts."""
+SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str, InjectorAnswer]]
+"""Sends each host a request that waits for a trigger. Returns when one host has applied it, or the run ends."""
 Step = Dispatch | Arm | Retry | StopAfter | ChangeAfter | AwaitTurn
 
 
 class NemesisDriver:
-    """Runs one schedule.  `run` returns when it is over, or when the history can no longer be written."""
+    """Executes one schedule on hosts. `run` returns when it is over, or the history can no longer be written."""
 
     def __init__(
         self,
@@ -109,14 +110,18 @@ class NemesisDriver:
         rejoin_s: float = 60.0,
         watch: RunWatch | None = None,
         election: ElectionKind = AMONG_SERVERS,
-        objection: Callable[[], str] = lambda: "",
+        objection: Callable[[], str | None] = lambda: None,
     ) -> None:
-        """`arm` is needed for faults that wait for an event, `watch` for conditions.  For `settle_s` see `NemesisPlan`.
+        """Prepares to execute `schedule`.
 
-        `detect_s` is how long the system takes to notice a lost peer.  For that long after a fault, a server that was
-        hit counts as down whatever it reported last: it may be about to find that it was dropped.
-
-        `objection` is asked until the first fault starts.  If it gives a reason, the schedule ends there.
+        Args:
+            arm: Sends faults that wait for a trigger. Required if the schedule has any.
+            settle_s: If set, the maximum wait for convergence before each new fault or phase. See `NemesisPlan`.
+            detect_s: How long the system takes to notice a lost peer. For this long after a fault, an affected server
+                counts as down whatever it last reported, because it may be about to find out that it was dropped.
+            rejoin_s: The maximum wait for servers to rejoin before a fault.
+            watch: Reports when the cluster has converged. Required if the schedule has conditions.
+            objection: Called before each fault until the first one starts. If it returns a reason, the schedule ends.
         """
         self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
@@ -129,16 +134,16 @@ class NemesisDriver:
         self._timed = sum(map(_keeps_thread, schedule.faults))
         self._finished = threading.Event()
         self._disarm = threading.Event()
-        """Set while hosts must not begin faults by themselves."""
+        """Set while hosts must not start triggered faults."""
         self._detect_s = detect_s
         self._rejoin_s = rejoin_s
         self._wait_budget_s = rejoin_s + schedule.duration_s
         self._unconfirmed_until: dict[str, float] = {}
-        """By server that a fault has released: from when its reports count again, by `time.monotonic`."""
+        """For each server whose fault has ended, the `time.monotonic` from which its reports are trusted again."""
         self._overdue: set[str] = set()
         """The servers that did not rejoin in time."""
         self._slow: set[str] = set()
-        """The faults whose answers were waited for in vain, such as a graceful stop."""
+        """The faults whose answers have already been waited for without success, such as a graceful stop."""
         self._addresses = addresses
         self._settle_s = settle_s
         self._recorder = recorder
@@ -147,18 +152,18 @@ class NemesisDriver:
         self._progress = progress
         self._lock = threading.Lock()
         self.errors: list[str] = []
-        """What the harness itself failed at; a fault that a host refused is in the history, not here."""
+        """Onethrone's own internal errors. A fault that a host refused is recorded in the history instead."""
         self.not_undone: list[UndoFailure] = []
-        """The faults that hosts did not confirm to be over, after every try."""
+        """The faults that hosts did not confirm as undone, even after all retries."""
 
     @property
     def finished(self) -> threading.Event:
-        """Set when the schedule is over, however it ends."""
+        """An event that is set when the schedule is over, however it ended."""
         return self._finished
 
     def run(self) -> None:
-        """Walk through the timeline, then undo what is left."""
-        # No more threads are made than wait at once.
+        """Executes the whole schedule, and then undoes any faults that are still active."""
+        # The pool creates threads only on demand, so a high limit costs nothing.
         with ThreadPoolExecutor(STEPS_AT_ONCE + self._timed, thread_name_prefix="nemesis") as pool:
             try:
                 self._walk(pool, self.cursor)
@@ -166,7 +171,7 @@ class NemesisDriver:
                 self._undo_all(pool)
 
     def _walk(self, pool: ThreadPoolExecutor, cursor: ScheduleCursor) -> None:
-        """Do each entry when it is due, counted from now.  Returns after the last one, or when it has to end early."""
+        """Executes each entry of `cursor` when it is due, counting from now. Stops early if the run has to end."""
         started, is_calm = time.monotonic(), True
         while (entry := cursor.next) is not None:
             lost_s = self._await_entry(entry, started + entry.at_s)
@@ -191,10 +196,13 @@ class NemesisDriver:
                 cursor.shorten(lost_s)
 
     def _await_answers(self, last: TimelineEntry, due: float, following: TimelineEntry | None) -> float:
-        """Makes a scenario's sleep count from when its steps took effect; returns the seconds since they were `due`.
+        """Briefly waits for the hosts to confirm a scenario's step `last`, so that `following` cannot overtake it.
 
-        A busy host needs as long for a step as a fast run does for an election, and the steps would lose their order.
-        Random faults have no order to lose.  A burst needs no host, so it would overtake the cut that comes before it.
+        Returns the seconds since `due` (a `time.monotonic` value), or 0 if no wait was needed.
+
+        A busy host can take as long for a step as an election takes with shortened timeouts, which would reorder the
+        steps. A write burst needs no host, so it would overtake the partition before it. Random faults need no
+        particular order.
         """
         is_ordered = last.fault and last.fault.scenario.partition(".")[0] not in ("", random_faults.name)
         if not (is_ordered and following and (following.at_s - last.at_s > AT_ONCE_S or _starts_load(following))):
@@ -210,12 +218,16 @@ class NemesisDriver:
         return max(0.0, time.monotonic() - due)
 
     def _undo_all(self, pool: ThreadPoolExecutor) -> None:
+        """Marks the schedule as finished, and submits the steps that undo all remaining faults."""
         self._finished.set()
         with self._catching("undoing the remaining faults"):
             self._submit(pool, self._decide(self._scheduler.undo_all))
 
     def _await_entry(self, entry: TimelineEntry, due: float) -> float:
-        """Waits until `due`, by `time.monotonic`, and for the servers that it needs; returns the delay in seconds."""
+        """Waits until the entry is `due` (a `time.monotonic` value) and the cluster is ready for it.
+
+        Returns the seconds of extra waiting, by which the rest of the schedule is delayed.
+        """
         lost_s = 0.0
         if self._settle_s is not None and entry.step not in (STOP, WAIT):
             lost_s += self._await_settled(self._settle_s)
@@ -228,7 +240,7 @@ class NemesisDriver:
         return lost_s if entry.step == WAIT else lost_s + self._hold_while_late()
 
     def _wait_while(self, condition: Callable[[], bool], poll_s: float = POLL_S) -> float:
-        """Waits while a condition on the scheduler holds; returns how long that took, in seconds."""
+        """Waits while `condition`, evaluated under the lock, is true. Returns the seconds waited."""
         started, waited_s = time.monotonic(), 0.0
         while True:
             with self._lock:
@@ -238,7 +250,7 @@ class NemesisDriver:
             waited_s = time.monotonic() - started
 
     def _hold_while_late(self) -> float:
-        """Leaves the faults as they are after a missed fast bound; returns how long that took, in seconds."""
+        """Pauses the schedule while the cluster is past a shortened deadline. Returns the seconds waited."""
         if self._watch is None or not self._watch.is_late():
             return 0.0
         started = time.monotonic()
@@ -251,7 +263,7 @@ class NemesisDriver:
         return held_s
 
     def _ends_within(self, wait_s: float) -> bool:
-        """Waits this long, unless the schedule has to end early; returns whether it has to."""
+        """Sleeps for up to `wait_s` seconds. Returns True, possibly early, if the schedule has to be aborted."""
         for slice_s in signals.slices(wait_s):
             if self._recorder.failed.wait(slice_s) or self.not_undone:
                 return True
@@ -260,7 +272,7 @@ class NemesisDriver:
         return False
 
     def _await_condition(self, entry: TimelineEntry, due: float) -> float:
-        """Waits for convergence or the bound; returns the seconds since the wait was `due`, by `time.monotonic`."""
+        """Waits until the cluster converges or its deadline passes. Returns the seconds since it was `due`."""
         assert self._watch is not None
         while self._awaits_change(entry) or not (outcome := self._watch.outcome()):
             if self._ends_within(POLL_S):
@@ -280,12 +292,15 @@ class NemesisDriver:
         return waited_s
 
     def _awaits_change(self, entry: TimelineEntry) -> bool:
-        """The cluster may look converged between two steps, while it has too few voters for the next round."""
+        """Returns True if the entry begins a new round of faults, but must first wait for a membership change.
+
+        Between two steps of a change, the cluster may look converged while it has too few voters for the next round.
+        """
         with self._lock:
             return entry.begins_round and self._scheduler.only_changes_members and not self.errors
 
     def _await_servers(self) -> float:
-        """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
+        """Waits for the servers that must rejoin before the next fault. Returns the seconds waited."""
         if not (awaited := self._awaited()):
             return 0.0
         self._progress.log(f"waiting for {join_names(sorted(awaited))} to rejoin before the next fault")
@@ -303,22 +318,24 @@ class NemesisDriver:
         return waited_s
 
     def _awaited(self) -> set[str]:
+        """Returns the servers that must rejoin before the next fault, except those that are already overdue."""
         with self._lock:
             view = self._view()
             self._overdue &= view.absent.union(self._scheduler.servers_to_await(view))
             return self._scheduler.servers_to_await(view) - self._overdue
 
     def _await_settled(self, deadline_s: float) -> float:
-        """Waits until every server follows one leader; returns how long that took, in seconds."""
+        """Waits up to `deadline_s` seconds until every server follows one leader. Returns the seconds waited."""
         started = time.monotonic()
         if not self._monitor.wait(lambda monitor: monitor.converged(self._addresses), deadline_s):
             self._progress.log(f"{self._election.unsettled} after {deadline_s:g} s; continuing")
         return time.monotonic() - started
 
     def _await_leader(self, entry: TimelineEntry) -> float:
-        """Before the leader is cut off for majority recovery, waits until there is one; returns the seconds waited.
+        """Waits for a leader if the entry isolates the leader for majority recovery. Returns the seconds waited.
 
-        That cut is the run's test of `stepping-down`, and the last burst may have left an election unfinished.
+        That partition is the run's test of `stepping-down`, and the preceding faults may have left an election
+        unfinished.
         """
         fault, schedule = entry.fault, self._schedule
         if fault is None or (fault.type, fault.targets, fault.for_s) != (ISOLATE.type, "leader", None):
@@ -332,26 +349,30 @@ class NemesisDriver:
         return time.monotonic() - started
 
     def _has_leader(self, monitor: ClusterMonitor) -> bool:
+        """Returns True if a server is the leader or, in a lease run, if a candidate is working as leader."""
         return bool(monitor.working()) if self._candidates else monitor.view().leader is not None
 
     def _on_due(self, pool: ThreadPoolExecutor, entry: TimelineEntry) -> None:
+        """Passes a due entry to the scheduler, and submits the resulting steps to the thread pool."""
         with (
             contextlib.nullcontext() if entry.fault is None else self._catching(f"{entry.fault.id} {entry.fault.type}")
         ):
             self._submit(pool, self._decide(lambda: self._scheduler.on_due(entry, self._view())))
 
     def _view(self) -> ClusterView:
+        """Returns a snapshot of the cluster in which servers also count as absent shortly after their fault ended."""
         now = time.monotonic()
         unconfirmed = {server for server, until in self._unconfirmed_until.items() if now < until}
         view = self._monitor.view(self._scheduler.broken)
         return msgspec.structs.replace(view, absent=frozenset(self._monitor.absent() | unconfirmed) - {*view.removed})
 
     def _submit(self, pool: ThreadPoolExecutor, steps: list[Step]) -> None:
+        """Queues each step to run in the thread pool."""
         for step in steps:
             pool.submit(self._run_step, step)
 
     def _decide(self, decide: Callable[[], Commands]) -> list[Step]:
-        """The steps that the scheduler decided on.  Its ops are in the history when this returns."""
+        """Calls `decide` under the lock, records and logs the ops among its commands, and returns the steps to run."""
         with self._lock:
             commands = decide()
             self._monitor.faults_in_force = self._scheduler.active
@@ -367,7 +388,7 @@ class NemesisDriver:
         return [command for command in commands if not isinstance(command, RecordOp)]
 
     def _track(self, ops: list[RecordOp]) -> None:
-        """Tells the monitor which servers may be paused, for the sake of the clients that read from them."""
+        """Tells the monitor which servers may be paused after these ops, which the clients need to know."""
         for op in ops:
             if op.resolved is not None:
                 is_over = (op.value["step"], op.type) in ((START, "fail"), (STOP, "ok"))
@@ -375,20 +396,26 @@ class NemesisDriver:
                 self._monitor.set_paused(op.resolved.fault.id, () if is_over else paused)
 
     def _track_stops(self, ops: list[RecordOp]) -> list[UndoFailure]:
-        """Takes note of the stops that were answered.  Returns those that have just failed for the last time."""
+        """Updates the bookkeeping for faults that hosts have undone or failed to undo.
+
+        Returns the failures to undo a fault that have just become final.
+        """
         for op in ops:
             if op.resolved is not None and op.type != "invoke" and op.value["step"] == STOP:
                 view = self._monitor.view()
                 released = broken(on_members(op.resolved.effects, view), view.dependents)
                 self._unconfirmed_until |= dict.fromkeys(released, time.monotonic() + self._detect_s)
         failures = self._scheduler.undo_failures
-        (self._disarm.set if failures or self._finished.is_set() else self._disarm.clear)()
+        if failures or self._finished.is_set():
+            self._disarm.set()
+        else:
+            self._disarm.clear()
         given_up = [failure for failure in failures if failure.final and failure not in self.not_undone]
         self.not_undone += given_up
         return given_up
 
     def _run_step(self, step: Step) -> None:
-        """In a thread: the step, and the ones that follow from the answers to it."""
+        """Runs a step in a pool thread, and then all further steps that the scheduler decides on in response."""
         fault = step.fault if isinstance(step, Arm | AwaitTurn) else step.resolved.fault
         steps, began = [step], time.monotonic()
         with self._catching(f"{fault.id} {fault.type}"):
@@ -414,14 +441,14 @@ class NemesisDriver:
                     steps += self._decide(lambda: self._scheduler.on_timer(fault.id))
 
     def _await_turn(self, turn: AwaitTurn) -> Callable[[], Commands]:
-        """Waits for the procedures before this one, and returns how to ask the scheduler to begin it."""
+        """Waits for earlier membership changes to finish. Returns a callback for `_decide` that starts this one."""
         self._progress.log(f"{turn.fault.id} {turn.fault.type} is waiting for the previous membership change")
         while self._scheduler.is_waiting(turn.fault.id) and not self._finished.wait(POLL_S):
             pass
         return lambda: [] if self._finished.is_set() else self._scheduler.on_turn(turn, self._view())
 
     def _await_trigger(self, arm: Arm) -> Callable[[], Commands]:
-        """Waits for the event, and returns how to ask the scheduler what to do about the answers."""
+        """Arms a fault on its hosts and waits for its trigger. Returns a callback for `_decide` with the answers."""
         fault, origin_ns = arm.fault, self._recorder.origin_ns
         assert self._arm is not None
         assert fault.when is not None
@@ -429,7 +456,7 @@ class NemesisDriver:
         requests = {host: own.get(host, {}).get(host, {"do": "ping", "fault": fault.id}) for host in arm.hosts}
         sent_ns = time.monotonic_ns() - origin_ns
 
-        def convert(answer: Answer) -> HostAnswer:
+        def convert(answer: InjectorAnswer) -> HostAnswer:
             started = sent_ns if answer.unknown else answer.began_ns - answer.time_error_ns - origin_ns
             done_ns = answer.done_ns - origin_ns
             due_ns = done_ns - round(answer.verified.get("late_ms", 0) * 1e6)
@@ -441,7 +468,7 @@ class NemesisDriver:
         return lambda: self._scheduler.on_trigger(fault.id, host_answers, self._view())
 
     def _send(self, send: Dispatch) -> Callable[[], Commands]:
-        """Sends, and returns how to ask the scheduler what to do about the answers."""
+        """Sends a fault's start, change or stop to its hosts. Returns a callback for `_decide` with the answers."""
         resolved, origin_ns = send.resolved, self._recorder.origin_ns
         requests = resolved.requests(self._addresses) if send.step == START else resolved.undo(self._addresses)
         if send.step == CHANGE and (change := resolved.change):
@@ -464,20 +491,25 @@ class NemesisDriver:
         return lambda: self._scheduler.on_answers(resolved.fault.id, host_answers, took_ms)
 
     def _request(
-        self, fault: Fault, requests: Mapping[str, Request], send_requests: Callable[[], Mapping[str, Answer]]
-    ) -> Mapping[str, Answer]:
+        self,
+        fault: FaultSpec,
+        requests: Mapping[str, Request],
+        send_requests: Callable[[], Mapping[str, InjectorAnswer]],
+    ) -> Mapping[str, InjectorAnswer]:
+        """Returns the answers from `send_requests`. If it raises, notes the error and gives "unknown" answers."""
         try:
             return send_requests()
-        except Exception as error:  # the hosts may have done it: the scheduler undoes what nobody knows of
+        except Exception as error:  # the hosts may have applied it, so the scheduler must undo it
             LOG.exception("%s", fault.id)
             self._add_error(f"{fault.id} {fault.type}", error)
             return {
-                host: Answer(ok=False, error="Onethrone failed to send the request", unknown=True) for host in requests
+                host: InjectorAnswer(ok=False, error="Onethrone failed to send the request", unknown=True)
+                for host in requests
             }
 
     @contextlib.contextmanager
     def _catching(self, context: str) -> Iterator[None]:
-        """A step that raises must not vanish in its thread: the run is incomplete then, and says why."""
+        """Catches an exception and adds it to `errors`, which makes the run incomplete, so it is not lost."""
         try:
             yield
         except Exception as error:
@@ -485,21 +517,23 @@ class NemesisDriver:
             self._add_error(context, error)
 
     def _add_error(self, context: str, error: Exception) -> None:
+        """Adds an internal error to `errors`, prefixed with what was being done."""
         self.errors.append(f"{context}: {describe_unexpected(error)}")
 
 
 def _starts_load(entry: TimelineEntry) -> bool:
+    """Returns True if the entry starts a burst of client writes."""
     return bool(entry.fault and entry.step == START and FAULT_TYPES[entry.fault.type].is_load)
 
 
-def _keeps_thread(fault: Fault) -> bool:
-    """Whether the fault has a thread while it waits for an event, for its change, or for a procedure."""
+def _keeps_thread(fault: FaultSpec) -> bool:
+    """Returns True if the fault occupies a pool thread while it waits for a trigger, a later change or a procedure."""
     fault_type = FAULT_TYPES[fault.type]
     return bool(fault.when or fault_type.change(fault, (), {}) or fault_type.changes_members)
 
 
-def _progress_line(op: RecordOp, election: ElectionKind) -> str:
-    """The op as a line of progress; "" if it needs none."""
+def _progress_line(op: RecordOp, election: ElectionKind) -> str | None:
+    """Returns the progress message for a nemesis op, or None if the op needs none."""
     resolved, step = op.resolved, op.value.get("step")
     if resolved is None:
         return _arm_progress_line(op) if step == ARM else election.phases.get(op.value["phase"], op.value["phase"])
@@ -507,7 +541,7 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
     fault_type, hosts = resolved.fault_type, list(resolved.hosts)
     ends_change = (step, op.type) == (STOP, "ok") and fault_type.changes_members
     if op.type == "invoke" or (ends_change and not resolved.effects):
-        return ""
+        return None
     if step == CHANGE or ends_change:
         news = (
             fault_type.describe(False, hosts, resolved.fault.params)
@@ -523,22 +557,26 @@ def _progress_line(op: RecordOp, election: ElectionKind) -> str:
             else f"{short} may still be active: {op.error}"
         )
     if op.type == "ok":
-        after = f"{op.value['late_ms']:.1f} ms after its trigger" if "late_ms" in op.value else ""
-        after = after or f"in {op.value['in_place_ms']:.0f} ms"
+        if "late_ms" in op.value:
+            after = f"{op.value['late_ms']:.1f} ms after its trigger"
+        else:
+            after = f"in {op.value['in_place_ms']:.0f} ms"
         changes = describe_changes(op.f, op.value["evidence"])
         return f"{resolved.fault.id} {_describe_fault(resolved)}{changes and ': '}{changes}  [verified {after}]"
-    subject = f"{resolved.fault.id} {_describe_fault(resolved)} did not take effect" if resolved.hosts else short
-    return f"{subject}: {op.error}"
+    prefix = f"{resolved.fault.id} {_describe_fault(resolved)} did not take effect" if resolved.hosts else short
+    return f"{prefix}: {op.error}"
 
 
-def _arm_progress_line(op: RecordOp) -> str:
+def _arm_progress_line(op: RecordOp) -> str | None:
+    """Returns the progress message for an op that arms a triggered fault, or None if the op needs none."""
     short = f"{op.value['fault']} {op.f}"
     if op.type == "invoke":
         return f"{short} is waiting for the event {op.value['when']['event']!r}"
-    return "" if op.type == "ok" else f"{short} did not take effect: {op.error}"
+    return None if op.type == "ok" else f"{short} did not take effect: {op.error}"
 
 
 def _describe_fault(resolved: ResolvedFault) -> str:
+    """Returns a fault's type, shape, parameters and hosts for a progress message, such as "kill on n2 (leader)"."""
     fault = resolved.fault
     params = " ".join(f"{name}={value}" for name, value in fault.params.items())
     targets, successor = resolved.targets or resolved.hosts, ""

@@ -1,7 +1,7 @@
-"""The schedule of a run on hosts: the one that its plan names, or one drawn from its seed.
+"""Loads the schedule that a plan names, or generates one from the plan's seed, for a run on hosts.
 
-Before the run it is refused, or made smaller, where hosts cannot do a fault, where a fault makes no sense for the
-system, and where a fault cannot keep to the plan's limits (`nemesis.limits`).
+Before the run starts, the schedule is rejected or reduced if the hosts cannot inject a fault, if a fault makes no sense
+for the system, or if a fault would exceed the plan's limits (`nemesis.limits`).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from onethrone.harness.plan import custom, generated_schedule, latency, run_leng
 from onethrone.harness.plan.checks import (
     MIN_PARTICIPANTS,
     has_changing_members,
-    in_every_role,
+    unsupported_in_every_role,
     why_fixed_members,
     why_no_membership,
 )
@@ -54,7 +54,7 @@ from onethrone.nemesis import member_rounds, membership_validation, target_lists
 from onethrone.nemesis.fault_types.backends import CLIENTS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
 from onethrone.nemesis.fault_types.data import COPIES_MAX, copy_times
 from onethrone.nemesis.fault_types.members import SAME, MembershipFaultType
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, Fault, conflicts
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, FaultSpec, conflicts
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Mistake, Schedule, ScheduleError, TooShort
@@ -62,14 +62,14 @@ from onethrone.nemesis.script import Impossible
 from onethrone.nemesis.targets import REMOVED, TARGETS
 
 OVERHEAD_S = 12.0
-"""Seconds that a run usually needs to set up its hosts, start its servers, collect their logs, and be judged."""
+"""Seconds that a run usually needs to set up its hosts, start its servers, collect their logs, and be checked."""
 
 Capabilities = Mapping[str, Mapping[str, str]]
-"""By host and capability: "", or why it is not there."""
+"""For each host and fault back end, the reason why the back end is unavailable, or "" if it is available."""
 
 
 class UnsupportedFaults(UsageError):
-    """The hosts or the system cannot do some faults of a schedule.  `reasons` says why, by kind."""
+    """The hosts or the system do not support some faults of a schedule. `reasons` maps each fault type to why."""
 
     def __init__(self, message: Text, *, remedy: Text, reasons: Mapping[str, str]) -> None:
         super().__init__(message, remedy=remedy)
@@ -77,27 +77,31 @@ class UnsupportedFaults(UsageError):
 
 
 class FilteredSchedule(NamedTuple):
-    """A schedule, and what had to be left out of it, as text."""
+    """A schedule, and a comma-separated list of the faults that had to be left out of it."""
 
     schedule: Schedule
     left_out: str = ""
 
 
 def limits_of(plan: Plan) -> Limits:
-    """What the faults of a run may hit."""
+    """Returns the plan's limits on faults: how many servers may be down at once, and which hosts are off limits."""
     return Limits(plan.nemesis.max_down, plan.nemesis.never)
 
 
 def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
-    """The plan's schedule, if it names one, less the kinds of fault that it leaves out, and a list of these.
+    """Loads the schedule that the plan names, keeping only the fault types that the plan selects.
 
-    Raises UsageError, also where it cannot keep to the plan's limits.
+    Returns:
+        The schedule (None if the plan names none), and a comma-separated list of the faults that were left out.
+
+    Raises:
+        UsageError: The schedule is invalid, or exceeds the plan's limits.
     """
     if not plan.nemesis.schedule:
         return None, ""
     schedule = _read_schedule(plan)
     if plan.nemesis.repeat == "times":
-        schedule = generated_schedule.by_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
+        schedule = generated_schedule.with_recorded_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
     fault_types = plan.nemesis.faults or tuple(FAULT_TYPES)
     faults = tuple(fault for fault in schedule.faults if fault.type in fault_types)
     if schedule.faults and not faults:
@@ -134,10 +138,10 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
 
 
 def with_spares(plan: Plan) -> Plan:
-    """The plan with as many spare hosts as its schedule needs.  Raises UsageError if it names too few hosts.
+    """Returns the plan with as many spare hosts as its schedule needs. Raises UsageError if it lists too few hosts.
 
-    Of hosts that exist, each spare is one member fewer.  So their number grows one by one until it is enough.  A drawn
-    schedule makes do with those that there are.
+    If the plan lists its hosts by name, each additional spare means one member fewer, so spares are added one at a time
+    until there are enough. A generated schedule makes do with the spares that are available.
     """
     is_generated = not plan.nemesis.schedule
     if is_generated and plan.hosts.names and plan.hosts.spares is not None:
@@ -158,7 +162,7 @@ def with_spares(plan: Plan) -> Plan:
 
 
 def _spares_needed(plan: Plan) -> int:
-    """0 if the run will refuse its schedule anyway."""
+    """Returns how many spare hosts the plan's faults need, or 0 if the run will reject its schedule anyway."""
     try:
         needed = member_rounds.spares_for(plan.nemesis.faults)
         if plan.nemesis.schedule:
@@ -174,22 +178,29 @@ def _spares_needed(plan: Plan) -> int:
 
 
 def _named_spares(schedule: Schedule, hosts: Sequence[str]) -> int:
-    """How many of these hosts, counted from the last, include all that join by name before any server has left."""
+    """Returns how many hosts at the end of `hosts` must be spares, to cover those that the schedule adds by name.
+
+    Only additions before the first removal count, because later ones may reuse a removed server's host.
+    """
     fault_types = [(FAULT_TYPES[fault.type], fault.targets) for fault in schedule.faults]
     changes = [
         (fault_type, targets) for fault_type, targets in fault_types if isinstance(fault_type, MembershipFaultType)
     ]
-    named = {target_lists.host_of(targets) for _, targets in takewhile(lambda one: not one[0].removes, changes)}
+    named = {target_lists.host_of(targets) for _, targets in takewhile(lambda change: not change[0].removes, changes)}
     return next((len(hosts) - index for index, host in enumerate(hosts) if host in named), 0)
 
 
 def may_change_members(plan: Plan, schedule: Schedule | None) -> bool:
-    """The value of `Ensemble.changes_members`.  `schedule` is the plan's, unless it is drawn or the cluster is live."""
+    """Returns True if the run may change the membership, because it has spares or membership faults.
+
+    This is the value for `Ensemble.changes_members`. `schedule` is None if it is generated or the cluster is live.
+    """
     fault_types = plan.nemesis.faults if schedule is None else [fault.type for fault in schedule.faults]
     return plan.hosts.spares is not None or any(FAULT_TYPES[fault_type].changes_members for fault_type in fault_types)
 
 
 def _read_schedule(plan: Plan) -> Schedule:
+    """Reads the schedule file that the plan names, without filtering it. Raises UsageError."""
     hosts = _known_hosts(plan)
     return written_schedule.load(
         Path(plan.nemesis.schedule), hosts, plan.seed, hosts_of_services(plan) if hosts else {}
@@ -197,14 +208,15 @@ def _read_schedule(plan: Plan) -> Schedule:
 
 
 def _known_hosts(plan: Plan) -> tuple[str, ...]:
+    """Returns the names of the plan's hosts, or an empty tuple if the plan does not specify any."""
     try:
         return host_names(plan)
-    except UsageError:  # the plan of a simulated run, or one that is only being shown
+    except UsageError:  # the plan is for a simulated run, or is only being displayed
         return ()
 
 
 def weaknesses(plan: Plan) -> Iterator[str]:
-    """Warnings about the parts of the plan's schedule that cannot prove anything.  A wrong schedule has none."""
+    """Yields warnings about parts of the plan's schedule that cannot test anything. Yields none if it is invalid."""
     try:
         schedule, _ = load_schedule(plan)
     except UsageError:  # the run reports it
@@ -219,12 +231,14 @@ def weaknesses(plan: Plan) -> Iterator[str]:
 
 
 def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | None = None) -> dict[str, dict[str, str]]:
-    """The hosts' capabilities, without those that no fault can use on this system.
+    """Returns the hosts' capabilities, with a reason filled in for each one that this system cannot use.
 
-    Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
-    own.  With a `plan`, the hosts of its services may be among them.
+    This also adds the capabilities that depend on the system, such as asking its leader to step down or having a data
+    directory. If `plan` is given, `of_hosts` may include the hosts of its services.
     """
-    servers, system = system, _with_services(plan, system) if plan else system
+    servers = system
+    if plan:
+        system = _with_services(plan, system)
     system_name, candidates = system.profile().name, system.profile().candidates
     uses_names = any(server.hostname or server.aliases for server in map(system.server, of_hosts))
     by_address = f"{system_name} identifies its servers by address, not by DNS name"
@@ -250,27 +264,32 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
             why = f"{system_name} does not declare its data directory (`data_dir` in a system file or a plug-in)"
             why = "a candidate has no data directory" if name in candidates else why
             own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
-        elif why := services.why_no_data_faults(server):
-            own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
+        elif obstacle := services.why_no_data_faults(server):
+            own = {backend.name: obstacle for backend in BACKENDS.values() if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[CLIENTS.name] = _why_no_clients(system, name, plan or Plan())
-        own[RELEASES.name] = mixed.why_no_upgrade(servers, name)
-        own[MEMBERS.name] = why_no_membership(system, name)
+        own[RELEASES.name] = mixed.why_no_upgrade(servers, name) or ""
+        own[MEMBERS.name] = why_no_membership(system, name) or ""
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **refused}
     return capabilities
 
 
 def _with_services(plan: Plan, system: System) -> System:
+    """Wraps the system so that it also describes the hosts of the plan's services."""
     return services.WithServices(system, list(service_hosts(plan, system).values()))
 
 
 def _of_servers(capabilities: Capabilities, ensemble: Ensemble) -> Capabilities:
-    """Without those of services.  A storm gives them only faults that need no more than a server's host can do."""
+    """Returns the capabilities without those of service hosts.
+
+    Generated faults never need more from a service's host than a server's host can do.
+    """
     return {host: own for host, own in capabilities.items() if host in ensemble.nodes}
 
 
 def _why_no_clients(system: System, host: str, plan: Plan) -> str:
+    """Returns the entry for the host's `clients` capability: why its server has no clients, or "" if it has some."""
     if host in system.profile().candidates:
         return "a candidate has no clients"
     if not plan.workload.is_default:
@@ -279,12 +298,15 @@ def _why_no_clients(system: System, host: str, plan: Plan) -> str:
 
 
 def usual_fault_types(system: System, has_spares: bool = False) -> list[str]:
-    """The kinds that a schedule for this system is drawn from if none are asked for."""
+    """Returns the fault types that a generated schedule for this system uses by default."""
     return generated_schedule.usual_fault_types(system.profile(), has_spares)
 
 
 def impossible_fault_types(system: System, capabilities: Capabilities) -> dict[str, str]:
-    """The kinds of fault that no schedule is drawn with, each with the reason.  `capabilities` are the usable ones."""
+    """Maps each fault type that cannot be generated for this system on these hosts to the reason.
+
+    `capabilities` must come from `usable_capabilities`.
+    """
     by_host = {
         host: {name: why for name, fault_type in FAULT_TYPES.items() if (why := fault_type.why_not(of_host))}
         | dict(system.server(host).unsupported_faults)
@@ -296,29 +318,36 @@ def impossible_fault_types(system: System, capabilities: Capabilities) -> dict[s
         for fault_type, why in own.items()
         if fault_type in FAULT_TYPES and FAULT_TYPES[fault_type].shaped
     }
-    return of_links | in_every_role(system, by_host)  # a link has ends on hosts of both roles
+    return of_links | unsupported_in_every_role(
+        system, by_host
+    )  # a network fault needs support on the hosts of both roles
 
 
 def perfect_capabilities(hosts: Iterable[str], system: System) -> dict[str, dict[str, str]]:
-    """The usable capabilities of hosts that lack nothing."""
+    """Returns the capabilities that this system could use on hosts that support every fault back end."""
     return usable_capabilities({host: dict.fromkeys(BACKENDS, "") for host in hosts}, system)
 
 
 def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capabilities) -> dict[str, str]:
-    """The usual kinds that the plan's schedule cannot have.  A kind that a plan asks for is refused instead."""
+    """Maps each default fault type that the generated schedule must omit to the reason.
+
+    The result is empty if the plan names a schedule or fault types, because an impossible fault is then an error.
+    """
     impossible = {} if plan.nemesis.schedule or plan.nemesis.faults else impossible_fault_types(system, capabilities)
     return {fault_type: impossible[fault_type] for fault_type in usual_fault_types(system) if fault_type in impossible}
 
 
-def lost_on_hosts(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> list[str]:
-    """The usual kinds that these hosts cannot do although others could, in one line for each reason."""
+def describe_unsupported_on_hosts(
+    plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities
+) -> list[str]:
+    """Returns one line per reason for the default fault types that these hosts lack but better hosts would support."""
     anywhere = impossible_usual_fault_types(plan, system, perfect_capabilities(ensemble.nodes, system))
     here = impossible_usual_fault_types(plan, system, _of_servers(capabilities, ensemble))
     return Untestable({fault_type: why for fault_type, why in here.items() if fault_type not in anywhere}).reasons
 
 
 def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
-    """What a run of this plan cannot test, even on hosts that lack nothing.  Nothing, if that is not known yet."""
+    """Returns what a run of this plan cannot test even on ideal hosts. Empty while the profile is provisional."""
     if system.profile().provisional:
         return Untestable()
     run = msgspec.convert(run_op_value(plan, system, ensemble), RunOp)
@@ -329,12 +358,15 @@ def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
 def choose(
     plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities, fixed_schedule: Schedule | None
 ) -> FilteredSchedule:
-    """The schedule that is given, or one drawn from the seed.  Raises UsageError if a host cannot do a fault of it."""
+    """Returns the run's schedule: `fixed_schedule` after validation, or one generated from the seed if that is None.
+
+    Raises UsageError if the hosts or the system do not support one of its faults.
+    """
     profile = system.profile()
     if fixed_schedule is None:
         of_servers = _of_servers(capabilities, ensemble)
         _refuse_impossible_fault_types(plan, of_servers, profile.candidates)
-        schedule, left_out = _generate(plan, system, _present(of_servers), ensemble)
+        schedule, left_out = _generate(plan, system, _available_backends(of_servers), ensemble)
     else:
         check_roles(plan, system, fixed_schedule)
         schedule, left_out = fixed_schedule.for_lease(profile.lease_time_s), ""
@@ -377,9 +409,10 @@ def choose(
 
 
 def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
-    """Raises UsageError if the schedule aims at candidates or at a store, and the system has none; or at no host.
+    """Raises UsageError if the schedule does not fit the cluster's roles, hosts or membership.
 
-    Likewise for a change of members that the system cannot make.
+    For example, a fault may target lease candidates that the system does not have, name an unknown host, or make a
+    membership change that is impossible.
     """
     where = written_schedule.name_of(plan.nemesis.schedule)
     if reasons := {fault.id: why for fault in schedule.faults if (why := why_no_change(plan, system, fault))}:
@@ -395,7 +428,8 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
         + schedule.unwatched(roles)
     ):
         others = " or ".join(system.profile().election.usual_targets)
-        names = [target_lists.HOST_PREFIX * (name in TARGETS) + name for name in service_hosts(plan, system)]
+        # The prefix tells a host from a symbolic target with the same name.
+        names = [target_lists.HOST_PREFIX + name if name in TARGETS else name for name in service_hosts(plan, system)]
         raise UsageError(
             "\n".join(f"{where}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
             remedy=f"Remove these faults, or give them another target, such as {others}."
@@ -409,11 +443,11 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
 
 
 def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistake]:
-    """A mistake for each target or shape that needs a role which no host of the plan has."""
+    """Returns a Mistake for each target or shape in the schedule that needs a role which none of the hosts has."""
     roles = roles_of(plan, system)
-    coordinators = len(
-        roles.coordinators or (roles.services if system.profile().provisional else ())
-    )  # a first boot knows
+    coordinators = len(roles.coordinators)
+    if not coordinators and system.profile().provisional:
+        coordinators = len(roles.services)  # until the first boot, any service may turn out to be a coordinator
     stores, replication = len(roles.servers) - len(roles.candidates), system.profile().replication
     return schedule.missing_roles(
         stores, len(roles.candidates), coordinators, not replication or replication.holds_lock
@@ -421,17 +455,17 @@ def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistak
 
 
 def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:
-    """By id, why a fault is impossible on the plan's hosts because of who is a member by then."""
+    """Maps the ID of each fault that is impossible, given the membership at that point, to the reason."""
     roles = roles_of(plan, system_of(plan))
     return membership_validation.impossible(
         schedule.faults, len(host_names(plan)), roles.servers, services=roles.services
     )
 
 
-def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
-    """Why the system cannot make this change of members; empty if it can, or if the fault is none."""
+def why_no_change(plan: Plan, system: System, fault: FaultSpec) -> str | None:
+    """Returns why the system cannot make the fault's membership change, or None if it can or the fault makes none."""
     if not FAULT_TYPES[fault.type].changes_members:
-        return ""
+        return None
     if why := why_fixed_members(plan, system):
         return why
     name, rules = system.profile().name, system.server(host_names(plan)[0]).membership
@@ -441,11 +475,11 @@ def why_no_change(plan: Plan, system: System, fault: Fault) -> str:
     reuses_host = fault.params.get("onto") == SAME or fault.targets == REMOVED
     if reuses_host and not rules.same_host:
         return f"{name} cannot reuse the host of a removed server; use a spare host"
-    return ""
+    return None
 
 
 def check_latency(plan: Plan, capabilities: Capabilities) -> None:
-    """Raises UsageError if the plan has a latency, and a host cannot delay packets."""
+    """Raises UsageError if the plan adds network latency, and a host cannot delay packets."""
     reasons = {
         host: FAULT_TYPES[latency.FAULT_TYPE].why_not(own)
         for host, own in capabilities.items()
@@ -456,9 +490,9 @@ def check_latency(plan: Plan, capabilities: Capabilities) -> None:
 
 
 def _refuse_impossible_fault_types(plan: Plan, capabilities: Capabilities, candidates: Collection[str]) -> None:
-    """Raises UsageError for kinds that are asked for and that a host cannot do, with its reason.
+    """Raises UsageError if the plan asks for a fault type that a host does not support.
 
-    With a lease, it is enough that all candidates can do a fault of servers, or all servers of the store.
+    In a lease run, a server fault only has to be supported by all candidates, or by all servers of the lock service.
     """
     roles = [
         {name: own for name, own in capabilities.items() if (name in candidates) == side} for side in (True, False)
@@ -475,12 +509,15 @@ def _refuse_impossible_fault_types(plan: Plan, capabilities: Capabilities, candi
 
 
 def generate(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
-    """A schedule from the plan's seed, of faults that hosts with these capabilities can do.  Raises UsageError."""
+    """Generates a schedule from the plan's seed, assuming that every host has `capabilities`. Raises UsageError."""
     return _generate(plan, system, dict.fromkeys(host_names(plan), capabilities), ensemble or ensemble_of(plan))
 
 
 def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], ensemble: Ensemble) -> FilteredSchedule:
-    """`capabilities` are by host."""
+    """Generates a schedule from the plan's seed, and drops the faults that exceed its limits. Raises UsageError.
+
+    `capabilities` maps each host to the names of its available back ends.
+    """
     capabilities = _capabilities_for_generator(plan, capabilities)
     try:
         generated = rules_of(system).generate(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
@@ -500,21 +537,22 @@ def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], 
     return FilteredSchedule(schedule, _left_out(generated, schedule))
 
 
-def _present(capabilities: Capabilities) -> dict[str, set[str]]:
+def _available_backends(capabilities: Capabilities) -> dict[str, set[str]]:
+    """Returns the names of the available back ends for each host."""
     return {host: {name for name, why in own.items() if not why} for host, own in capabilities.items()}
 
 
 def _capabilities_for_generator(plan: Plan, capabilities: Mapping[str, set[str]]) -> dict[str, set[str]]:
-    """A back end that moves the server's data is only for kinds that are asked for."""
+    """Returns the capabilities without the back ends that move a server's data, unless the plan lists fault types."""
     moving = {backend.name for backend in BACKENDS.values() if backend.prepare and not plan.nemesis.faults}
     return {host: own - moving for host, own in capabilities.items()}
 
 
 def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, str]:
-    """By scenario, "" if the plan's storm can draw it, or else what would make it possible.  Raises ScheduleError."""
+    """Maps each scenario to what it would need, or to "" if the plan can generate it. Raises ScheduleError."""
     capabilities = _of_servers(capabilities, ensemble)
     present, impossible = (
-        _capabilities_for_generator(plan, _present(capabilities)),
+        _capabilities_for_generator(plan, _available_backends(capabilities)),
         impossible_fault_types(system, capabilities),
     )
     lacks = rules_of(system).scenarios(plan, present, run_op_value(plan, system, ensemble))
@@ -522,6 +560,7 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
 
 
 def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:
+    """Returns a phrase that says what a scenario needs. `impossible` maps unsupported fault types to the reason."""
     if unused := [fault_type for fault_type in lack.fault_types if fault_type not in impossible]:
         return f"needs the fault type {unused[0]} to be enabled"
     return (
@@ -530,7 +569,7 @@ def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:
 
 
 def describe_generation(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, Any]:
-    """The fields of the op `run` that say what a drawn schedule could have, and what not."""
+    """Returns the `run` op's fields that list the possible scenarios, and the impossible scenarios and fault types."""
     lacks = scenarios(plan, system, ensemble, capabilities)
     fields = {
         "impossible_faults": impossible_usual_fault_types(plan, system, _of_servers(capabilities, ensemble)),
@@ -541,12 +580,13 @@ def describe_generation(plan: Plan, system: System, ensemble: Ensemble, capabili
 
 
 def _left_out(whole: Schedule, part: Schedule) -> str:
+    """Returns a comma-separated list of the faults that are in `whole` but not in `part`, by ID and type."""
     kept = {fault.id for fault in part.faults}
     return ", ".join(f"{fault.id} {fault.type}" for fault in whole.faults if fault.id not in kept)
 
 
 def _for_system(generated: Schedule, system: System, host: str) -> Schedule:
-    """The schedule, with the parameters that only the system can give: its ports, and its next release."""
+    """Returns the generated schedule with its system-specific parameters filled in: ports and upgrade versions."""
     rng, faults, version = random.Random(f"ports {generated.seed}"), [], ""
     for fault in generated.faults:
         params = dict(fault.params)
@@ -559,6 +599,7 @@ def _for_system(generated: Schedule, system: System, host: str) -> Schedule:
 
 
 def _peer_ports(system: System, fault_type: str) -> list[int]:
+    """Returns the ports on which the servers talk to each other. Raises UsageError if none are known."""
     if ports := [port.number for port in system.profile().ports if port.peers]:
         return ports
     raise UsageError(
@@ -568,6 +609,7 @@ def _peer_ports(system: System, fault_type: str) -> list[int]:
 
 
 def _next_release(system: System, host: str, fault_type: str) -> str:
+    """Returns the version that follows the system's current one. Raises UsageError if it cannot be upgraded."""
     if why := mixed.why_no_upgrade(system, host):
         raise UsageError(f"{fault_type}: {why}", remedy=Message("Remove this fault type from ", Option("faults"), "."))
     profile = system.profile()
@@ -588,21 +630,22 @@ def _next_release(system: System, host: str, fault_type: str) -> str:
 
 
 def over_limits(plan: Plan, schedule: Schedule) -> dict[str, str]:
-    """By fault id, why a fault of the schedule cannot keep to the plan's limits."""
+    """Maps the ID of each fault in the schedule that would exceed the plan's limits to the reason."""
     return _within_limits(plan, schedule)[1]
 
 
 def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, str]]:
+    """Returns the schedule without the faults that exceed the plan's limits, and the reason for each by fault ID."""
     limits = limits_of(plan)
     if limits == NO_LIMITS:
         return schedule, {}
     roles = roles_of(plan, system_of(plan))
-    beside = {"services": roles.services, "coordinators": roles.coordinators}
-    return within(schedule, limits, host_names(plan), roles.candidates, spares_of(plan.hosts), **beside)
+    other_hosts = {"services": roles.services, "coordinators": roles.coordinators}
+    return within(schedule, limits, host_names(plan), roles.candidates, spares_of(plan.hosts), **other_hosts)
 
 
 def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Sequence[System] = ()) -> dict[str, Any]:
-    """The value of the run's op `run`.  `upgrades` are the system's other releases in this run."""
+    """Builds the value of the `run` op for this plan. `upgrades` are the system's other releases in this run."""
     deadlines = {"convergence_s": plan.deadlines.convergence_s, "stepping_down_s": plan.deadlines.stepping_down_s}
     profiles = [release.profile() for release in (system, *upgrades)]
     profile = mixed.weakest_of(profiles) if upgrades else profiles[0]
@@ -637,7 +680,10 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
 
 
 def _custom_workload_fields(plan: Plan, profile: Profile, value: dict[str, Any]) -> dict[str, Any]:
-    """What a custom workload changes in the op `run`.  It brings `availability` to a system without clients."""
+    """Returns the fields of the `run` op that a custom workload sets or overrides.
+
+    A custom workload also enables the `availability` guarantee for a system that has no clients of its own.
+    """
     table = plan.workload
     fields: dict[str, Any] = {"workload": table.custom_client, "client_timeout_s": table.deadline_s or CLIENT_TIMEOUT_S}
     if table.writes is not None:
@@ -650,7 +696,10 @@ def _custom_workload_fields(plan: Plan, profile: Profile, value: dict[str, Any])
 
 
 def _with_own_deadlines(fast: dict[str, Any], own: dict[str, Any], factor: float) -> dict[str, Any]:
-    """The op `run` of a fast run, from its values at both speeds.  The user's own bounds judge it."""
+    """Returns the `run` op for shortened timeouts, from its values with shortened (`fast`) and normal (`own`) timeouts.
+
+    The longer of each pair of deadlines is enforced. The shortened deadlines are recorded separately.
+    """
     names = ("convergence_s", "stepping_down_s")
     fast_deadlines = {name: fast["bounds"][name] for name in names}
     longer = [name for name in (*names, "boot_s", "availability_s") if name in own["bounds"]]
@@ -667,8 +716,10 @@ def _with_own_deadlines(fast: dict[str, Any], own: dict[str, Any], factor: float
 
 
 def _fault_types_of(schedule: Schedule) -> list[str]:
+    """Returns the distinct fault types in the schedule, in order of first use."""
     return list(dict.fromkeys(fault.type for fault in schedule.faults))
 
 
 def _possible(fault_type: str, capabilities: Capabilities) -> bool:
+    """Returns True if every host in `capabilities` supports the fault type."""
     return not any(map(FAULT_TYPES[fault_type].why_not, capabilities.values()))

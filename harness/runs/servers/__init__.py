@@ -1,1 +1,1 @@
-"""A run's servers: what is installed, in which order they start, and what they report."""
+"""Installs a run's servers, starts them in order, and records what they report."""

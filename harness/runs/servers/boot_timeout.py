@@ -1,17 +1,17 @@
 """How long a run waits for its servers to boot.
 
-The model.  A boot has up to three steps: servers and services start in their order, `init` forms the cluster, and the
-servers elect a first leader.  Each step has the same timeout.
+A boot has up to three steps: servers and services start in dependency order, `init` forms the cluster, and the servers
+elect a first leader. Each step has the same timeout.
 
-1.  The user's `--start-timeout` is final.  It replaces everything below, whether it is longer or shorter.
-2.  Otherwise a step gets the time that the system declares for a boot and an election, and at least a minute.  That
-    time begins anew whenever a server or a service starts, becomes healthy or completes.
-3.  A health check extends the wait for as long as Docker would call its container "starting".  This check allows
+1.  The user's `--start-timeout` replaces everything below, whether it is longer or shorter.
+2.  Otherwise a step gets the time that the system declares for a boot and an election, and at least a minute. The
+    timer restarts whenever a server or a service starts, becomes healthy or completes.
+3.  A health check extends the wait for as long as Docker would call its container "starting". This check allows
     60 + 10 * (5 + 3) = 140 s:
 
         healthcheck: {start_period: 60s, retries: 10, interval: 5s, timeout: 3s}
 
-4.  A server that a fault restarts gets at least as long as rules 1 and 3 allow for its first start.
+4.  A server that a fault restarts gets at least as long as `--start-timeout` or its health check allows.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from onethrone.harness import Message, Option
 from onethrone.harness.plan.options import DAY_S, START_S
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.containers import HealthCheck
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.harness.systems.services import WithServices, health_check
@@ -34,19 +34,19 @@ class BootTimeout:
     """The timeouts of one run's boot, in seconds."""
 
     step_s: float = START_S
-    """For each step of the boot."""
+    """The timeout for each step of the boot."""
     is_from_user: bool = False
     """Whether the user chose `step_s`, so that nothing extends or shortens it."""
     health_budgets_s: Mapping[str, float] = field(default_factory=dict)
     """By host, how long its health check may fail after the start."""
     restart_s: float = 0.0
-    """The least time that a server gets to restart during the run."""
+    """The minimum time that a server gets to restart during the run."""
     total_s: float = START_S
     """The longest that all servers and services may take to start, one after another."""
 
 
-def of_run(plan: Plan, system: System, cluster: Cluster) -> BootTimeout:
-    """The timeouts for this system on these hosts.  Its programs must be installed, as an image may have a check."""
+def of_run(plan: Plan, system: System, cluster: ConnectedHosts) -> BootTimeout:
+    """Computes a run's boot timeouts. Install the programs first, because an image may define a health check."""
     if limit_s := plan.time.boot_limit_s:
         return BootTimeout(limit_s, is_from_user=True, restart_s=limit_s, total_s=limit_s)
     whole, budgets_s = WithServices(system, cluster.services), {}
@@ -65,18 +65,18 @@ def of_run(plan: Plan, system: System, cluster: Cluster) -> BootTimeout:
 
 
 def declared_s(profile: Profile) -> float:
-    """The time that a system declares for booting and then electing a leader."""
+    """Returns the whole seconds that a system declares for booting and then electing a leader."""
     election_s = max((spec.deadline_s for spec in profile.guarantees if spec.guarantee == "convergence"), default=0.0)
     return float(math.ceil(profile.timing.boot_deadline_s + election_s))
 
 
 def health_budget_s(check: HealthCheck) -> float:
-    """The longest time from a container's start until Docker calls it unhealthy, and at most a day."""
+    """Returns the maximum seconds from a container's start until Docker calls it unhealthy, capped at a day."""
     return min(DAY_S, check.start_period_s + check.retries * (check.interval_s + check.timeout_s))
 
 
-def more_time(waited_s: float) -> Message:
-    """The advice for a boot that timed out after this long."""
+def more_time_advice(waited_s: float) -> Message:
+    """Returns the advice to raise the start timeout, for a boot that timed out after `waited_s` seconds."""
     return Message(
         "If the servers just need more time to boot, set ", Option("start_timeout_s"), f" to more than {waited_s:g} s."
     )

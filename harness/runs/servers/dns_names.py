@@ -1,8 +1,8 @@
 """The DNS names of a run's hosts.
 
-The model.  If every host has a resolver of ours, as those of a lab do, each gets a name (`Node.name`).  A server may
-add more (`ServerSpec.hostname`, `ServerSpec.aliases`), and several may share one.  All of them resolve on all hosts
-before any server starts.  On other hosts, nodes have no name, and systems use addresses.
+If every host runs Onethrone's DNS resolver, as lab hosts do, each host gets a name (`Node.name`). A server may add more
+names (`ServerSpec.hostname`, `ServerSpec.aliases`), and several servers may share one. All names resolve on all hosts
+before any server starts. On other hosts, nodes have no name, and systems use IP addresses.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from onethrone.harness import UsageError
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Node, ServerSpec
 from onethrone.nemesis.fault_types.interface import Request
@@ -18,15 +18,15 @@ from onethrone.nemesis.injector.network.dns_control import NAME
 from onethrone.nemesis.injector.network.resolver import name_of
 
 
-def has_resolvers(cluster: Cluster) -> bool:
-    """Whether the hosts can know each other by name.  Our resolver has only IPv4 addresses."""
+def has_resolvers(cluster: ConnectedHosts) -> bool:
+    """Returns True if the hosts can address each other by name, which needs our resolver and IPv4 addresses."""
     return cluster.resolves and all(
         NAME.fullmatch(name_of(host)) and ":" not in own[0] for host, own in cluster.addresses.items()
     )
 
 
-def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
-    """Where the servers of a run are."""
+def nodes_of(cluster: ConnectedHosts, directory: str) -> dict[str, Node]:
+    """Returns a Node for each server host, with its server ID, address, run folder and DNS name."""
     named = has_resolvers(cluster)
     return {
         host: Node(host, sid, cluster.addresses[host][0], directory, name_of(host) if named else "")
@@ -35,13 +35,16 @@ def nodes_of(cluster: Cluster, directory: str) -> dict[str, Node]:
 
 
 def _address_for(asker: Container | None, other: Container | None) -> str:
-    """As in Docker, the other's static address on a network that both are on, since it may listen only there."""
+    """Returns the static address of the container `other` on a network that it shares with `asker`, or "".
+
+    Docker resolves names in the same way, and the other container may listen only on that address.
+    """
     shared = [address for name, address in other.networks.items() if name in asker.networks] if asker and other else []
     return next(filter(None, shared), "")
 
 
-def records(cluster: Cluster, servers: Mapping[str, ServerSpec], asker: str) -> Request:
-    """The request that gives the resolver of the host `asker` all names and addresses.  Raises UsageError."""
+def records(cluster: ConnectedHosts, servers: Mapping[str, ServerSpec], asker: str) -> Request:
+    """Returns the request that loads all names and addresses into the resolver on `asker`. Raises UsageError."""
     names: dict[str, list[str]] = {}
     for host, server in servers.items():
         of_container = (server.container.hostname, *server.container.qualified_names) if server.container else ()

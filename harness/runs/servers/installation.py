@@ -1,4 +1,4 @@
-"""What a run has put on its hosts: each host's server, in which release, its files, and how its injector starts it."""
+"""Installs each server's files on its host, tracks its release, and tells its injector how to start it."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Any
 
 from onethrone.checker.schema import Members
 from onethrone.harness.hosts.privileges import SharedFolder
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.servers import releases
-from onethrone.harness.runs.servers.releases import Release
+from onethrone.harness.runs.servers.releases import InstalledRelease
 from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.harness.systems.services import WithServices, health_check
@@ -23,9 +23,11 @@ ELF_MAGIC = b"\x7fELF"
 
 
 class Installation:
-    """The servers and services of a run, by host.  `directory` is the run's folder on each host."""
+    """The servers and services installed for a run, by host. `directory` is the run's folder on each host."""
 
-    def __init__(self, cluster: Cluster, system: System, directory: str, seed: int | None, step_down_s: float) -> None:
+    def __init__(
+        self, cluster: ConnectedHosts, system: System, directory: str, seed: int | None, step_down_s: float
+    ) -> None:
         self._cluster = cluster
         self._seed = seed
         self._step_down_s = step_down_s
@@ -43,15 +45,15 @@ class Installation:
         self.servers = {host: self.specs[host] for host in cluster.servers}
         """The `specs`, without those of services."""
         self.unstarted: set[str] = set()
-        """Spares, the candidates until the store serves, and what waits for a dependency.  They have no logs yet."""
-        self.releases = {"": Release(system, cluster.programs)}
-        """The first release, and those that are staged, by version."""
+        """The hosts with no logs yet: spares, candidates before the lock service is up, and waiting dependents."""
+        self.releases = {"": InstalledRelease(system, cluster.programs)}
+        """The staged releases by version. The release that the run started with has the key ""."""
         self.release_on = dict.fromkeys(cluster.remotes, self.releases[""])
         self._installed: dict[str, list[str]] = {}
-        """By host, the files that are not its server's data, wherever they lie."""
+        """For each host, the installed files and logs, which data faults must not treat as the server's data."""
 
     def upload_files(self, host: str) -> None:
-        """Put the files of its current release on a host.  Raises HostError."""
+        """Uploads the files of the host's current release, and links its programs. Raises HostError."""
         release = self.release_on[host]
         files = release.system.server(host).read_files()
         self._installed[host] = [*files, *self.specs[host].logs, *self.specs[host].own_logs]
@@ -61,29 +63,34 @@ class Installation:
             release.programs[host].link_into(self.directory)
 
     def _put(self, host: str, content: bytes, path: str) -> None:
+        """Writes a file on the host, and makes it executable if it is a Linux binary."""
         self._cluster.remotes[host].put(content, path, 0o755 if content.startswith(ELF_MAGIC) else 0o644)
 
-    def stage(self, release: Release) -> None:
-        """Put a release's files on all hosts, ready for an upgrade.  Raises HostError."""
+    def stage(self, release: InstalledRelease) -> None:
+        """Uploads a release's files to all hosts ahead of an upgrade, unless already done. Raises HostError."""
         if release.version not in self.releases:
             self._cluster.on_each_host(lambda host: self._stage_on(host, release))
             self.releases = {**self.releases, release.version: release}
 
-    def _stage_on(self, host: str, release: Release) -> None:
+    def _stage_on(self, host: str, release: InstalledRelease) -> None:
+        """Uploads a release's files to its staging folder on one host, and links its programs."""
         for path, content in release.system.server(host).read_files().items():
             self._put(host, content, releases.staged_path(self.directory, release, path))
         if trees := release.programs[host].tree_names:
             release.programs[host].store.link(trees, {})
 
     def reinstall(self, host: str) -> None:
-        """Put a host's files there again, with those of the staged releases.  Raises HostError."""
+        """Uploads the host's files again, including those of the staged releases. Raises HostError."""
         self.upload_files(host)
         for release in self.releases.values():
             if release.version:
                 self._stage_on(host, release)
 
     def replace_server(self, host: str, members: Members) -> ServerSpec:
-        """Install the server that is to join these members from this host.  Raises HostError."""
+        """Installs a new server on `host` that will join `members`, and returns its spec. Raises HostError.
+
+        It gets the host's release if the host was upgraded, and otherwise the release of most voters.
+        """
         versions = Counter(self.release_on[other].version for other in members.voters if other != host)
         version = self.release_on[host].version or max(versions, key=versions.__getitem__, default="")
         release = self.release_on[host] = self.releases[version]
@@ -94,11 +101,11 @@ class Installation:
         return spec
 
     def with_programs(self, host: str, argv: Iterable[str]) -> list[str]:
-        """The command, with the variables that lead it to the programs of the host's current release."""
+        """Returns `argv` prefixed with the environment that finds the programs of the host's current release."""
         return self.release_on[host].with_programs(host, argv)
 
-    def definition(self, host: str, release: Release) -> dict[str, Any]:
-        """The server of a release, as the injector starts it."""
+    def definition(self, host: str, release: InstalledRelease) -> dict[str, Any]:
+        """Returns the description from which the host's injector starts and supervises this release's server."""
         spec = release.system.server(host)
         command = spec.command
         is_skewed = host in self._cluster.hosts_with(VDSO)
@@ -127,7 +134,10 @@ class Installation:
         if health := self.health(host, release):
             server["health"] = health
         if command.exits:
-            server["exits"] = [{"status": e.status, "line": e.line, "faults": list(e.faults)} for e in command.exits]
+            server["exits"] = [
+                {"status": expected.status, "line": expected.line, "faults": list(expected.faults)}
+                for expected in command.exits
+            ]
         if command.reader:
             server["reader"] = list(command.reader)
         if command.clck is not None:
@@ -137,7 +147,7 @@ class Installation:
         return server | self._places(host, spec)
 
     def _places(self, host: str, spec: ServerSpec) -> dict[str, Any]:
-        """The part of a definition that says where the server's files are."""
+        """Returns the fields of a server's definition that locate its state files, data and container."""
         places: dict[str, Any] = {}
         if spec.state_files:
             places["disk"] = [f"{glob.escape(self.directory)}/{path}" for path in spec.state_files.paths]
@@ -150,8 +160,8 @@ class Installation:
             places["data"]["layers"] = container_on_host.layers(self.directory, spec.container.name)
         return places
 
-    def health(self, host: str, release: Release) -> dict[str, Any]:
-        """The host's health check, as the injector takes it; empty if it has none."""
+    def health(self, host: str, release: InstalledRelease) -> dict[str, Any]:
+        """Returns the host's health check in the injector's format, or {} if it has none."""
         spec, trees = release.system.server(host), release.programs[host].trees if host in release.programs else {}
         check = health_check(spec, trees)
         return asdict(check) if check and check.test else {}

@@ -1,17 +1,16 @@
-"""Intake: turns what hosts send (their servers' log lines, their injectors' events) into ops of the history.
+"""Turns what hosts send (their servers' log lines and their injectors' events) into ops of the history.
 
-The model.  A host dates what it sends by its own clock.  The stamps on its injector's messages map that clock to the
-controller's, with an error bound (`harness.hosts.host_clock`).  Ops reach the history through the cluster monitor.
+A host dates what it sends by its own clock. The timestamps on its injector's messages map that clock to the
+controller's, with a known maximum error (`harness.hosts.host_clock`). Ops reach the history through the cluster
+monitor.
 
-The rules:
-
-1.  A line counts as received when everything in it is in the history.  Any other line becomes an op `unreadable`, with
+1.  A line counts as received when everything in it is in the history. Any other line becomes an `unreadable` op with
     the reason, and the next line is parsed as usual.
-2.  Nothing goes into the history that the checkers would reject: one such op would make the whole run unreadable.
-3.  Every loss is logged at once, and makes the run incomplete: a host, events of its injector, or a fault that the
+2.  Nothing that the checkers would reject goes into the history, because one such op makes the whole run unreadable.
+3.  Every loss is logged at once and makes the run incomplete: a lost host, missed injector events, or a fault that the
     injector ended by itself.
-4.  The event `snapshot` becomes an op once the cluster has formed: some systems send empty snapshots as they boot.  It
-    is dated by when it arrived, so that it moves no report of its host.
+4.  The event `snapshot` becomes an op only once the cluster has formed, because some systems send empty snapshots as
+    they boot. It is dated by its arrival, so that it does not shift the times of its host's other reports.
 """
 
 from __future__ import annotations
@@ -28,13 +27,13 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.facts.parsing import MissingEpoch, parse_value
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, encode
+from onethrone.checker.parsing import MissingEpoch, parse_value
 from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp, Stopped
 from onethrone.harness import HostError, UsageError, describe_unexpected
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
-from onethrone.harness.results.log_index import Batch
+from onethrone.harness.results.log_index import LogBatch
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
 from onethrone.harness.runs.servers.unmatched import UnmatchedLines, has_matched
@@ -59,18 +58,18 @@ LOG = logging.getLogger(__name__)
 EVENTS = "events"
 """The name of the stream that carries a server's log."""
 HEARTBEATS = "heartbeats"
-"""The name of the stream that shows that a candidate still acts (`ServerSpec.heartbeat`)."""
+"""The name of the stream that shows that a candidate is still working as leader (`ServerSpec.heartbeat`)."""
 
 UNREADABLE_MAX = 1000
 """Maximum number of a host's unreadable lines that go into the history; all of them are counted."""
 LINE_CHARS_MAX = 500
 """Maximum number of characters of an unreadable line that go into the history."""
 RECENT_REPORTS_MAX = 2000
-"""Number of a host's last reports among which a late one is sorted in."""
+"""How many of a host's latest reports are kept, so that a late report can be sorted in among them."""
 MOVED_NS_MAX = 1_000_000_000
-"""Maximum distance by which a report is moved.  More is not jitter: one of the host's times is wrong."""
+"""The most by which a report's time is adjusted. A larger gap is not jitter, but a wrong timestamp."""
 BEFORE_STOP_NS = 1000
-"""How long before `stopped` a line is dated that was read after it."""
+"""A line that is read after its process stopped is dated this long before the `stopped` op."""
 
 _EVENT_ERRORS = {
     "lost": "lost contact with the host: {reason}",
@@ -85,11 +84,11 @@ _EVENT_ERRORS = {
     "repair-failed": "cannot restore the server's original data: {error}",
     "tail-failed": "cannot read the server's {stream}: {error}",
 }
-"""The events after which a run no longer follows its plan, with their messages."""
+"""The injector events that make a run incomplete, with their messages."""
 
 
 class NoEpochs(UsageError):
-    """A system claims `unique-leader`, and its leader names no epoch.  No run of it can be judged."""
+    """A system guarantees `unique-leader`, but its leader reports no epoch, so its runs cannot be checked."""
 
     def __init__(self, system: str, host: str) -> None:
         super().__init__(
@@ -103,7 +102,7 @@ class NoEpochs(UsageError):
 
 
 class Intake:
-    """Receives the lines and events of all hosts of a run, each host's from its own thread."""
+    """Records the log lines and injector events of all hosts. Each host's arrive on a separate thread."""
 
     def __init__(
         self,
@@ -123,21 +122,21 @@ class Intake:
         self.sids = {host: run.ensemble[host].sid for host in servers}
         self.sid_by_identity = {servers[host].identity: sid for host, sid in self.sids.items()}
         self.skewed: set[str] = set()
-        """Hosts whose clock, or whose server's clock, has been wrong.  Their lines are dated by when they appeared."""
+        """The hosts whose clocks may be wrong. Their lines are dated by when they appeared, not by their timestamps."""
         self.changed_data: set[str] = set()
         """Hosts whose server's data a fault has changed.  Their state files may be unreadable."""
         self.errors: list[str] = []
-        """What makes the run incomplete, such as a lost host or a fault that a host could not keep up."""
+        """The problems that make the run incomplete, such as a lost host or a fault that ended early."""
         self.impossible_faults: dict[str, str] = {}
-        """By kind, why a host has left it out for the program that it found running."""
+        """Maps each fault type that a host found impossible for its server's program to the reason."""
         self.disturbed: dict[str, str] = {}
-        """By host, how an instrument of ours has changed what its server does."""
+        """For each affected host, how Onethrone's instrumentation has changed its server's behavior."""
         self.last_errors: dict[str, str] = {}
         """By host, the last error that its server has reported."""
         self._killed: set[str] = set()
-        """The hosts whose servers have died of a limit of ours."""
+        """The hosts whose servers Onethrone killed for exceeding one of its limits."""
         self.refusal: UsageError | None = None
-        """The first sign that no run of this program can be judged, such as buffered output."""
+        """An error about the first sign that this program cannot be checked at all, such as buffered output."""
         self.shutdown_ns: int | None = None
         """When the run began to stop its servers, by `time.monotonic_ns`."""
         self.has_formed = False
@@ -146,27 +145,27 @@ class Intake:
         self._adding_group = threading.Lock()
         self._unreadable = dict.fromkeys(servers, 0)
         self._new_ops: dict[str, list[int | None]] = {host: [] for host in servers}
-        """The indexes of the ops that were recorded since the host's present line began."""
+        """For each host, the indexes of the ops that were recorded for its current line."""
         self._order = {host: ReportOrder() for host in servers}
         self._unmatched = UnmatchedLines({host: servers[host].identity for host in servers}, self._record_unmatched)
 
     def log_path(self, host: str) -> str:
-        """Where on its host a server writes the log that we parse."""
+        """Returns the path, on the host, of the server log that Onethrone parses."""
         return f"{self._directory}/{self.parsers[host].path}"
 
     def replace_server(self, host: str, server: ServerSpec) -> None:
-        """A new server is about to start on the host.  The old one's identity goes on meaning that host."""
+        """Switches to a new server that is about to start on the host. The old identity still maps to the host."""
         self.parsers[host] = server.parser()
         self.sid_by_identity[server.identity] = self.sids[host]
         self.changed_data.discard(host)
 
     def fail(self, host: str, problem: str) -> None:
-        """Log a problem that makes the run incomplete."""
+        """Announces a problem on a host, and adds it to `errors`, which makes the run incomplete."""
         self.errors.append(f"{host}: {problem}")
         self._monitor.announce(f"{host}: {problem}")
 
     def drain(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
-        """Wait for the last lines.  Returns, by host, how many it `sent` (None if unknown) and how many `received`."""
+        """Waits for the last log lines. Returns each host's line counts: `sent` (None if unknown) and `received`."""
         until = time.monotonic() + deadline_s
         counts: dict[str, dict[str, int | None]] = {}
         for host in self._servers:
@@ -180,20 +179,21 @@ class Intake:
         return counts
 
     def received(self, host: str) -> int:
-        """The number of the host's lines that are in the history."""
+        """Returns how many of the host's log lines were fully recorded in the history."""
         # The injector counts a batch after its last line, so a host that is lost in mid-batch could go below 0.
         return max(0, self._injectors[host].received.get(EVENTS, 0) - self._unreadable[host])
 
     # ---- the servers' lines ------------------------------------------------------------------------------------------
 
     def on_lines(self, host: str, lines: list[Line]) -> None:
-        """Record new lines of a server's log, and for the report when they appeared and which ops came from them."""
+        """Parses and records new lines of a server's log, and adds them to the log index for the report."""
         sources: list[tuple[int, int]] = []
         for position, line in enumerate(lines):
             self._new_ops[host].clear()
-            text, reason = (
-                (line, self._record_line(host, line)) if isinstance(line, str) else (line["line"], line["why"])
-            )
+            if isinstance(line, str):
+                text, reason = line, self._record_line(host, line)
+            else:  # the injector could not read this line
+                text, reason = line["line"], line["why"]
             if reason:
                 self._unreadable[host] += 1
                 if self._unreadable[host] <= UNREADABLE_MAX:
@@ -206,20 +206,20 @@ class Intake:
         with contextlib.suppress(TimeUnknown):
             self._monitor.report_lines(self._batch(host, len(lines), sources))
 
-    def _batch(self, host: str, count: int, sources: list[tuple[int, int]]) -> Batch:
-        """The entry of the log index for the lines that are being delivered.  Raises TimeUnknown."""
+    def _batch(self, host: str, count: int, sources: list[tuple[int, int]]) -> LogBatch:
+        """Returns the log index entry for the lines that are being delivered. Raises TimeUnknown."""
         injector, window = self._injectors[host], self._window(host)
         since, until = (injector.clock.to_controller_time(host_ns)[0] for host_ns in window)
         wall_ns = None if injector.lines_offset else injector.wall_clock.at(window[1])
-        return Batch(host, self.parsers[host].path, injector.lines_offset, count, since, until, sources, wall_ns)
+        return LogBatch(host, self.parsers[host].path, injector.lines_offset, count, since, until, sources, wall_ns)
 
     def _window(self, host: str) -> tuple[int, int]:
-        """Between which times of its host the lines that are being delivered appeared."""
+        """Returns the earliest and latest host time at which the lines being delivered can have appeared."""
         injector = self._injectors[host]
         return max(injector.lines_window_ns[0], injector.clock.first or 0), injector.lines_window_ns[1]
 
-    def _record_line(self, host: str, line: str) -> str:
-        """Returns why a part of the line could not be recorded; "" if all of it was."""
+    def _record_line(self, host: str, line: str) -> str | None:
+        """Parses a log line and records its ops. Returns why some were not recorded, or None if all were."""
         try:
             reports = list(self.parsers[host].parse(line))
             ops = [
@@ -227,23 +227,30 @@ class Intake:
                 for report in reports
             ]
             shift_ns = self._injectors[host].boot_clock.shift_ns
-        except Exception as error:  # noqa: BLE001 - a plug-in's parser: whatever it raises, it did not understand
+        except Exception as error:  # noqa: BLE001 - a plug-in's parser may raise anything
             system = self._run.ensemble[host].system or self._run.system
             return f"the log parser for {system} failed: {describe_unexpected(error)}"
         if self._run.complete_reports is False and self._run.groups is None:
             self._unmatched.feed(
                 host, "" if has_matched(self.parsers[host], line) else line, reports, time.monotonic_ns()
             )
-        reasons = (op if isinstance(op, str) else self._record(host, *op[:2], op[2].later(shift_ns)) for op in ops)
-        return "; ".join(filter(None, reasons))
+        reasons: list[str | None] = []
+        for op in ops:
+            if isinstance(op, tuple):
+                f, value, at = op
+                reasons.append(self._record(host, f, value, at.later(shift_ns)))
+            else:
+                reasons.append(op)
+        return "; ".join(filter(None, reasons)) or None
 
     def _record_unmatched(self, host: str, line: str, named_ns: int) -> None:
+        """Records an `unmatched` op: a line in which the server may have said that it leads, but no pattern matched."""
         self._monitor.report(host, "unmatched", {"line": _truncate(line)}, controller_ns=named_ns)
 
-    def _to_op(self, host: str, report: ServerReport) -> tuple[str, dict[str, Any], HostTime] | str:
-        """The `f`, value and time of the op that a report becomes; or why it becomes none.
+    def _to_op(self, host: str, report: ServerReport) -> tuple[str, dict[str, Any], HostTime] | str | None:
+        """Converts a parsed report to the `f`, value and time of an op, or returns why it cannot be converted.
 
-        A new group is recorded at once, since the reports that follow name it.
+        A new group is recorded at once, because the following reports refer to it. The result is then None.
         """
         if isinstance(report, UnreadableLine):
             if report.remedy and self.refusal is None:
@@ -272,7 +279,10 @@ class Intake:
         return ("started" if isinstance(report, ProcessStarted) else "stopped"), dict(report.extra), report.at
 
     def _candidate_op(self, host: str, report: CandidateReport) -> tuple[str, dict[str, Any], HostTime]:
-        """A line may be read after its process has stopped.  Its op still comes before the op `stopped`."""
+        """Converts a candidate's report to the `f`, value and time of an op.
+
+        If the line was read after its process stopped, the op is dated back to before the `stopped` op.
+        """
         value, late_ns = dict(report.fields), 0
         if report.process_ns is not None and report.at.host_ns is not None:
             shift_ns = self._injectors[host].boot_clock.shift_ns
@@ -281,8 +291,8 @@ class Intake:
             value["window_ns"] = max(0, value["window_ns"] - late_ns)
         return report.f, value, report.at.later(-late_ns)
 
-    def record_group(self, report: GroupCreated) -> str:
-        """Record the op `group`, if the group is new.  Returns why it cannot be recorded."""
+    def record_group(self, report: GroupCreated) -> str | None:
+        """Records a group and its label, if they are new. Returns why the group is invalid, or None on success."""
         members = [host for host in self.sids if self._servers[host].identity in report.members]
         with self._adding_group:
             if report.group not in (self._run.groups or {}):
@@ -292,12 +302,12 @@ class Intake:
                 self._monitor.add_group(report.group, members)
             if report.label:
                 self._monitor.label_group(report.group, report.label[:LABEL_MAX])
-            return ""
+            return None
 
     # ---- the injectors' events ---------------------------------------------------------------------------------------
 
     def on_event(self, host: str, event: dict[str, Any]) -> None:
-        """Record what an injector noticed: its server exited, a flap toggled, it healed its host, or it is lost."""
+        """Handles an event from a host's injector, such as a server's exit or a lost connection."""
         name = event["event"]
         if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "silence"):
             self.fail(host, _EVENT_ERRORS[name].format(**event))
@@ -307,10 +317,8 @@ class Intake:
         if name == "cpu-wait":
             self._record_cpu_wait(host, event)
             return
-        if (
-            host not in self._servers or name == "health"
-        ):  # `harness.runs.servers.startup` follows services and health checks
-            return
+        if host not in self._servers or name == "health":
+            return  # `harness.runs.servers.startup` handles services and health checks
         if name == STALLED:
             self._record_stall(host, event["since"], event["until"], event["lost_ns"])
         elif name == "lost":
@@ -323,6 +331,7 @@ class Intake:
             self._record_event(host, name, event)
 
     def _note_instrument(self, host: str, event: dict[str, Any]) -> None:
+        """Notes an injector's report that a fault type is unsupported, or that clock skew only partly works."""
         if event["event"] == "unsupported":
             self.impossible_faults.setdefault(event["kind"], f"on {host}, {event['why']}")
             return
@@ -333,11 +342,12 @@ class Intake:
         self._monitor.log(self.disturbed[host])
 
     def end_fields(self) -> dict[str, Any]:
-        """What the op `end` says about our instruments."""
+        """Returns the `end` op's fields about unsupported faults and disturbed servers, if there are any."""
         fields = {"impossible_faults": dict(self.impossible_faults), "disturbed": dict(self.disturbed)}
         return {name: field for name, field in fields.items() if field}
 
     def _record_event(self, host: str, name: str, event: dict[str, Any]) -> None:
+        """Records an injector's event as an op, and logs it if it is an unexpected exit or a data repair."""
         host_ns = event["host_time"]
         if name == "stopped":
             self._order[host].on_stop(host_ns)
@@ -355,20 +365,20 @@ class Intake:
             self._monitor.log(f"{host}: a child process of the server {msgspec.convert(value, Stopped).describe()}")
         elif name == "stopped" and not value.get("asked") and host not in (*self._run.candidates, *self._killed):
             stopped = msgspec.convert(value, Stopped)
-            words = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
-            design = (
-                "; restarting it, because the system declares this exit as expected" if stopped.permitted_by else words
-            )
-            design += "; its restart policy will restart it" if stopped.restarts else ""
+            details = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
+            if stopped.permitted_by:
+                details = "; restarting it, because the system declares this exit as expected"
+            if stopped.restarts:
+                details += "; its restart policy will restart it"
             context = (
                 " after its removal from the cluster"
                 if self._monitor.members.may_be_removed(host)
                 else " (not stopped by Onethrone)"
             )
-            self._monitor.log(f"{host} {stopped.describe()}{context}{design}")
+            self._monitor.log(f"{host} {stopped.describe()}{context}{details}")
 
     def _record_cpu_wait(self, host: str, event: dict[str, Any]) -> None:
-        """Services report their waits too, since a server may depend on them."""
+        """Records how long a server or service waited for a CPU. Services count because servers may need them."""
         if host not in self._run.ensemble and host not in self._run.services:
             return
         try:
@@ -379,17 +389,22 @@ class Intake:
         self._monitor.report(host, "cpu-wait", value, controller_ns=controller_ns, error_ns=error_ns)
 
     def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:
-        """The whole host did not run in this time, whatever its own injector thinks."""
+        """Records that the whole host stood still for `lost_ns` between the controller times `since` and `until`."""
         self._monitor.log(f"{host} stalled for {lost_ns / 1e9:.1f} s")
         self._monitor.report(host, "starved", {"late_ns": lost_ns, "stood_still": True}, controller_ns=since)
         recovered = {"longest_ns": lost_ns, "lasted_ns": until - since, "stood_still": True}
         self._monitor.report(host, "recovered", recovered, controller_ns=until)
 
     def _record_stored_state(self, host: str, event: dict[str, Any]) -> None:
-        """The event has a server's files, as they were at `host_time` or later, and before any restart."""
+        """Parses the server's state files that the event carries, and records them as `stored` ops.
+
+        The files were read at the event's `host_time` or later, and before any restart.
+        """
         state_files, running = self._servers[host].state_files, event.get("running", False)
         assert state_files is not None
-        parse = (running and state_files.parse_changed) or state_files.parse
+        parse = state_files.parse
+        if running and state_files.parse_changed:
+            parse = state_files.parse_changed
         try:
             files = {
                 path.removeprefix(f"{self._directory}/"): base64.b64decode(content)
@@ -411,10 +426,12 @@ class Intake:
 
     # ---- times -------------------------------------------------------------------------------------------------------
 
-    def _record(self, host: str, f: str, value: Any, at: HostTime, *, in_order: bool = True) -> str:
-        """Record an op of the host, dated by the clock that the server read.  Returns why it cannot be recorded.
+    def _record(self, host: str, f: str, value: Any, at: HostTime, *, in_order: bool = True) -> str | None:
+        """Dates, validates and records an op of the host. Returns why it was not recorded, or None on success.
 
-        `in_order`: it arrived in the order of its host's clock, which therefore fixes its position among the others.
+        Args:
+            in_order: Whether the op arrived in the order of the host's clock, which then fixes its position among the
+                others.
         """
         try:
             host_ns, error_ns = self._host_time(host, at)
@@ -434,7 +451,7 @@ class Intake:
         return reason
 
     def _host_time(self, host: str, at: HostTime) -> tuple[int, int]:
-        """The time on the host's monotonic clock, and its error bound.  Raises TimeUnknown."""
+        """Converts `at` to the host's monotonic clock. Returns the time and its maximum error. Raises TimeUnknown."""
         if at.host_ns is not None:
             return at.host_ns, at.error_ns
         injector = self._injectors[host]
@@ -446,8 +463,8 @@ class Intake:
         host_ns = self._order[host].line_time(wall_ns)
         return host_ns, error_ns + abs(host_ns - wall_ns)
 
-    def _validate(self, op: Op) -> str:
-        """Why the checkers would reject a history with this op; empty where they would not."""
+    def _validate(self, op: Op) -> str | None:
+        """Returns why the checkers would reject a history with this op, or None if they would accept it."""
         if nests_too_deep(op.value):
             return f"the value is nested more than {LEVELS_MAX} levels deep"
         try:
@@ -456,17 +473,19 @@ class Intake:
             if isinstance(problem, MissingEpoch) and self.refusal is None:
                 self.refusal = NoEpochs(self._run.system or "the system", str(op.process))
             return str(problem)
-        return ""
+        return None
 
 
 def _truncate(text: str) -> str:
+    """Returns the first LINE_CHARS_MAX characters of `text`, with anything that is not valid UTF-8 escaped."""
     return text[:LINE_CHARS_MAX].encode("utf-8", "backslashreplace").decode()
 
 
 class ReportOrder:
-    """Keeps one host's reports in order where their times would not: a wall clock may be set back.
+    """Adjusts the times of one host's reports so that they stay in order, even if a wall clock is set back.
 
-    A server writes one line after the other, none after its injector saw it stop, and those of its next process later.
+    It relies on three facts: a server writes its lines in order, it writes none after its injector saw it stop, and the
+    lines of its next process come later still.
     """
 
     def __init__(self) -> None:
@@ -475,13 +494,14 @@ class ReportOrder:
         self._stops: deque[int] = deque(maxlen=RECENT_REPORTS_MAX)
         self._disk_read_ns = 0
         self._recent: list[tuple[int, int]] = []
-        """The host's time and ours of the last reports, sorted by both."""
+        """The host time and the controller time of each recent report, sorted by both."""
 
     def insert(self, host_ns: int | None, controller_ns: int, error_ns: int) -> tuple[int, int]:
-        """Our time of a report, moved so that it keeps the order of the host's clock; its error grows by as much.
+        """Returns a report's controller time and error, adjusted to match the order of the host's clock.
 
-        Our estimate of that clock changes from report to report.  A server's last lines may come after its `stopped`,
-        and then the history sorts them by our time alone.  Neighbors keep half of their distance, as room for others.
+        The estimate of that clock changes from report to report. A server's last lines may arrive after its `stopped`
+        op, and the history then sorts them by controller time alone. Neighboring reports keep at least half of their
+        distance, which leaves room for later insertions. The error grows by the size of the adjustment.
         """
         if host_ns is None:
             return controller_ns, error_ns
@@ -499,10 +519,11 @@ class ReportOrder:
         return moved_ns, error_ns + abs(moved_ns - controller_ns)
 
     def after_disk_reads(self, controller_ns: int, error_ns: int, in_order: bool) -> tuple[int, int]:
-        """Our time, and its error, of what the host's injector saw itself.
+        """Returns the controller time and error of an injector's event, moved after any earlier disk read.
 
-        Not `in_order` is a file that it read while the server ran: lines from before may still come, so the history
-        orders it by this time alone.  Whatever the injector saw later comes after it.
+        `in_order` is False for a state file that was read while the server ran. Earlier log lines may still arrive
+        then, so the history orders the read by this time alone, and whatever the injector sees later must be dated
+        after it.
         """
         late_ns = max(0, self._disk_read_ns - controller_ns)
         if not in_order:
@@ -510,24 +531,24 @@ class ReportOrder:
         return controller_ns + late_ns, error_ns + late_ns
 
     def line_time(self, host_ns: int) -> int:
-        """The time of the next line, as near to `host_ns` as the order allows."""
+        """Returns the host time for the next line: `host_ns`, but not before the last line or after a stop."""
         self._last_line_ns = max(self._last_line_ns, host_ns)
         if self._stopped_ns is not None:
             self._last_line_ns = min(self._last_line_ns, self._stopped_ns)
         return self._last_line_ns
 
     def on_stop(self, host_ns: int) -> None:
-        """The process was gone then; what it wrote may still come."""
+        """Notes that the server's process had stopped by `host_ns`. Its last lines may still arrive."""
         self._stopped_ns = host_ns
         self._stops.append(host_ns)
 
     def time_past_stop(self, started_ns: int, host_ns: int) -> int:
-        """How far a time must move back to precede the stop of the process that began at `started_ns`."""
+        """Returns the ns by which `host_ns` must move back to precede the stop of the process from `started_ns`."""
         index = bisect.bisect(self._stops, started_ns)
         return max(0, host_ns - (self._stops[index] - BEFORE_STOP_NS)) if index < len(self._stops) else 0
 
     def on_start(self) -> None:
-        """The next line is the first one of another process."""
+        """Notes that the following lines come from a new process, so the last stop no longer limits their times."""
         if self._stopped_ns is not None:
             self._last_line_ns = max(self._last_line_ns, self._stopped_ns)
         self._stopped_ns = None

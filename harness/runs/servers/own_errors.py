@@ -19,7 +19,7 @@ from onethrone.harness import masking
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.results.best_effort import warn
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.harness.systems.toml_system.commands_on_host import OWN_ERRORS
 from onethrone.nemesis.injector.network import resolver
@@ -46,7 +46,7 @@ _TRACEBACK = re.compile(r"^Traceback \(most recent call last\):\n(?: .*\n)+(?P<e
 class OwnErrors:
     """Reads the tracebacks of our programs from the hosts of one run.  `directory` is the run's folder on each host."""
 
-    def __init__(self, cluster: Cluster, directory: str, injectors: Injectors) -> None:
+    def __init__(self, cluster: ConnectedHosts, directory: str, injectors: Injectors) -> None:
         self._cluster = cluster
         self._directory = directory
         self._injectors = injectors
@@ -71,10 +71,10 @@ class OwnErrors:
                 warn(sentence)  # not as progress, which a first boot and --quiet hide
         return self._found
 
-    def _read(self, host: str) -> str:
-        """Describes the first of our programs that has failed on the host; empty if none has.  Raises HostError."""
+    def _read(self, host: str) -> str | None:
+        """Describes the first of our programs that crashed on the host, or returns None. Raises HostError."""
         if self._injectors[host].offline:
-            return ""
+            return None
         remote, privilege = self._cluster.remotes[host], self._cluster.privilege[host]
         folder = SharedFolder(remote, privilege, self._directory, deadline_s=READ_S)
         commands = [f"tail -c {TAIL_BYTES} {shlex.quote(path)}; echo '{_SEPARATOR}'" for path in FILES.values()]
@@ -83,4 +83,4 @@ class OwnErrors:
             if traceback := _TRACEBACK.search(text):
                 LOG.error("%s: output of Onethrone's %s:\n%s", host, program, text.strip())
                 return f"{host}: Onethrone's {program} failed: {printable(traceback['error'])[:QUOTED_CHARS_MAX]}"
-        return ""
+        return None

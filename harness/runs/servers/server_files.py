@@ -1,4 +1,4 @@
-"""Reads what a run's servers have written on their hosts: the ends of their logs, and at last the logs and the data."""
+"""Reads the servers' files on their hosts: the ends of their logs during a run, and all logs and data after it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from onethrone.harness.hosts import data_folder
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.servers.installation import Installation
 from onethrone.harness.runs.servers.intake import Intake
 from onethrone.harness.systems import container_on_host
@@ -25,15 +25,15 @@ SAMPLED_BYTES = 64 << 10
 """How much of a log's end is searched for a sample line."""
 
 EXEC_ERRORS = ("not found", "No such file or directory", "Permission denied", "Exec format error")
-"""How the messages of shells and of the loader end."""
+"""The endings of the messages with which a shell or the loader says that it cannot run a program."""
 
 
 class ServerFiles:
-    """The logs and the data of a run's servers and services."""
+    """Reads and downloads the logs and data of a run's servers and services."""
 
     def __init__(
         self,
-        cluster: Cluster,
+        cluster: ConnectedHosts,
         installation: Installation,
         injectors: Injectors,
         intake: Intake,
@@ -45,22 +45,22 @@ class ServerFiles:
         self._intake = intake
         self._monitor = monitor
         self.backlog: Callable[[str], Sequence[str]] = lambda host: ()
-        """What a host's server had logged before the run, if we have attached to it."""
+        """Returns the lines that a host's server had logged before the run attached to it."""
 
     def sample_log_line(self, host: str) -> str:
-        """A line that shows what the host's server reports; empty if there is none.  Raises HostError."""
+        """Returns a typical recent line of the server's log for messages, or "" if there is none. Raises HostError."""
         return sample_line(self.output(host))
 
     def output(self, host: str) -> list[str]:
-        """The last lines in which we look for the state of the host's program.  Raises HostError."""
+        """Returns the last non-blank lines of the host's log, in the form that its parser reads. Raises HostError."""
         return list(filter(str.strip, map(self._installation.specs[host].unwrap, self._last_lines(host))))
 
     def printed(self, host: str) -> list[str]:
-        """The last lines that the host's program printed, even if its state comes from a poll.  Raises HostError."""
+        """Returns the last lines that the host's program itself printed, without poll results. Raises HostError."""
         return list(filter(str.strip, (line.partition(PREFIX)[0] for line in self._last_lines(host))))
 
     def log_problems(self) -> dict[str, str]:
-        """By host, why its server's log is incomplete (`ServerSpec.check_log`).  A lost host has no entry."""
+        """Runs `ServerSpec.check_log`, and maps each reachable host whose log is incomplete to the reason."""
         problems: dict[str, str] = {}
 
         def check(host: str) -> None:
@@ -71,22 +71,23 @@ class ServerFiles:
         return {host: problems[host] for host in self._installation.servers if problems.get(host)}
 
     def exec_error(self, host: str) -> str:
-        """The last line in a server's log about a program that cannot be run; empty if none is.  Raises HostError."""
+        """Returns the last log line that says that a program cannot be run, or "" if none does. Raises HostError."""
         lines = reversed(self._last_lines(host))
         return next((line for line in lines if line.endswith(EXEC_ERRORS) or container_on_host.NOT_STARTED in line), "")
 
     def exit_reason(self, host: str) -> str:
-        """The line of a server's log that most likely says why it exited; empty if none does.  Raises HostError."""
+        """Returns the log line that most likely says why the server exited, or "" if none does. Raises HostError."""
         lines = self.printed(host)
         return next((printable(line) for line in lines if container_on_host.NOT_STARTED in line), exit_reason(lines))
 
     def _last_lines(self, host: str) -> list[str]:
+        """Returns the host's backlog and the last SAMPLED_BYTES of its log as lines. Masks secrets in the latter."""
         path = shlex.quote((self._intake.parsers.get(host) or self._installation.specs[host].parser()).path)
         tail = self._installation.folders[host].run(f'tail -c {SAMPLED_BYTES} "$1"/{path} 2>/dev/null || true')
         return [*self.backlog(host), *masking.masked(tail).splitlines()]
 
     def inspect(self, folders: Mapping[str, Path], deadline_s: float) -> None:
-        """Fetch the servers' data if their system inspects it, and record the errors that it finds."""
+        """Downloads the servers' data into `folders` if the system can inspect it, and records the errors found."""
         started = {
             host: server
             for host, server in self._installation.servers.items()
@@ -122,13 +123,15 @@ class ServerFiles:
             masking.mask_files(path for folder in data_dirs.values() for path in folder.rglob("*"))
 
     def collect(self, folders: Mapping[str, Path], deadline_s: float) -> list[str]:
-        """Fetch every host's logs and journal into its folder.  Returns what could not be fetched, and why."""
+        """Downloads each host's logs into its local folder. Returns a message for each download that failed."""
         started = time.monotonic()
         problems: list[str] = []
 
         def fetch(host: str) -> None:
             self._installation.folders[host].chown_to_login()
-            for log in () if host in self._installation.unstarted else self._installation.specs[host].logs:
+            if host in self._installation.unstarted:
+                return
+            for log in self._installation.specs[host].logs:
                 remaining_s = max(1.0, deadline_s - (time.monotonic() - started) / self._injectors[host].slowness)
                 try:
                     self._cluster.remotes[host].get(
@@ -146,7 +149,7 @@ class ServerFiles:
 def _find_errors(
     inspections: Mapping[str, Inspection], copies: Mapping[str, Path]
 ) -> Iterator[tuple[str, ReportedError]]:
-    """Run the inspections on the local copies that have arrived.  Both are by host."""
+    """Runs the inspections on the downloaded data in `copies`, and yields each error with its host."""
     hosts_by_directory: dict[str, list[str]] = {}
     for host, inspection in inspections.items():
         hosts_by_directory.setdefault(inspection.directory, []).append(host)

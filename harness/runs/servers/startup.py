@@ -1,26 +1,25 @@
-"""The order in which servers and services first start, and what becomes of the services.
+"""Starts servers and services in dependency order, and tracks what happens to the services.
 
-The model.  Each host waits until what its `Startup.depends_on` names has started, is healthy, or has exited with 0.
-All hosts that need not wait start at one instant.  The *set-up* lasts until the servers have their first leader.
+Each host waits until everything in its `Startup.depends_on` has started, is healthy, or has exited with status 0. All
+hosts that need not wait start at the same time. The *setup* lasts until the servers have their first leader.
 
     setup  |--exit 0--|
     n1 n2 n3          |--healthy------------------leader-------- faults ...
     init                         |--rs.initiate()--|
 
-The rules:
-
-1.  A service that a server depends on, even through others, is *required*.  If it fails during the set-up and no
-    policy restarts it, the run ends.  So it does if a server or a required service waits in vain.  Any other service,
-    such as a dashboard, may fail or never start.  Its failure ends the run only if no first leader comes.
-2.  The set-up is our time.  Servers may be waiting for a peer that we have not started, or for a job that forms the
-    cluster.  So their reports are held back, and those from before the last start are dated at that start, as with
-    `ServerSpec.init`.  If the leader came more than a bound later, they are dated at a later step of the set-up.
-3.  A server that exits before it has ever led or followed, and that its policy restarts, is counted in the op `end`.
-    The history has no report of that process.  Any other exit of a server is judged as usual.
-4.  A service that exits after the set-up is counted there, too, and so is one that has failed permanently before.  Each
-    such exit is an op, and so is the start after it (`checker.facts.services`).  An exit with 0 is the end of a job,
-    unless a server depends on it or connects to it.  What a fault kills has not exited by itself.
-5.  A service is in a *restart loop* if its policy has restarted it LOOP_RESTARTS times, at least once after the set-up.
+1.  A service that a server depends on, directly or not, is *required*. The run ends if a required service fails during
+    the setup and no policy restarts it, or if a dependency of a server or required service can never be met. Any other
+    service, such as a dashboard, may fail or never start. Its failure ends the run only if no first leader is elected.
+2.  Setup time does not count against the system, because servers may be waiting for a peer that has not been started,
+    or for a job that forms the cluster. So their reports are held back, and those from before the last start are dated
+    at that start, as with `ServerSpec.init`. If the first leader came more than a deadline later, they are dated at a
+    later step of the setup.
+3.  If a server exits before it has ever led or followed, and its policy restarts it, the exit is only counted in the
+    `end` op. The history has no reports from that process. Any other exit of a server is checked as usual.
+4.  A service's exit after the setup is counted there too, and so is an earlier permanent failure. Each such exit is an
+    op, and so is the following start (`checker.facts.services`). An exit with status 0 is just the end of a job, unless
+    a server depends on the service or connects to it. A kill by a fault does not count as an exit.
+5.  A service is in a *restart loop* if its policy has restarted it LOOP_RESTARTS times, at least once after the setup.
 """
 
 from __future__ import annotations
@@ -40,8 +39,8 @@ from onethrone.checker.schema import RestartLoop, RunOp, ServiceEnd, Stopped
 from onethrone.harness import Text, UsageError, joined
 from onethrone.harness.plan.options import START_S
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.results.recorder import Recorder, Report
-from onethrone.harness.runs.servers.boot_timeout import BootTimeout, more_time
+from onethrone.harness.results.recorder import HeldReport, Recorder
+from onethrone.harness.runs.servers.boot_timeout import BootTimeout, more_time_advice
 from onethrone.harness.systems.containers import Condition
 from onethrone.harness.systems.interface import ServerSpec
 from onethrone.harness.systems.logs.log_parsing import exit_reason, last_errors, printable, without_numbers
@@ -54,25 +53,25 @@ AWAITED: dict[Condition, str] = {
 }
 QUOTED_LINES = 8
 RECHECK_S = 0.25
-"""Seconds between two looks at a timeout that may change.  A signal is handled then, too."""
+"""How often a wait rechecks its timeout, which may change, and handles signals, in seconds."""
 LOOP_RESTARTS = 3
 LOGGED_EXITS = 3
-"""Maximum number of a service's exits that the user is shown while the run lasts."""
+"""Maximum number of a service's exits that are logged during the run."""
 _OF_A_PROCESS = ("started", "state", "status", "stored", "stopped", "child-exited")
 
 
 class SetupFailed(UsageError):
-    """A service has failed before the first fault, or something that others wait for did not happen."""
+    """A service failed before the first fault, or a dependency in `depends_on` was never met."""
 
 
 @dataclass
 class _Progress:
-    """How far a server or a service has come."""
+    """The startup and exit state of one server or service."""
 
     name: str
     started: bool = False
     why_unstarted: str = ""
-    """Why we have given up starting this service."""
+    """Why Onethrone gave up on starting this service, if it did."""
     started_at_s: float = 0.0
     """When it was first started, by `time.monotonic`."""
     health: str = "starting"
@@ -84,26 +83,26 @@ class _Progress:
     """Whether it has exited, and nothing restarts it."""
     exits: int = 0
     late_exits: int = 0
-    """Number of its exits after the set-up (rule 4)."""
+    """Number of exits that were recorded as ops: those after the setup, and a tolerated permanent failure."""
     is_down: bool = False
-    """Whether it has not started again since the last of those."""
+    """Whether the service has not started again since the last of those exits."""
     restarts: int = 0
     restarted_late: bool = False
     up_since_s: float | None = None
     longest_up_s: float = 0.0
 
     def longest_up(self) -> float:
-        """The longest life of its program so far, in seconds."""
+        """Returns the longest time that the program has run without exiting, in seconds."""
         return max(self.longest_up_s, 0.0 if self.up_since_s is None else time.monotonic() - self.up_since_s)
 
 
 class StartOrder:
-    """Follows the servers and services of a run.  Thread-safe.
+    """Starts a run's servers and services in dependency order, and tracks their health and exits. Thread-safe.
 
     Args:
         specs: What runs on each host.
-        services: Those of the hosts that run a service.
-        checked: Those that have a health check.
+        services: The hosts that run a service.
+        checked: The hosts that have a health check.
         monitor: The run's monitor.
         output: Returns the last lines that a host's program printed.
         timeout: How long the boot may take.
@@ -132,30 +131,31 @@ class StartOrder:
         self._required = self._with_dependencies([host for host in specs if host not in services])
         self._changed = threading.Condition()
         self._steps_ns = [0]
-        """When a server was last started, and each later step of the set-up, by `time.monotonic_ns`."""
+        """The `time.monotonic_ns` of the last start of a server, and of each later step of the setup."""
         self._is_set_up = self._has_ended = False
         self._connections: set[tuple[str, str]] = set()
         self._setup_s = 0.0
         self._setup_exits: Counter[str] = Counter()
 
     def _with_dependencies(self, hosts: list[str]) -> list[str]:
-        for host in hosts:  # the list grows meanwhile
+        """Extends `hosts` in place with all their direct and indirect dependencies, and returns the list."""
+        for host in hosts:  # also visits the dependencies that are appended below
             names = self._startups[host].depends_on
             hosts += [other for name, other in self._hosts.items() if name in names and other not in hosts]
         return hosts
 
     @property
     def has_setup(self) -> bool:
-        """Whether there is more to do than to start all servers at once."""
+        """Whether the startup involves dependencies, restart policies, services or health checks."""
         ordered = any(startup.depends_on or startup.restart != "no" for startup in self._startups.values())
         return ordered or bool(self._services or self._checked)
 
     # ---- the timeout -------------------------------------------------------------------------------------------------
 
     def time_left_s(self, began_s: float) -> float:
-        """The seconds that remain for a step of the boot which began then, by `time.monotonic`.
+        """Returns the seconds left for a boot step that began at `began_s`, a `time.monotonic` value.
 
-        This may grow while the boot makes progress (`boot_timeout`), so ask again when it has run out.
+        The timeout is extended while the boot makes progress (`boot_timeout`), so ask again when it has run out.
         """
         if self.timeout.is_from_user:
             return began_s + self.timeout.step_s - time.monotonic()
@@ -167,27 +167,31 @@ class StartOrder:
         return deadline_s - time.monotonic()
 
     def waited_s(self, began_s: float) -> float:
-        """For messages: how long a step was given that began then, and has just timed out."""
+        """Returns, for a timeout message, how many seconds were allowed for the step that began at `began_s`."""
         if self.timeout.is_from_user:
             return self.timeout.step_s
         return max(self.timeout.step_s, math.floor(time.monotonic() - began_s))
 
     def has_booted(self, host: str) -> bool:
-        """Whether its health check has passed.  Without one, and without a timeout from the user, a minute will do."""
+        """Returns True if the host's health check has passed.
+
+        A host without a health check counts as booted after a minute of uptime, unless the user has set a start
+        timeout.
+        """
         if host in self._checked:
             return self._progress[host].was_healthy
         return not self.timeout.is_from_user and self.uptime_s(host) > START_S
 
     def uptime_s(self, host: str) -> float:
-        """The longest that the host's program has run so far."""
+        """Returns the longest time that the host's program has run without exiting, in seconds."""
         return self._progress[host].longest_up()
 
     # ---- starting ----------------------------------------------------------------------------------------------------
 
     def start(self, hosts: Sequence[str], start: Callable[[Sequence[str]], None]) -> None:
-        """Call `start` for each host as soon as it may start.  Returns early if a server has exited permanently.
+        """Calls `start` with each batch of hosts whose dependencies are met, until all have started.
 
-        Raises SetupFailed, and what `start` raises.
+        Returns early if a server has exited permanently. Raises SetupFailed, and whatever `start` raises.
         """
         self._refuse_unchecked()
         waiting, began_s, logged = list(hosts), time.monotonic(), set[str]()
@@ -206,8 +210,15 @@ class StartOrder:
                 self._monitor.log(line)
 
     def _give_up(self, waiting: Sequence[str], deadline_s: float) -> list[str]:
-        """Returns those that go on waiting, without some that wait in vain.  Raises SetupFailed if one is required."""
-        in_vain = [host for host in waiting if any(self._is_hopeless(*one[1:]) for one in self._unmet([host]))]
+        """Gives up on the hosts that can never start or, after a timeout, on all. Returns those that still wait.
+
+        Raises SetupFailed if it would have to give up on a server or a required service.
+        """
+        in_vain = [
+            host
+            for host in waiting
+            if any(self._is_hopeless(other, condition) for _, other, condition in self._unmet([host]))
+        ]
         if required := [host for host in in_vain or waiting if host in self._required]:
             raise self._error(*self._why_waiting(required, deadline_s))
         for host in in_vain or waiting:
@@ -217,6 +228,7 @@ class StartOrder:
         return [host for host in waiting if not self._progress[host].why_unstarted]
 
     def _await_news(self, waiting: Sequence[str], began_s: float) -> None:
+        """Blocks until one of the waiting hosts can start, the startup is stuck, or the step times out."""
         with self._changed:
             while (left_s := self.time_left_s(began_s)) > 0:
                 slice_s = min(left_s, RECHECK_S)
@@ -224,6 +236,7 @@ class StartOrder:
                     return
 
     def _note_start(self, hosts: Sequence[str]) -> None:
+        """Marks these hosts as started now, and logs the start of each service."""
         with self._changed:
             for host in hosts:
                 self._progress[host].started, self._progress[host].up_since_s = True, time.monotonic()
@@ -234,7 +247,7 @@ class StartOrder:
                     self._steps_ns = [time.monotonic_ns()]
 
     def _unmet(self, hosts: Sequence[str]) -> Iterator[tuple[str, str, Condition]]:
-        """Each of these hosts that waits, with the host that it waits for, and the condition."""
+        """Yields (host, dependency's host, condition) for each unmet dependency of these hosts."""
         for host in hosts:
             for name, condition in self._startups[host].depends_on.items():
                 other = self._progress[self._hosts[name]]
@@ -243,9 +256,11 @@ class StartOrder:
                     yield host, self._hosts[name], condition
 
     def _ready(self, waiting: Sequence[str]) -> list[str]:
+        """Returns the hosts in `waiting` whose dependencies are all met."""
         return [host for host in waiting if not any(self._unmet([host]))]
 
     def _is_hopeless(self, host: str, condition: Condition) -> bool:
+        """Returns True if `host` will never meet `condition`: it has exited, is unhealthy, or will never start."""
         progress = self._progress[host]
         is_unhealthy = condition == "service_healthy" and progress.health == "unhealthy"
         if self.timeout.is_from_user:  # it may still become healthy, and the user has said how long to wait for that
@@ -253,10 +268,12 @@ class StartOrder:
         return progress.is_gone or is_unhealthy or bool(progress.why_unstarted)
 
     def _is_stuck(self, waiting: Sequence[str]) -> bool:
+        """Returns True if a server has exited, a required service has failed, or a dependency can never be met."""
         exited = any(self.is_gone(host) for host in self._progress if host not in self._services)
         return exited or bool(self.failed()) or any(self._is_hopeless(*unmet[1:]) for unmet in self._unmet(waiting))
 
     def _describe_waits(self, waiting: Sequence[str], logged: set[str]) -> Iterator[str]:
+        """Yields a progress line for each started dependency still awaited. `logged` keeps lines from repeating."""
         for _, other, condition in self._unmet(waiting):
             line = f"waiting until {self._label(other)} {AWAITED[condition]}"
             if self._progress[other].started and line not in logged:
@@ -266,28 +283,28 @@ class StartOrder:
     # ---- failures ----------------------------------------------------------------------------------------------------
 
     def is_gone(self, host: str) -> bool:
-        """Whether its program has exited by itself, and nothing restarts it."""
+        """Returns True if the host's program has exited by itself, and nothing will restart it."""
         return self._progress[host].is_gone
 
     def has_failed(self, host: str) -> bool:
-        """Whether it is a service that has failed permanently."""
+        """Returns True if the host runs a service that has failed permanently."""
         return host in self._services and self.has_crashed(host)
 
     def has_crashed(self, host: str) -> bool:
-        """Whether its program has exited with an error, and nothing restarts it."""
+        """Returns True if the host's program has exited with an error, and nothing will restart it."""
         return self.is_gone(host) and not self._progress[host].completed
 
     def exit_error(self, host: str) -> SetupFailed:
-        """The error for a server that has exited before the first leader."""
+        """Returns the error to raise for a server that exited before the first leader was elected."""
         problem = f"{self._label(host)} {self._last_exit(host).describe()} before a leader was elected"
         return self._error(host, problem, "Fix the problem that its log shows.")
 
     def has_exited(self, host: str) -> bool:
-        """Whether its program has ever exited by itself, even if its policy has restarted it."""
+        """Returns True if the host's program has ever exited by itself, even if it was restarted."""
         return self._progress[host].exits > 0
 
     def outcome(self, host: str) -> str:
-        """What has become of its program so far, as in "exited with status 1"."""
+        """Returns a phrase about what has happened to the host's program, such as "exited with status 1"."""
         progress = self._progress[host]
         if progress.why_unstarted:
             return f"never started: {progress.why_unstarted}"
@@ -298,12 +315,13 @@ class StartOrder:
         return "is still running"
 
     def failed(self) -> list[str]:
-        """The hosts whose required services have failed permanently."""
+        """Returns the hosts of the required services that have failed permanently."""
         return list(filter(self.has_failed, self._required))
 
     def refuse_failed(self, *, no_leader: bool = False) -> None:
-        """Raise SetupFailed if a required service has failed permanently.  With `no_leader`, any may be to blame."""
-        for host in filter(self.has_failed, self._services) if no_leader else self.failed():
+        """Raises SetupFailed if a required service has failed permanently, or with `no_leader`, if any has."""
+        failed = filter(self.has_failed, self._services) if no_leader else self.failed()
+        for host in failed:
             raise self._error(
                 host,
                 ("no leader was elected, and " if no_leader else "")
@@ -312,6 +330,7 @@ class StartOrder:
             )
 
     def _refuse_unchecked(self) -> None:
+        """Raises SetupFailed if a host waits for another to become healthy, but that one has no health check."""
         for host, other, condition in self._unmet(list(self._startups)):
             if condition == "service_healthy" and other not in self._checked:
                 raise SetupFailed(
@@ -321,10 +340,14 @@ class StartOrder:
                 )
 
     def _why_waiting(self, waiting: Sequence[str], deadline_s: float) -> tuple[str, str, Text]:
-        """The host that is most to blame, the problem, and a remedy."""
-        host, other, condition = max(
-            self._unmet(waiting), key=lambda one: (self._is_hopeless(*one[1:]), self._progress[one[1]].started)
-        )
+        """Explains why the `waiting` hosts cannot start. Returns the host to blame, the problem, and advice."""
+
+        def blame(unmet: tuple[str, str, Condition]) -> tuple[bool, bool]:
+            """Ranks a hopeless dependency highest, and then one that has started."""
+            _, dependency, awaited = unmet
+            return self._is_hopeless(dependency, awaited), self._progress[dependency].started
+
+        host, other, condition = max(self._unmet(waiting), key=blame)
         progress = self._progress[other]
         remedy: Text = "Check its log."
         if progress.is_gone:
@@ -335,23 +358,24 @@ class StartOrder:
             outcome = f"it is in a restart loop: it has exited {progress.exits} times"
         elif self._is_hopeless(other, condition):
             outcome = "its health check failed too many times"
-            remedy = more_time(math.ceil(time.monotonic() - progress.started_at_s))
+            remedy = more_time_advice(math.ceil(time.monotonic() - progress.started_at_s))
         else:
             outcome = f"that did not happen within {deadline_s:g} s"
-            remedy = more_time(deadline_s)
+            remedy = more_time_advice(deadline_s)
         if condition == "service_healthy" and progress.health_output:
             outcome += f"; the health check printed: {progress.health_output}"
         problem = f"{self._label(host)} cannot start until {self._label(other)} {AWAITED[condition]}, but {outcome}"
         return other, problem, remedy
 
     def _error(self, host: str, problem: str, remedy: Text) -> SetupFailed:
+        """Builds a SetupFailed that quotes the host's last output, and errors from the hosts that are not up."""
         lines = "".join(f"\n    {printable(line)[:300]}" for line in self._output(host)[-QUOTED_LINES:])
         quoted = f"\n  Last lines of output from {self._progress[host].name}:{lines}" if lines else ""
         errors = "".join(f"\n  {line}" for line in self.quote_errors([host, *self._not_up()]))
         return SetupFailed(problem + quoted + errors, remedy=joined(" ", ["No fault was injected.", remedy]))
 
     def _not_up(self) -> list[str]:
-        """The hosts whose programs have exited with an error, or have not passed their health checks."""
+        """Returns the hosts whose programs have exited with an error, or have not passed their health checks."""
         return [
             host
             for host, progress in self._progress.items()
@@ -359,15 +383,17 @@ class StartOrder:
         ]
 
     def quote_errors(self, hosts: Iterable[str]) -> list[str]:
-        """Lines for a message, with the last errors in these hosts' logs.  An error that several share appears once."""
+        """Returns message lines that quote the last errors in these hosts' logs, without duplicates."""
         quotes: dict[str, str] = {}
         for host in dict.fromkeys(hosts):
-            for line in last_errors(self._output(host)) if self._progress[host].started else ():
+            if not self._progress[host].started:
+                continue
+            for line in last_errors(self._output(host)):
                 quotes.setdefault(without_numbers(line), f"{self._progress[host].name} logged: {printable(line)}")
         return list(quotes.values())
 
     def hints(self) -> list[str]:
-        """What may explain that no first leader came."""
+        """Returns notes about exits, health checks and services that may explain why no leader was elected."""
         hints = []
         for host, progress in self._progress.items():
             if progress.why_unstarted:
@@ -384,23 +410,27 @@ class StartOrder:
         return hints
 
     def _why_exited(self, host: str) -> str:
-        """The line that best explains the host's last exit.  The very last line is often the end of a usage text."""
+        """Returns the output line that best explains the host's last exit, which is often not the very last one."""
         stopped = self._last_exit(host)
         if stopped.code and (reason := exit_reason(self._output(host))):
             return reason
         return printable(next(iter(stopped.last_lines), ""))
 
     def _last_exit(self, host: str) -> Stopped:
+        """Returns the details of the host's last exit, or an empty Stopped if it has never exited."""
         return self._progress[host].last_exit or Stopped()
 
     def _label(self, host: str) -> str:
+        """Returns how messages refer to the host: "n1", "db (n1)" or "the service proxy"."""
         name = self._progress[host].name
-        return f"the service {name}" if host in self._services else host if name == host else f"{name} ({host})"
+        if host in self._services:
+            return f"the service {name}"
+        return host if name == host else f"{name} ({host})"
 
     # ---- events ------------------------------------------------------------------------------------------------------
 
     def on_event(self, host: str, event: Mapping[str, Any]) -> None:
-        """Take note of an event of the host's injector."""
+        """Updates the host's state from an injector event about a start, exit or health check, and wakes waiters."""
         with self._changed:
             if event["event"] == "service-started":
                 self._progress[host].up_since_s = time.monotonic()
@@ -419,13 +449,14 @@ class StartOrder:
         self._monitor.wake()
 
     def on_connection(self, host: str, to: str) -> None:
-        """Record the first connection from a host to each service."""
+        """Records a `connected` op the first time that `host` connects to the service on the host `to`."""
         with self._changed:
             if to in self._services and host != to and (host, to) not in self._connections and not self._has_ended:
                 self._connections.add((host, to))
                 self._monitor.note_service("connected", host=host, to=to)
 
     def _on_health(self, host: str, status: str, output: str) -> None:
+        """Stores the result of a health check. The first success is logged, and counts as progress of the boot."""
         progress = self._progress[host]
         if status == "healthy" and not progress.was_healthy:
             progress.was_healthy, self._advanced_at_s = True, time.monotonic()
@@ -434,6 +465,7 @@ class StartOrder:
         progress.health, progress.health_output = status, output
 
     def _on_exit(self, host: str, stopped: Stopped) -> None:
+        """Counts an exit of the host's program. For a service, also logs it, and records an op if it matters."""
         progress, succeeded = self._progress[host], (stopped.how, stopped.code) == ("exit", 0)
         progress.exits += 1
         progress.last_exit, progress.is_gone = stopped, not (stopped.restarts or stopped.permitted_by)
@@ -444,7 +476,8 @@ class StartOrder:
         if succeeded and progress.is_gone:
             self._monitor.retire_service(host)
         progress.longest_up_s, progress.up_since_s = progress.longest_up(), None
-        progress.restarts += stopped.restarts
+        if stopped.restarts:
+            progress.restarts += 1
         progress.restarted_late |= stopped.restarts and self._is_set_up
         if not self._is_set_up:
             self._steps_ns.append(time.monotonic_ns())
@@ -462,6 +495,7 @@ class StartOrder:
             self._monitor.log(f"{self._label(host)} {what}{restart}{sequel}")
 
     def _is_needed(self, service: str) -> bool:
+        """Returns True if some host has connected to the service, or a server depends on it being up."""
         name = self._progress[service].name
         servers = (startup for host, startup in self._startups.items() if host not in self._services)
         is_used = any(to == service for _, to in self._connections)
@@ -472,19 +506,25 @@ class StartOrder:
     # ---- the history -------------------------------------------------------------------------------------------------
 
     def end_setup(self, recorder: Recorder, run: RunOp) -> None:
-        """Record the reports that were held back, by rules 2 and 3.  Later calls do nothing."""
+        """Ends the setup, and records the reports that were held back, as edited by `_edit`. Safe to call twice."""
         with self._changed:
             steps_ns, self._is_set_up = list(self._steps_ns), True
         recorder.release_reports(lambda reports: self._edit(reports, steps_ns, run))
 
-    def _edit(self, reports: list[Report], steps_ns: list[int], run: RunOp) -> list[Report]:
+    def _edit(self, reports: list[HeldReport], steps_ns: list[int], run: RunOp) -> list[HeldReport]:
+        """Returns the reports from the setup, edited so that the setup does not count against the system.
+
+        Early reports are dated forward to a step of the setup. The reports of a process that exited before it joined
+        and was restarted are dropped. Both are noted for the `end` op.
+        """
         now, first_ns = time.monotonic_ns(), min((report.controller_ns for report in reports), default=0)
         exits = list(_exits_before_joining(reports))
         self._setup_exits = Counter(report.host for report in exits)
         last_exit_ns = {report.host: report.controller_ns for report in exits}
         began_ns = max([steps_ns[0], *last_exit_ns.values()])
         steps_ns = [began_ns, *(step_ns for step_ns in steps_ns if step_ns > began_ns)]
-        steps_ns += [now] if self._services or self._checked else []  # either may still be forming the cluster
+        if self._services or self._checked:  # a service or a health check may still be forming the cluster
+            steps_ns.append(now)
         deadline_ns = min(run.boot_deadline_ns, (run.at_fast_deadlines().deadlines.convergence_s or 0) * 1e9)
         floor_ns = next((step_ns for step_ns in steps_ns if now - step_ns < deadline_ns), steps_ns[-1])
         self._setup_s = round(max(0, floor_ns - first_ns) / 1e9, 1) if reports else 0.0
@@ -495,25 +535,27 @@ class StartOrder:
         ]
 
     def on_shutdown(self) -> None:
-        """We are about to stop the servers, which may end a service, too."""
+        """Notes that the servers are about to be stopped, so that later exits of services are ignored."""
         self._has_ended = True
         for progress in self._progress.values():
             progress.longest_up_s, progress.up_since_s = progress.longest_up(), None
 
     def end_fields(self) -> dict[str, Any]:
-        """The fields of the op `end` that `checker.facts.services` reads."""
+        """Returns the `end` op's fields about the setup and the services, which `checker.facts.services` reads."""
         ran = [host for host in self._services if not self._progress[host].why_unstarted]
         services = {self._progress[host].name: self._service_end(host) for host in ran}
         fields = {"services": services, "setup_s": self._setup_s, "setup_exits": dict(self._setup_exits)}
         return {name: msgspec.to_builtins(value) for name, value in fields.items() if value}
 
     def _service_end(self, host: str) -> ServiceEnd:
+        """Returns a service's entry for the `end` op: its host, its recorded exits, and any restart loop."""
         if not (exits := self._progress[host].late_exits):
             return ServiceEnd(host, loop=self._loop(host))
         last = self._last_exit(host)
         return ServiceEnd(host, exits, last.restarts, printable(next(iter(last.last_lines), "")), self._loop(host))
 
     def _loop(self, host: str) -> RestartLoop | None:
+        """Returns the details of the service's restart loop, or None if it is not in one."""
         progress, last = self._progress[host], self._last_exit(host)
         if progress.restarts < LOOP_RESTARTS or not progress.restarted_late:
             return None
@@ -523,7 +565,8 @@ class StartOrder:
         return RestartLoop(progress.restarts, round(progress.longest_up(), 1), succeeded, uses_servers)
 
 
-def _exits_before_joining(reports: Sequence[Report]) -> Iterator[Report]:
+def _exits_before_joining(reports: Sequence[HeldReport]) -> Iterator[HeldReport]:
+    """Yields the `stopped` reports of servers that exited before they ever led or followed, and were restarted."""
     joined: set[str] = set()
     for report in reports:
         if report.f == "state" and report.value.get("role") != "LOOKING":

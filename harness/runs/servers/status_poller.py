@@ -1,16 +1,14 @@
-"""Polls the status of servers whose logs alone might get them accused: the checkers' second witness.
+"""Polls the servers' status as a cross-check, whenever their logs alone might lead to a violation.
 
-A log can fall silent, or use words that its parser does not know.  The server's last report then stands,
-and the checkers would blame the server for it.  So each answer goes into the history as an op `status`, and the
-checkers compare the two.
+A log can fall silent, or use words that its parser does not know. The server's last report would then stay in effect,
+and the checkers would blame the server for it. So each answer is recorded as a `status` op, and the checkers compare
+it with the log.
 
-The rules:
-
-1.  A server is asked about a group when it has reported nothing on it for PERIOD_S, and either a fault is in force or
-    the group's members do not all follow one leader.  That covers a server without a leader, one that is silent since
-    its start, one that leads without a quorum, and one that follows a leader that is gone.
-2.  A server that does not answer within DEADLINE_S contradicts nothing, and no op is written.
-3.  An answer changes no server's state, and is no part of its stream of reports.
+1.  A server is asked about a group when it has reported nothing about it for PERIOD_S, and either a fault is active or
+    the group's members do not all follow one leader. That covers a server that has no leader, has been silent since
+    its start, leads without a quorum, or follows a leader that is gone.
+2.  If a server does not answer within DEADLINE_S, no op is written.
+3.  An answer does not change the server's state in the history, and is not part of its stream of reports.
 """
 
 from __future__ import annotations
@@ -23,9 +21,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 from onethrone.harness import ConnectionRefused
-from onethrone.harness.common.transitions import Transition
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.systems.reports import StateReport
+from onethrone.harness.timeline.transitions import ServerTransition
 from onethrone.harness.workloads.connections import disconnect
 from onethrone.harness.workloads.interface import Connect, SocketLike
 
@@ -40,12 +38,12 @@ Forward = Callable[[str, str, int, float], SocketLike]
 """Opens a connection from a host to an address and a port, within a deadline in seconds.  Raises HostError."""
 Query = Callable[[Connect, float], Iterable[StateReport]]
 """See `ServerSpec.status`."""
-Reports = Mapping[str | None, Transition | None]
-"""A server's last report by group; None where it has made none since it started."""
+Reports = Mapping[str | None, ServerTransition | None]
+"""A server's last report for each group, or None for a group with no report since the server started."""
 
 
 class StatusPoller:
-    """Polls each server from a thread of its own, between `start` and `stop`."""
+    """Polls each server's status in a separate thread, between `start` and `stop`."""
 
     def __init__(
         self,
@@ -55,7 +53,7 @@ class StatusPoller:
         forward: Forward,
         monitor: ClusterMonitor,
     ) -> None:
-        """`queries` has the hosts whose servers have a status.  `addresses` are each host's own."""
+        """`queries` has a status query for each host that supports one. `addresses` are each host's own."""
         self._queries = dict(queries)
         self._addresses = addresses
         self._sid_by_identity = sid_by_identity
@@ -65,25 +63,26 @@ class StatusPoller:
         self._threads: list[threading.Thread] = []
 
     def start(self) -> None:
-        """Start polling."""
+        """Starts one polling thread per server."""
         for host in self._queries:
             thread = threading.Thread(target=self._watch, args=(host,), name=f"status {host}", daemon=True)
             thread.start()
             self._threads.append(thread)
 
     def replace_query(self, host: str, query: Query | None) -> None:
-        """A new server has taken the place of this host's."""
+        """Switches to the status query of a new server on this host, unless `query` is None."""
         if query is not None:
             self._queries[host] = query
 
     def stop(self) -> None:
-        """Stop polling.  Waits for the requests that are under way, which have their deadlines."""
+        """Stops polling, and waits a few seconds for the requests in flight."""
         self._stopped.set()
         until = time.monotonic() + 4 * DEADLINE_S
         for thread in self._threads:
             thread.join(max(0.0, until - time.monotonic()))
 
     def _watch(self, host: str) -> None:
+        """Until `stop`, polls one server whenever a report that needs confirming is unchanged for PERIOD_S."""
         before: Reports = {}
         last_problem = ""
         while not self._stopped.wait(PERIOD_S):
@@ -100,6 +99,7 @@ class StatusPoller:
                     LOG.info("%s: the status query failed: %s", host, error or type(error).__name__)
 
     def _poll(self, host: str, stale: Reports) -> None:
+        """Queries the server's status once, and records a `status` op for each of the groups in `stale`."""
         sent_ns = time.monotonic_ns()
         with self.connecting(host) as connect:
             answers = list(self._queries[host](connect, DEADLINE_S))
@@ -109,7 +109,7 @@ class StatusPoller:
 
     @contextmanager
     def connecting(self, host: str) -> Iterator[Connect]:
-        """Yields a function that connects to a port of the host's server.  Its connections end with the block."""
+        """Yields a function that connects to a port of the host's server. The connections close with the block."""
         with ExitStack() as connections:
 
             def connect(port: int) -> SocketLike:
@@ -120,7 +120,7 @@ class StatusPoller:
             yield connect
 
     def _connect(self, host: str, port: int) -> SocketLike:
-        """A server listens on its host's loopback, or only at one of the host's addresses."""
+        """Connects to a port on the host through SSH, trying its loopback address and then its own addresses."""
         own = self._addresses[host]
         # Where hosts share a machine's loopback, 127.0.0.1 may be another host's server.
         *first, last = own[:1] if own[0].startswith("127.") else ("127.0.0.1", *own)
@@ -130,7 +130,7 @@ class StatusPoller:
         return self._forward(host, last, port, DEADLINE_S)
 
     def _values(self, answers: list[StateReport], stale: Reports) -> Iterator[dict[str, Any]]:
-        """The values of the ops `status`."""
+        """Yields the value of a `status` op for each answer about a group in `stale`."""
         for answer in answers:
             if answer.group not in stale or (answer.role == "LOOKING" and _joining(stale[answer.group])):
                 continue
@@ -139,6 +139,6 @@ class StatusPoller:
             yield {name: field for name, field in value.items() if field is not None}
 
 
-def _joining(report: Transition | None) -> bool:
-    """Whether the server has a role and does not serve yet.  Its status says LOOKING then, and that is no conflict."""
+def _joining(report: ServerTransition | None) -> bool:
+    """Returns True if the server has a role but does not serve yet. A status of LOOKING is then no contradiction."""
     return report is not None and report.role != "LOOKING" and not report.may_serve

@@ -1,8 +1,8 @@
-"""Finds the line in which a new leader may have said that it leads, if its parser missed that.
+"""Finds the log line in which a new leader probably announced its leadership, if the parser missed it.
 
-For each server we keep one of the lines since its last state that gave no report: one that speaks of leading, if there
-is any, and of those the nearest to the time at which a follower named the server.  It becomes an op `unmatched` if the
-server then reports no leadership for `SILENT_NS`.  The line proves nothing.  It only helps you mend your patterns.
+For each server, one unparsed line since its last state report is kept. Lines that mention leading are preferred, and
+then the line closest to when a follower named the server as its leader. If the server then reports no leadership for
+`SILENT_NS`, the line is recorded as an `unmatched` op. It proves nothing, but helps the user to fix their patterns.
 """
 
 from __future__ import annotations
@@ -15,13 +15,15 @@ from dataclasses import dataclass
 from onethrone.harness.systems.reports import LogParser, ServerReport, StateReport
 
 SILENT_NS = 1_000_000_000
-"""Longer than the log of a leader lags behind that of its follower."""
+"""How long a named leader may stay silent. This is longer than a leader's log lags behind a follower's."""
 
 _LEADING = re.compile(r"lead|elect|promot|primary|master|\bwon\b|\bactive\b|t(?:ak|ook)\w* over", re.IGNORECASE)
 
 
 @dataclass
 class _Server:
+    """One server's best unparsed line so far, and when a follower first named it as leader (`named_ns`)."""
+
     leads: bool = False
     line: str = ""
     speaks_of_leading: bool = False
@@ -29,17 +31,17 @@ class _Server:
 
 
 def has_matched(parser: LogParser, line: str) -> bool:
-    """Whether a parser is known to have understood its last line, even if that changed nothing."""
+    """Returns True if the parser says that it recognized the line, even though that produced no report."""
     ask: Callable[[str], bool] | None = getattr(parser, "has_matched", None)  # optional, so that plug-ins need none
     return ask is not None and ask(line)
 
 
 class UnmatchedLines:
-    """Watches the lines of all servers of one group, each from its own thread.
+    """Watches the log lines of a single-group cluster for missed leader announcements. One thread per host.
 
     Args:
         identities: The identity of each server, by host.
-        record: Receives a host, its line, and when a follower named it, in ns.
+        record: Called with a host, its suspected line, and the time in ns at which a follower named it as leader.
     """
 
     def __init__(self, identities: Mapping[str, str], record: Callable[[str, str, int], None]) -> None:
@@ -49,7 +51,7 @@ class UnmatchedLines:
         self._lock = threading.Lock()
 
     def feed(self, host: str, line: str, reports: Sequence[ServerReport], now_ns: int) -> None:
-        """Takes a server's next line, or "" for one that was understood, and the reports that it gave."""
+        """Processes a server's next line and its parsed reports. Pass "" for a line that the parser recognized."""
         if not reports:
             # Only this host's thread writes these fields.  A lock for each line would make all hosts take turns.
             server = self._servers[host]
@@ -64,6 +66,7 @@ class UnmatchedLines:
                     self._on_state(host, report, now_ns)
 
     def _on_state(self, host: str, report: StateReport, now_ns: int) -> None:
+        """Starts afresh after a server's state report. For a follower, notes when it first named its leader."""
         leads = report.role == "LEADING"
         named_ns = self._servers[host].named_ns
         is_settled = self._close(host, now_ns) or leads
@@ -74,13 +77,13 @@ class UnmatchedLines:
                 leader.named_ns = now_ns
 
     def on_stop(self, host: str, now_ns: int) -> None:
-        """The server's process has ended, or the run has."""
+        """Records the server's suspected line if it is due, and resets, because its process or the run has ended."""
         with self._lock:
             self._close(host, now_ns)
             self._servers[host] = _Server()
 
     def _close(self, host: str, now_ns: int) -> bool:
-        """Records the server's line if it is due.  Returns whether the server was named long enough ago for that."""
+        """Records the server's suspected line if it was named leader at least SILENT_NS ago. Returns True if it was."""
         server = self._servers[host]
         if server.named_ns is None or now_ns - server.named_ns < SILENT_NS:
             return False

@@ -1,4 +1,4 @@
-"""The systems that are described by files, each in a folder of its name.  README.md says which file holds what."""
+"""The built-in systems that are defined by TOML files, one folder per system. README.md explains the files."""
 
 from pathlib import Path
 
@@ -6,20 +6,20 @@ FOLDER = Path(__file__).parent
 
 
 def systems() -> dict[str, Path]:
-    """Those of `descriptions` that run by name.  The others say how to judge a system, and not how to start it."""
+    """Returns the system files that can start their servers, by name. The others only say how to check a system."""
     return {name: path for name, path in descriptions().items() if b"\nstart = " in path.read_bytes()}
 
 
 def log_formats() -> dict[str, Path]:
-    """The file of each log format, by name."""
+    """Returns the path of each log format's `log.toml`, by name."""
     return {path.parent.name: path for path in sorted(FOLDER.glob("*/log.toml"))}
 
 
 def descriptions() -> dict[str, Path]:
-    """The system file of each system, by name."""
+    """Returns the path of every `system.toml` in the catalog, by the system's name."""
     return {path.parent.name: path for path in sorted(FOLDER.glob("*/system.toml"))}
 
 
 def name_of(path: Path) -> str:
-    """The name of the system in a file that states none: that of its folder here, and that of the file elsewhere."""
+    """Returns the default name for a system file: its folder's name in the catalog, and its own stem elsewhere."""
     return path.parent.name if path.parent.parent == FOLDER else path.stem

@@ -1,1 +1,1 @@
-"""Compose files as systems under test.  docs/compose.md is the guide."""
+"""Runs the services of a Compose file as the system under test. See docs/compose.md for the user guide."""

@@ -1,6 +1,7 @@
-"""Lets Compose's own `config` read a file, so that anchors, includes, overrides and variables mean the same.
+"""Reads a file with Compose's own `config` command, so that anchors, includes, overrides and variables work as usual.
 
-`config` needs no engine, and starts no provider.  We turn off what it would fetch: includes from git and registries.
+`config` needs no container engine, and starts no provider. Its downloads (includes from Git and from registries) are
+turned off.
 """
 
 from __future__ import annotations
@@ -18,26 +19,26 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.masking import Mask
 from onethrone.harness.systems import kubernetes_files, notation, tools
 from onethrone.harness.systems.compose import secrets
 
 DEADLINE_S = 60
 MEMORY_BYTES_MAX = 1 << 30
-"""For each `config`.  An `env_file` may be /dev/zero."""
+"""The memory limit of each `config` process. Without it, an `env_file` of /dev/zero would use all memory."""
 _OVERRIDES = tuple(f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml"))
 _OFFLINE = {"COMPOSE_EXPERIMENTAL_GIT_REMOTE": "false", "COMPOSE_EXPERIMENTAL_OCI_REMOTE": "false"}
 _SETTABLE = re.compile(r"(?!(LD|DOCKER|COMPOSE|XDG|GCONV)_|(PATH|HOME|BASH_ENV)$)[A-Za-z_]\w*", re.ASCII)
 _UNSET = re.compile(r'The \\?"(\w+)\\?" variable is not set')
 
 
-class Config(NamedTuple):
-    """What Compose made of a file.
+class ComposeConfig(NamedTuple):
+    """A Compose file as parsed by `docker compose config`.
 
     Attributes:
         model: The whole project in its long form.  Each `$` in it is doubled.
-        written: The same before variables and `env_file` were filled in.
+        written: The project before variables and `env_file` were substituted.
         variables: The environment, with what `.env` adds.
         notes: What Compose did that you might not expect.
     """
@@ -48,10 +49,10 @@ class Config(NamedTuple):
     notes: list[str]
 
 
-def load(path: Path, settings: Mapping[str, str]) -> Config:
-    """Read the file with this absolute path as `docker compose up` would in its folder, with these further variables.
+def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
+    """Reads a Compose file as `docker compose up` would in its folder. Raises UsageError.
 
-    Raises UsageError.
+    `path` must be absolute. `settings` are extra environment variables.
     """
     kubernetes_files.refuse(path)
     for name, value in settings.items():
@@ -69,7 +70,7 @@ def load(path: Path, settings: Mapping[str, str]) -> Config:
     overrides = overrides[:1] if path.name in notation.COMPOSE_NAMES else []
     tool = tools.command("docker-compose")
     whole = [*tool, *(f"--file={file}" for file in (path, *overrides)), "config", "--format=json"]
-    # With a project of no services, so that we know the secrets even if Compose rejects the real one.
+    # This command reads an empty project, so that we can mask the secrets even if Compose rejects the real one.
     only_variables = [*tool, "--file=-", "--project-name=none", "config", "--environment"]
     with ThreadPoolExecutor() as pool:
         commands = (whole, [*whole, "--no-interpolate"], only_variables)
@@ -83,11 +84,11 @@ def load(path: Path, settings: Mapping[str, str]) -> Config:
     notes += [f"the variable {name} is set to {value}" for name, value in settings.items()]
     model = _with_binds(json.loads(resolved.stdout), path)
     _drop_ignored_permissions(model)
-    return Config(model, json.loads(written.stdout or "{}"), variables, notes)
+    return ComposeConfig(model, json.loads(written.stdout or "{}"), variables, notes)
 
 
 def _drop_ignored_permissions(model: dict[str, Any]) -> None:
-    """Compose ignores the owner and the mode that a service gives to a secret or config, if that comes from a file."""
+    """Removes the owner and mode from uses of file-based secrets and configs, as Compose ignores them."""
     for key in ("secrets", "configs"):
         from_files = [name for name, content in model.get(key, {}).items() if content.get("file")]
         for service in model.get("services", {}).values():
@@ -98,7 +99,7 @@ def _drop_ignored_permissions(model: dict[str, Any]) -> None:
 
 
 def _with_binds(model: dict[str, Any], path: Path) -> dict[str, Any]:
-    """A named volume that is bound to a folder beside the file is a mount of that folder."""
+    """Turns named volumes that are bound to a project subfolder into bind mounts, in place. Returns `model`."""
     folders = {}
     for name, volume in [*model.get("volumes", {}).items()]:
         options = (volume or {}).get("driver_opts", {})
@@ -113,6 +114,10 @@ def _with_binds(model: dict[str, Any], path: Path) -> dict[str, Any]:
 
 
 def _run(command: list[str], path: Path, settings: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
+    """Runs a Compose command in the folder of `path`, with a memory limit and an empty project on stdin.
+
+    Raises UsageError if the command times out.
+    """
     pipe = subprocess.PIPE
     with subprocess.Popen(
         command,
@@ -138,7 +143,7 @@ def _run(command: list[str], path: Path, settings: Mapping[str, str]) -> subproc
 
 
 def _error(path: Path, output: str, variables: Mapping[str, str], unset: list[str]) -> UsageError:
-    """Compose's complaint, without the values that it quotes from the environment."""
+    """Returns the error for a file that Compose rejected, with any secrets in Compose's `output` masked."""
     if "remote resource is disabled" in output:
         problem = (
             "`include` or `extends` refers to a Git repository or a registry, but Onethrone does not download "

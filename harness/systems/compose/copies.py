@@ -1,8 +1,8 @@
-"""The copy of a Compose project in a run's folder, which is enough to run it again anywhere.
+"""The copy of a Compose project in a run's folder, which is enough to rerun it anywhere.
 
-It is a Compose file in JSON, as `config` prints it, with only the keys that a lab obeys.  We read it without Compose.
-Each secret is `${NAME}` in it (`secrets`), and each file of a mount that travels (`mounts`) lies in the folder
-for the copies of a system file (`toml_system.sources`).
+The copy is a Compose file in JSON, as `config` prints it, with only the keys that a lab supports. Reading it does not
+need Compose. Each secret is replaced with `${NAME}` (see `secrets`). The files of saved mounts (see `mounts`) are
+stored in the same folder as the copies of a system file's own files (see `toml_system.sources`).
 
     thing.files/compose.yaml              {"name": ..., "services": ..., "x-onethrone": a `Header`}
     thing.files/@mount1-conf%2Fzoo.cfg    the file zoo.cfg of the first mount
@@ -24,44 +24,44 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.systems.compose import mounts
 from onethrone.harness.systems.compose.model import Model
-from onethrone.harness.systems.containers import File
+from onethrone.harness.systems.containers import VolumeFile
 from onethrone.harness.systems.notation import is_compose_file
 from onethrone.harness.systems.toml_system import sources
 
 KEY = "x-onethrone"
 MOUNT_PREFIX = "@mount"
-"""No copy of a system file's own files begins like this, since their names are percent-encoded."""
+"""The prefix of saved mount files. It cannot clash with a system file's own files, which are percent-encoded."""
 _NAME_BYTES_MAX = 240
 
 
 class Header(msgspec.Struct, frozen=True):
-    """What a copy says about itself."""
+    """The metadata of a copy, stored under its `x-onethrone` key."""
 
     origin: str
     """The path of the original."""
     notes: list[str]
     variables: list[str]
-    """Those that stand for secrets."""
+    """The variables that replace secrets."""
     mounts: dict[str, dict[str, int]]
-    """By its path on the original's machine, the modes of the files and folders of each mount that travels."""
+    """The modes of the files and folders in each saved mount, by the mount's original path."""
     masked: list[str] = []
-    """Those of the `variables` whose values, and their parts, the run masked."""
+    """The `variables` whose values were masked in the run's output."""
     settings: dict[str, str] = {}
     """The variables that the user gave as settings.  The copy has them filled in."""
 
 
 class Copy(NamedTuple):
-    """A project without its secrets.  `document` has the keys of a `Model`, and each `$` of a text doubled."""
+    """A project without its secrets. `document` has the keys of a `Model`, with each literal `$` doubled."""
 
     document: dict[str, Any]
     header: Header
     trees: Mapping[str, mounts.Tree]
 
     def write(self, target: Path) -> None:
-        """Raises OSError."""
+        """Saves the copy as the file `target`, along with the files of its mounts. Raises OSError."""
         for number, (source, tree) in enumerate(self.trees.items(), 1):
             for name, file in tree.items():
                 if not stat.S_ISDIR(file.mode):
@@ -72,21 +72,22 @@ class Copy(NamedTuple):
 
 
 def folder_of(copy: Path) -> Path:
-    """The folder with the files of its mounts: that of the system file which names it, or else one of its own."""
+    """Returns the folder for a copy's mount files: that of the system file that names the copy, or else its own."""
     return copy.parent if copy.parent.name.endswith(sources.SUFFIX) else sources.folder_of(copy)
 
 
 def fits(source: str, tree: mounts.Tree) -> bool:
-    """Whether the names of a mount's files are short enough for their copies."""
+    """Returns True if all file names in a mount are printable, and short enough to be saved once they are encoded."""
     return all(len(_file_name(999, source, name)) <= _NAME_BYTES_MAX and name.isprintable() for name in tree)
 
 
 def _file_name(number: int, source: str, name: str) -> str:
+    """Returns the name under which the file `name` of mount `number`, originally at `source`, is saved."""
     return f"{MOUNT_PREFIX}{number}-" + quote(os.fsencode(PurePosixPath(PurePosixPath(source).name, name)), safe="")
 
 
 def _parse(path: Path) -> tuple[dict[str, Any], Header] | None:
-    """None for any file that is no copy."""
+    """Returns a copy's document and header, or None if the file is unreadable or is not a copy."""
     try:
         document = msgspec.json.decode(files.read(path, files.PLAN_BYTES_MAX), type=dict[str, Any])
         return document, msgspec.convert(document.pop(KEY, None), Header)
@@ -95,7 +96,7 @@ def _parse(path: Path) -> tuple[dict[str, Any], Header] | None:
 
 
 def _model_of(path: Path) -> tuple[Model, Header] | None:
-    """None for any file that is no copy, or a damaged one."""
+    """Returns a copy's model and header, or None if the file is corrupted or is not a copy."""
     if not is_compose_file(path) or (parsed := _parse(path)) is None:
         return None
     try:
@@ -105,12 +106,12 @@ def _model_of(path: Path) -> tuple[Model, Header] | None:
 
 
 def is_copy(path: Path) -> bool:
-    """Whether a file is a run's copy of a Compose file."""
+    """Returns True if a file is a run's copy of a Compose file."""
     return _model_of(path) is not None
 
 
 def mounts_left_behind(path: Path) -> list[str]:
-    """The paths that a copy mounts from the original's machine, as it writes them."""
+    """Returns the mount sources that a copy uses but does not include, or [] for any other file."""
     if (parsed := _model_of(path)) is None:
         return []
     model, header = parsed
@@ -119,7 +120,7 @@ def mounts_left_behind(path: Path) -> list[str]:
 
 
 def read(path: Path) -> Copy | None:
-    """None if the file is no copy.  Raises UsageError."""
+    """Reads a copy and its saved mounts, or returns None for any other file. Raises UsageError if corrupted."""
     if (parsed := _parse(path)) is None:
         return None
     document, header = parsed
@@ -131,19 +132,20 @@ def read(path: Path) -> Copy | None:
     return Copy(document, header, trees)
 
 
-def _file(copy: Path, name: str, mode: int) -> File:
+def _file(copy: Path, name: str, mode: int) -> VolumeFile:
+    """Reads the saved mount file `name` of a copy, or returns a folder if `mode` says so. Raises UsageError."""
     mode &= 0o177777
     if stat.S_ISDIR(mode):
-        return File(mode)
+        return VolumeFile(mode)
     try:
         with files.open_below(folder_of(copy), name) as file:
-            return File(mode, file.read(mounts.BYTES_MAX))
+            return VolumeFile(mode, file.read(mounts.BYTES_MAX))
     except OSError as error:
         raise UsageError(f"cannot read the file: {error.strerror}", where=str(folder_of(copy) / name)) from None
 
 
 def variables_in(folder: Path) -> dict[str, bool]:
-    """The variables that stand for secrets in all copies below a folder, and whether each was masked.
+    """Returns the secret variables of all copies under a folder, each with whether its value was masked.
 
     Raises OSError.
     """
@@ -152,7 +154,10 @@ def variables_in(folder: Path) -> dict[str, bool]:
 
 
 def listing(path: Path) -> list[str] | None:
-    """All that a copy runs, and all that it reads of this machine.  None for any other file.  Nothing is executed."""
+    """Returns lines that list everything a copy would run, or read from this machine. Nothing is executed.
+
+    Returns None if the file is not a valid copy, or if its variables could hide a mount.
+    """
     if (parsed := _parse(path)) is None:
         return None
     document, header = parsed
@@ -169,18 +174,20 @@ def listing(path: Path) -> list[str] | None:
 
 
 def _hides_mounts(model: Model, document: dict[str, Any]) -> bool:
-    """Whether a variable could become a key or a part of a mount, so that a list would miss a file that is read."""
+    """Returns True if a variable appears in a key or a mount, so that a listing could miss a file that is read."""
     parts = [(mount, content.file) for name in model.services for _, mount, content in model.mounts_of(name)]
     return "${" in repr(parts) or _has_variable_key(document)
 
 
 def _has_variable_key(value: Any) -> bool:
+    """Returns True if any key in this JSON data, at any depth, contains `${`."""
     if isinstance(value, dict):
         return any("${" in key or _has_variable_key(item) for key, item in value.items())
     return isinstance(value, list) and any(map(_has_variable_key, value))
 
 
 def _service_lines(model: Model, name: str, header: Header) -> Iterator[str]:
+    """Yields lines that describe a service's image, commands, user, environment and mounts."""
     entry = model.services[name]
     yield f"image = {model.image_of(name)}"
     commands = {"entrypoint": entry.entrypoint, "command": entry.command}

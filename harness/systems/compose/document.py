@@ -1,4 +1,7 @@
-"""Writes the system file that a Compose file stands for: complete after a first boot, or left to fill in."""
+"""Writes the system file for a Compose file: either complete, after a first boot, or as a template to fill in.
+
+It also picks the cluster to test from the logs of the first boot, and raises the errors if there is none.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +19,11 @@ import msgspec
 import tomli_w
 
 from onethrone.harness import Text, UsageError, joined
-from onethrone.harness.common.toml import Document
+from onethrone.harness.formats.toml import Document
 from onethrone.harness.systems import notation, registry, running_releases
 from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.compose import guess, knowledge, proposal, recognition
-from onethrone.harness.systems.compose.proposal import Trial
+from onethrone.harness.systems.compose.proposal import LogTrial
 from onethrone.harness.systems.compose.recognition import ServiceLog, Tier
 from onethrone.harness.systems.compose.system import format_of, formats, members_of, project_of
 from onethrone.harness.systems.containers import Service
@@ -48,14 +51,14 @@ class Recognized(msgspec.Struct, frozen=True):
     assumed: AssumedTable
 
     @property
-    def lacks_something(self) -> bool:
-        """Whether other servers of this system could have had bounds or clients that these have not."""
-        can_have = knowledge.of(self.system).inspect or knowledge.description(self.system)
+    def lacks_deadlines_or_clients(self) -> bool:
+        """True if the system normally has deadlines and clients, but these servers are missing either."""
+        can_have = knowledge.for_system(self.system).inspect or knowledge.description(self.system)
         return bool(can_have and (self.assumed.no_deadlines or self.assumed.no_clients))
 
 
-class Timeout(NamedTuple):
-    """A first boot that ended because its time was up."""
+class FirstBootTimeout(NamedTuple):
+    """Describes a first boot that timed out."""
 
     waited_s: float
     details: Sequence[str]
@@ -65,7 +68,7 @@ class Timeout(NamedTuple):
 
 
 def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog], services: Collection[Service] = ()) -> Tier | None:
-    """The tier that the file asks for, or else a database with deciders, or else the largest one, if there is any."""
+    """Returns the cluster that the file asks for, else a database with coordinators, else the largest, or None."""
     if file.members:
         tiers = [recognition.tier_of([logs[name] for name in file.members], logs.values(), format_of(file.system))]
     else:
@@ -78,7 +81,10 @@ def chosen_tier(file: SystemFile, logs: Mapping[str, ServiceLog], services: Coll
 def missing_members(
     file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]
 ) -> list[str]:
-    """The services that look like members, and have shown no role.  To leave one out would make the majority wrong."""
+    """Returns the services that look like members of the cluster, but have not logged a role.
+
+    Leaving a member out would make the size of a majority wrong.
+    """
     if file.members:
         return []
     peers = recognition.silent_peers(tier.members, logs, services)
@@ -93,36 +99,37 @@ def missing_members(
 def late_databases(
     file: SystemFile, tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]
 ) -> list[str]:
-    """The services that log or start as a database whose failover this tier may decide, and have shown no role."""
+    """Returns the services that look like a database that `tier` coordinates, but have not logged a role yet."""
     databases = (
-        [] if file.members or file.system else [one for one in formats() if recognition.decides(tier.format, one)]
+        [] if file.members or file.system else [one for one in formats() if recognition.coordinates(tier.format, one)]
     )
     by_command = guess.running(services, [one.name for one in databases])
     return [name for name, log in logs.items() if not log.role and (log.format in databases or name in by_command)]
 
 
-def awaited(
+def awaited_services(
     file: SystemFile,
     tier: Tier,
     logs: Mapping[str, ServiceLog],
     services: Collection[Service],
     booted: Collection[str] = (),
 ) -> list[str]:
-    """The services without a role that may yet change the answer.
+    """Returns the services that the first boot should still wait for, because their role could change the result.
 
-    A database starts after its store, and Sentinels after their database.  So beside either, copies of a server count,
-    unless they have `booted` and their logs are of no known system.  Those are probably copies of an application.
+    A database starts after its DCS, and Sentinels start after their database. So if `tier` is either, groups of similar
+    services are awaited too. The exception is services that have `booted` and whose logs match no known system, which
+    are probably replicas of an application.
     """
     names = [
         *missing_members(file, tier, logs, services),
         *late_databases(file, tier, logs, services),
         *tier.coordinators,
     ]
-    may_be_store = not file.members and any(recognition.decides(tier.format, each) for each in formats())
+    may_be_store = not file.members and any(recognition.coordinates(tier.format, each) for each in formats())
     if may_be_store or (recognition.decided_by(tier.format) and not tier.coordinators):
         copies = [name for group in guess.replicas(services, tier.members) for name in group]
         names += [name for name in copies if name not in booted or logs[name].format]
-    return [name for name in names if not (logs[name].role or logs[name].is_no_voter)]
+    return [name for name in names if not (logs[name].role or logs[name].is_non_voter)]
 
 
 def checked_tier(
@@ -132,11 +139,11 @@ def checked_tier(
     exited: Sequence[str],
     services: Collection[Service] = (),
     completed: Collection[str] = (),
-    timeout: Timeout | None = None,
+    timeout: FirstBootTimeout | None = None,
 ) -> Tier:
-    """The tier to test, after a first boot in which some services `exited` with an error, and some `completed`.
+    """Returns the cluster to test after a first boot. Raises UsageError unless there is exactly one complete cluster.
 
-    Raises UsageError.
+    `exited` lists the services that exited with an error, and `completed_system_file` those that exited successfully.
     """
     tier, boot = chosen_tier(file, logs, services), _FirstBoot(file, path, logs, exited, services, timeout)
     if tier and not tier.format.standing_leader:
@@ -149,39 +156,41 @@ def checked_tier(
 
 
 class _FirstBoot(NamedTuple):
-    """What a first boot showed, and the errors that follow from it."""
+    """The results of a first boot, with methods that build and raise the errors about it."""
 
     file: SystemFile
     path: Path
     logs: Mapping[str, ServiceLog]
     exited: Sequence[str]
     services: Collection[Service]
-    timeout: Timeout | None = None
+    timeout: FirstBootTimeout | None = None
 
     @property
     def _in_file(self) -> str:
-        """How a remedy begins that needs a system file."""
+        """The opening words of a remedy that involves editing a system file."""
         if not notation.is_compose_file(self.path):
             return "In this file,"
-        return (
-            f"Create a system file with `onethrone system init --from {shlex.quote(_shown(self.path))}`. In that file,"
-        )
+        quoted_path = shlex.quote(_display_path(self.path))
+        return f"Create a system file with `onethrone system init --from {quoted_path}`. In that file,"
 
     def _error(self, problem: str, remedy: str, samples: Iterable[str] = ()) -> UsageError:
+        """Returns an error that adds the failed services, the log `samples` and any timeout to `problem`."""
         failures = (_failure(self.logs[name]) for name in self.exited)
         if self.timeout is None:
-            return UsageError("\n".join([problem, *failures, *samples]), where=_shown(self.path), remedy=remedy)
+            return UsageError("\n".join([problem, *failures, *samples]), where=_display_path(self.path), remedy=remedy)
         headline = f"the cluster did not come up within {self.timeout.waited_s:g} s; so far, {problem}"
         return UsageError(
             "\n".join([headline, *failures, *samples, *self.timeout.details]),
-            where=_shown(self.path),
+            where=_display_path(self.path),
             remedy=joined("\n  ", [self.timeout.advice, f"If the servers are already up: {remedy}"]),
         )
 
     def _samples(self, names: Iterable[str]) -> list[str]:
+        """Returns one sample log line for each of these services that has not exited with an error."""
         return [f"{name} logs: {_sample(self.logs[name])}" for name in names if name not in self.exited]
 
     def only_coordinators(self, tier: Tier) -> UsageError:
+        """Returns the error for a boot that found coordinators, but not the database that they monitor."""
         if self.file.members:
             remedy = "Remove `members` and `init`."
         else:
@@ -193,6 +202,7 @@ class _FirstBoot(NamedTuple):
         return self._error(problem, remedy)
 
     def no_cluster(self, tier: Tier | None) -> UsageError:
+        """Returns the error for a boot that found no cluster (`tier` is None), or one that is too small."""
         if tier:
             seen = "; ".join(map(str, recognition.tiers(self.logs)))
             problem = f"a cluster needs at least {tier.members_min} members, but the logs show only {seen}"
@@ -204,11 +214,14 @@ class _FirstBoot(NamedTuple):
             f"{self._in_file} fill in `members` and [patterns], or set `init` if the cluster has to be initialized by "
             "a command."
         )
-        remedy += " But first find out why a service exited." if self.exited else ""
-        remedy += "" if any(log.lines for log in self.logs.values()) else _BUFFERED
+        if self.exited:
+            remedy += " But first find out why a service exited."
+        if not any(log.lines for log in self.logs.values()):
+            remedy += _BUFFERED
         return self._error(problem, remedy, self._samples(self.logs))
 
     def unreadable_settings(self, keys: Recognized) -> UsageError:
+        """Returns the error for members whose timeouts could not be read."""
         declared = knowledge.oldest_releases_of(keys.system)
         releases = join_names([f"{oldest.product} {oldest.version} or later" for oldest in declared])
         remedy = f"Onethrone needs {releases}. " if declared else ""
@@ -219,7 +232,7 @@ class _FirstBoot(NamedTuple):
         return self._error(f"failovers cannot be checked, because {keys.assumed.no_deadlines}", remedy)
 
     def require_all_members(self, tier: Tier) -> None:
-        """Raises UsageError."""
+        """Raises UsageError if a likely member or database server never logged a role."""
         if late := late_databases(self.file, tier, self.logs, self.services):
             logs = [self.logs[name] for name in late if name not in self.exited]
             raise self._error(
@@ -236,14 +249,14 @@ class _FirstBoot(NamedTuple):
             )
 
     def require_one_cluster(self, tier: Tier, completed: Collection[str]) -> None:
-        """Raises UsageError."""
+        """Raises UsageError if the file seems to have several clusters, and `members` does not pick one."""
         if self.file.members:
             return
         if len(tier.leaders) > 1 and not recognition.is_sharded(tier.format):
             raise UsageError(
                 f"there are several leaders ({join_names(tier.leaders)}), so the file may contain several "
                 f"{tier.format.title} clusters",
-                where=_shown(self.path),
+                where=_display_path(self.path),
                 remedy=f"{self._in_file} list the services of one cluster in `members`.",
             )
         servers = [one for one in self.services if one.name not in completed or self.logs[one.name].format]
@@ -258,25 +271,30 @@ class _FirstBoot(NamedTuple):
 
 
 def _describe_choice(description: str, members: list[str]) -> str:
+    """Returns a line that describes a cluster and shows the `members` setting that selects it."""
     return f"{description}: members = {json.dumps(members)}"
 
 
-def inspected(
+def inspect_servers(
     tier: Tier, servers: Mapping[str, RunningServer | str], services: Collection[Service] = ()
 ) -> AssumedTable:
-    """What the servers of a system without `[in_force]` show.  `servers` has each one's process, or why it has none."""
+    """Reads the `[assumed]` table from the running servers of a system that has no `[in_force]`.
+
+    `servers` maps each service to its process, or to the reason why none was found.
+    """
     name, running = tier.format.name, {key: one for key, one in servers.items() if isinstance(one, RunningServer)}
     lost = [f"{service} could not be inspected ({why})" for service, why in servers.items() if isinstance(why, str)]
-    assumed = knowledge.unknown(lost[0]) if lost else knowledge.inspect(name, running, services)
+    assumed = knowledge.without_deadlines(lost[0]) if lost else knowledge.inspect(name, running, services)
     if not assumed.ports:
         assumed = msgspec.structs.replace(assumed, ports=knowledge.common_ports(running))
     return assumed
 
 
-def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable) -> Recognized:
-    """What to add to the file, given what the tier's servers have shown."""
+def recognized_keys(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable) -> Recognized:
+    """Returns the keys to add to the system file: the members, the system, and `assumed` completed from the logs."""
     old = old_server(logs, tier.members)
-    notes = list(dict.fromkeys([*(old.warnings if old else ()), *assumed.notes]))
+    warnings = old.warnings if old else ()
+    notes = list(dict.fromkeys([*warnings, *assumed.notes]))
     notes += [f"{log.name} is an observer, so the default faults do not target it" for log in tier.observers]
     notes += [
         f"{name} is treated as a standalone server: it is its own leader, and it and the members do not refer to each "
@@ -298,9 +316,9 @@ def recognized(tier: Tier, logs: Mapping[str, ServiceLog], assumed: AssumedTable
 def require_coordinators(
     tier: Tier, keys: Recognized, path: Path, logs: Mapping[str, ServiceLog], exited: Sequence[str]
 ) -> None:
-    """Raises UsageError for a database that nothing would fail over, unless a run can still measure something.
+    """Raises UsageError if nothing manages a database's failover, and a service exited or it has too few members.
 
-    It quotes the other services too: one that its policy restarts again and again has not `exited`.
+    The error also quotes the other services' logs, because a service in a restart loop does not count as `exited`.
     """
     is_alone = recognition.decided_by(tier.format) and keys.assumed.no_deadlines and not keys.assumed.coordinators
     if is_alone and (exited or len(keys.members) < guess.MEMBERS_MIN):
@@ -312,15 +330,15 @@ def require_coordinators(
         )
         others = [log for name, log in logs.items() if log.lines and name not in (*keys.members, *exited)]
         lines = [*(_failure(logs[name]) for name in exited), *(f"{log.name} logs: {_sample(log)}" for log in others)]
-        raise UsageError("\n".join([problem, *lines]), where=_shown(path), remedy=remedy)
+        raise UsageError("\n".join([problem, *lines]), where=_display_path(path), remedy=remedy)
 
 
 def require_settings(
     keys: Recognized, file: SystemFile, path: Path, logs: Mapping[str, ServiceLog], exited: Sequence[str]
 ) -> None:
-    """Raises UsageError if reading the members' settings has failed, and the file claims no bound of its own.
+    """Raises UsageError if the members' settings could not be read, and the file sets no failover deadline.
 
-    A run would inject minutes of faults, and could not judge a single failover.
+    Otherwise, a run would inject faults for minutes without being able to check a single failover.
     """
     if not keys.assumed.unreadable or "convergence" in file.guarantees:
         return
@@ -329,7 +347,7 @@ def require_settings(
 
 
 def old_server(logs: Mapping[str, ServiceLog], names: Collection[str] = ()) -> OldServer | None:
-    """The first service, of all or of these `names`, whose log shows a release that is too old."""
+    """Returns the first service whose log shows an unsupported old release, or None. `names` limits the search."""
     for log in (logs[name] for name in names or logs):
         if log.format is None:
             continue
@@ -341,7 +359,7 @@ def old_server(logs: Mapping[str, ServiceLog], names: Collection[str] = ()) -> O
 
 @contextlib.contextmanager
 def blaming_old_releases(logs: Mapping[str, ServiceLog]) -> Iterator[None]:
-    """If the block raises UsageError, and a service is too old, the error says that first."""
+    """Adds an explanation to a UsageError from the block if a service runs a release that is too old."""
     try:
         yield
     except UsageError as error:
@@ -351,11 +369,11 @@ def blaming_old_releases(logs: Mapping[str, ServiceLog]) -> Iterator[None]:
 
 
 def unformed_error(tier: Tier, path: Path, why: str = "") -> UsageError:
-    """The error for servers that wait to be made a cluster, if we cannot do that."""
+    """Returns the error for servers that must be initialized as a cluster, when Onethrone cannot do that."""
     why = why or "Onethrone has no built-in way to do it"
     return UsageError(
         f"{tier} has not been initialized as a cluster, and no service in the file initializes it; {why}",
-        where=_shown(path),
+        where=_display_path(path),
         remedy="Add a service that initializes the cluster. Or create a system file with `onethrone system init "
         "--from COMPOSE_FILE`, fill in `members`, and set `init` to the command that you normally run by "
         "hand.",
@@ -363,7 +381,7 @@ def unformed_error(tier: Tier, path: Path, why: str = "") -> UsageError:
 
 
 def setup_error(tier: Tier, path: Path, outcomes: Mapping[str, str], logs: Mapping[str, ServiceLog]) -> UsageError:
-    """The error for servers that are no cluster, although the file has set-up jobs.  `outcomes` says how each ended."""
+    """Returns the error for setup jobs that failed to form the cluster. `outcomes` says how each job ended."""
     lines = [f"cluster setup failed: {tier} did not form a cluster"]
     for name, outcome in outcomes.items():
         last_lines = [line for line in logs[name].lines if line.strip()][-JOB_LINES:]
@@ -372,16 +390,17 @@ def setup_error(tier: Tier, path: Path, outcomes: Mapping[str, str], logs: Mappi
         lines += [f"    {printable(line)[:300]}" for line in last_lines]
     return UsageError(
         "\n".join(lines),
-        where=_shown(path),
+        where=_display_path(path),
         remedy="No fault was injected. Fix that service. If you normally initialize the cluster by hand, disable "
         "the service with `profiles: [unused]`.",
     )
 
 
 def _events(tier: Tier) -> tuple[str, ...]:
-    """A fault that waits for a line of the debug log, or for another layout, would never begin.
+    """Returns the names of the built-in system's trigger events that appeared in the members' logs.
 
-    A first boot need not show a snapshot.  Built-in systems log that event at their default level, in every layout.
+    A fault would never start if it waited for a debug line, or for a line in a different layout. "snapshot" is included
+    even if the first boot showed none, because built-in systems log it at their default level, in every layout.
     """
     if tier.format.name not in registry.names():
         return ()
@@ -396,22 +415,25 @@ def _events(tier: Tier) -> tuple[str, ...]:
 
 
 def _sample(log: ServiceLog) -> str:
+    """Returns one printable sample line from a service's log, or "nothing"."""
     return printable(sample_line(log.lines)) or "nothing"
 
 
 def _failure(log: ServiceLog) -> str:
+    """Returns a line that says that a service exited, with the likely reason from its log."""
     last = printable(next(filter(str.strip, reversed(log.lines)), "it logged nothing"))
     return f"{log.name} exited: {exit_reason(log.lines) or last}"
 
 
-def _shown(path: Path) -> str:
+def _display_path(path: Path) -> str:
+    """Returns a path for messages: relative to the current folder if it is inside that folder."""
     return str(path.relative_to(Path.cwd())) if path.is_relative_to(Path.cwd()) else str(path)
 
 
-def completed(path: Path, keys: Recognized | None, compose: Path | None = None) -> bytes:
-    """The system file in `path` with these keys, and with absolute paths, so that it works in any folder.
+def completed_system_file(path: Path, keys: Recognized | None, compose: Path | None = None) -> bytes:
+    """Returns the content of the system file in `path` with `keys` added, and with all its paths made absolute.
 
-    `compose` replaces its Compose file.
+    If `compose` is given, it replaces the file's Compose file.
     """
     document = schema.read_document(path)
     file = schema.parse(document, path)
@@ -429,7 +451,7 @@ def completed(path: Path, keys: Recognized | None, compose: Path | None = None) 
 
 
 def propose(
-    trial: Trial,
+    trial: LogTrial,
     path: Path,
     ports: Sequence[int],
     variables: Mapping[str, str],
@@ -437,10 +459,10 @@ def propose(
     *,
     has_reader: bool = False,
 ) -> None:
-    """Write the file that a trial suggests, under a name that is free, and raise the UsageError that says so.
+    """Saves the system file that a trial suggests under an unused name, and raises UsageError to tell the user.
 
-    `path` is the user's file, whose keys the new one keeps.  The next command needs `variables` and `options`, too.
-    Returns if no pattern can show who leads.
+    The new file keeps the keys of the user's file `path`. The suggested command includes `variables` and `options`. If
+    no pattern can identify the leader, this returns without writing anything.
     """
     is_bare = notation.is_compose_file(path)
     own = {"compose": os.path.relpath(path)} if is_bare else schema.read_document(path)
@@ -460,17 +482,18 @@ def propose(
     names = join_names([one.name for one in trial.members.values()])
     raise UsageError(
         "\n".join([f"Onethrone does not recognize the system on {names}, so nothing has been checked yet.", *findings]),
-        where=_shown(path),
-        remedy=f"Onethrone guessed a system file from their logs and saved it as {_shown(target)}. Review it, "
+        where=_display_path(path),
+        remedy=f"Onethrone guessed a system file from their logs and saved it as {_display_path(target)}. Review it, "
         "then run:\n    "
-        f"{shlex.join(['onethrone', 'run', '--system', _shown(target), *settings, *options])}",
+        f"{shlex.join(['onethrone', 'run', '--system', _display_path(target), *settings, *options])}",
     )
 
 
-def to_fill_in(compose: Path, path: Path, known: list[str]) -> tuple[bytes, int]:
-    """The text of a system file for `path` that names this Compose file, and the number of its members.
+def render_template(compose: Path, path: Path, known: list[str]) -> tuple[bytes, int]:
+    """Returns the content of a template system file for this Compose file, and the number of members.
 
-    Unless a first boot has made them `known`, they are a guess.  No image is needed.  Raises UsageError.
+    `path` is where the file will be saved. `known` lists the members that a first boot found. If it is empty, they are
+    guessed, which needs no images. Raises UsageError.
     """
     file = schema.read(compose)
     project = project_of(file, compose)

@@ -1,10 +1,10 @@
-"""Reads a Compose file into services, or refuses it with all of its problems at once.
+"""Reads a Compose file into services, or rejects it with a list of all its problems.
 
     compose.yaml  --config-->  checked (`keys`, `mounts`)  -->  without secrets: a `Copy`  --with secrets-->  `Project`
     a run's copy  ---------------------------------------------------^
 
-So a run and its repetition get their services from the same document.  A copy takes each secret from the command that
-started this one, or else from the environment, or else from the original, if that is still there.
+So a run and its rerun build their services from the same document. A copy looks for each secret in the parent
+Onethrone process first, then in the environment, and finally in the original file, if that still exists.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import msgspec
 
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import UsageError, masking
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.compose import config, copies, keys, model, mounts, secrets
 from onethrone.harness.systems.compose.copies import Copy, Header
@@ -32,24 +32,24 @@ from onethrone.harness.systems.compose.model import Model
 from onethrone.harness.systems.containers import Service
 
 INHERITED = "ONETHRONE_COMPOSE_SECRETS"
-"""The variable in which a command hands secrets to its children: JSON, by the path of the original."""
+"""The variable that passes secrets to child processes, as JSON keyed by the path of the original file."""
 SECRET_BYTES_MAX = 16 << 10
-"""Maximum size of a file of `secrets` that a variable can stand for."""
+"""The maximum size of a file under `secrets` that can be replaced with a variable."""
 _DNS_NAME = re.compile(r"\w[\w.-]{0,252}", re.ASCII)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Project:
-    """What a Compose file describes.
+    """A Compose file that has been read and validated.
 
     Attributes:
-        name: Compose's name for it.
-        services: One for each container.  The replicas of `db` are `db-1`, `db-2` and so on, each with the alias `db`.
-        notes: What was ignored or assumed, one sentence each, for the user to see.
-        secrets: The values that must not be written down, by the variables that stand for them.
-        copy: What a run's folder gets.
-        from_shell: The harmless variables that it took from the environment.  A copy has them filled in.
-        variables: Those that a setting can change.  None for a copy.
+        name: The Compose project name.
+        services: One for each container. The replicas of `db` are `db-1`, `db-2` and so on, each with the alias `db`.
+        notes: What was ignored or assumed, one sentence each, to show to the user.
+        secrets: The values that must never be saved, by the variables that replace them.
+        copy: The project without its secrets, to save in a run's folder.
+        from_shell: The non-secret variables that came from the environment. A copy has them substituted.
+        variables: The variables that a setting can change. None if the project was read from a copy.
     """
 
     name: str
@@ -62,9 +62,9 @@ class Project:
 
 
 def read(path: Path, settings: Mapping[str, str] | None = None) -> Project:
-    """Read a Compose file, or a run's copy of one.  Its secrets are masked from now on.  Raises UsageError.
+    """Reads a Compose file, or a run's copy of one, and masks its secrets from now on. Raises UsageError.
 
-    `settings` are variables for the original.  The result is cached until the file or the environment changes.
+    `settings` are extra variables for an original file. The result is cached until the file or the environment changes.
     """
     try:
         changed_ns = path.stat().st_mtime_ns
@@ -78,13 +78,14 @@ def read(path: Path, settings: Mapping[str, str] | None = None) -> Project:
         raise UsageError("the file's values are nested too deeply", where=str(path)) from None
 
 
-def hand_down(project: Project) -> None:
-    """Let the children of this process read copies of the project, whatever becomes of the original."""
+def export_secrets(project: Project) -> None:
+    """Exports the project's secrets to child processes, so that they can read its copy without the original."""
     if project.secrets:
         os.environ[INHERITED] = json.dumps(_inherited() | {project.copy.header.origin: project.secrets})
 
 
 def _inherited() -> dict[str, dict[str, str]]:
+    """Returns the secrets that a parent process exported, by the original file's path and then by variable."""
     try:
         return msgspec.json.decode(os.environ.get(INHERITED, "{}"), type=dict[str, dict[str, str]])
     except msgspec.DecodeError:
@@ -93,13 +94,14 @@ def _inherited() -> dict[str, dict[str, str]]:
 
 @functools.lru_cache(maxsize=16)
 def _read(path: Path, settings: tuple[tuple[str, str], ...], *_: object) -> Project:
+    """Reads an original Compose file or a copy. The extra arguments only serve as cache keys."""
     variables: list[str] | None = None
     from_shell: dict[str, str] = {}
     if saved := copies.read(path):
         values = _secrets_for(saved.header, path)
         masked = _hide(values, saved.document, saved.header.origin)[0]  # the values may not be the first run's
         saved = saved._replace(header=msgspec.structs.replace(saved.header, masked=masked))
-        whole = _checked(secrets.filled(saved.document, values), path, saved)
+        whole = _validate(secrets.substitute(saved.document, values), path, saved)
     else:
         saved, separator, whole = _read_original(path, dict(settings))
         values, from_shell, variables = separator.values, separator.harmless_in(os.environ), sorted(separator.used)
@@ -116,7 +118,7 @@ def _read(path: Path, settings: tuple[tuple[str, str], ...], *_: object) -> Proj
 
 
 def _hide(values: Mapping[str, str], document: Mapping[str, Any], origin: str) -> tuple[list[str], masking.Mask]:
-    """Mask these secrets from now on.  Returns the variables of those that can be masked, and their mask."""
+    """Masks these secrets from now on. Returns the variables whose values can be masked, and the mask for them."""
     by_variable = secrets.to_mask(values, document, origin)
     mask = masking.Mask(text for texts in by_variable.values() for text in texts)
     masking.hide(mask.secrets)
@@ -127,18 +129,22 @@ def _hide(values: Mapping[str, str], document: Mapping[str, Any], origin: str) -
 
 
 def _read_original(path: Path, settings: Mapping[str, str]) -> tuple[Copy, secrets.Separator, Model]:
+    """Reads a user's Compose file, validates it, and masks its secrets. Raises UsageError.
+
+    Returns the copy without secrets, the separator that holds the secrets, and the complete model.
+    """
     loaded = config.load(path, settings)
     separator = secrets.Separator(loaded.written, loaded.variables, settings)
     _hide(separator.variables, loaded.written, str(path))
-    _checked(secrets.filled(loaded.model, {}), path)
+    _validate(secrets.substitute(loaded.model, {}), path)
     document = msgspec.to_builtins(msgspec.convert(loaded.model, Model, strict=False))
     document["services"] = {name: separator.service(name, each) for name, each in document["services"].items()}
     for key in {"secrets", "configs"} & document.keys():
         document[key] = {name: _content(key, name, each, separator, loaded) for name, each in document[key].items()}
     masked, mask = _hide(separator.values, document, str(path))
-    whole = msgspec.convert(secrets.filled(document, separator.values), Model)
+    whole = msgspec.convert(secrets.substitute(document, separator.values), Model)
     trees = {
-        content.file: None if key == "secrets" else mounts.small_tree(Path(content.file), path.parent, mask)
+        content.file: None if key == "secrets" else mounts.read_if_savable(Path(content.file), path.parent, mask)
         for name in whole.services
         for key, _, content in whole.mounts_of(name)
         if content.file and not _depends_on_secret(content.file, separator.variables, mask)
@@ -158,27 +164,28 @@ def _read_original(path: Path, settings: Mapping[str, str]) -> tuple[Copy, secre
 
 
 def _depends_on_secret(source: str, variables: Mapping[str, str], mask: masking.Mask) -> bool:
-    """Whether a mount's path has a secret in it, or comes from a variable such as `KEY_DIR`."""
+    """Returns True if a mount's path contains a secret, or comes from a variable such as `KEY_DIR`."""
     paths = (os.path.normpath(value).lstrip("./~") for value in variables.values() if "/" in value)
     return mask.is_in(os.fsencode(source)) or any(path and path in source for path in paths)
 
 
 def _content(
-    key: str, name: str, entry: dict[str, str], separator: secrets.Separator, loaded: config.Config
+    key: str, name: str, entry: dict[str, str], separator: secrets.Separator, loaded: config.ComposeConfig
 ) -> dict[str, str]:
-    """An entry of `secrets` or `configs`, with a variable for what is secret in it."""
+    """Returns an entry of `secrets` or `configs` (`key`) with its secret parts replaced by variables."""
     if variable := entry.get("environment"):
         return {"environment": separator.add(variable, loaded.variables.get(variable, ""))}
     if "content" in entry:
         return {"content": separator.content(name, entry["content"])}
-    with contextlib.suppress(OSError, UnicodeDecodeError):  # then it stays a file, which does not travel
+    with contextlib.suppress(OSError, UnicodeDecodeError):  # it stays a file, and is not saved with the run
         if key == "secrets":
-            text = files.read(Path(secrets.filled(entry.get("file", ""), {})), SECRET_BYTES_MAX).decode()
+            text = files.read(Path(secrets.substitute(entry.get("file", ""), {})), SECRET_BYTES_MAX).decode()
             return entry if "\0" in text else {"environment": separator.add(name.upper(), text)}
     return entry
 
 
 def _assumptions(whole: Model, written: Mapping[str, Any], missing: Sequence[str]) -> Iterator[str]:
+    """Yields notes on where the lab differs from Compose. `missing` lists mount sources that do not exist."""
     yield from (f"{source} does not exist, so an empty folder is mounted instead" for source in missing)
     if len(nodes := {entry.node for entry in whole.services.values()} - {""}) > 1:
         yield (
@@ -207,8 +214,8 @@ def _assumptions(whole: Model, written: Mapping[str, Any], missing: Sequence[str
 # ---- refusals --------------------------------------------------------------------------------------------------------
 
 
-def _checked(resolved: dict[str, Any], path: Path, saved: Copy | None = None) -> Model:
-    """Raises UsageError with all that is refused."""
+def _validate(resolved: dict[str, Any], path: Path, saved: Copy | None = None) -> Model:
+    """Validates a resolved project and returns its model. Raises UsageError that lists everything unsupported."""
     try:
         whole = msgspec.convert(resolved, Model, strict=False)
         refused = [finding for finding in keys.findings(resolved) if finding.rule.treatment == "refused"]
@@ -232,19 +239,22 @@ def _checked(resolved: dict[str, Any], path: Path, saved: Copy | None = None) ->
 
 
 def _refuse(path: Path, problems: Sequence[NotedKey]) -> None:
+    """Raises UsageError with one line per distinct problem, if there are any problems."""
     if problems:
         raise UsageError("\n".join(f"{path}: {problem}" for problem in dict.fromkeys(problems)))
 
 
 def _mount_problems(whole: Model, saved: Copy | None) -> Iterator[NotedKey]:
+    """Yields the mounts that are forbidden or whose source is missing. `saved` is the copy being read, if any."""
     for name in whole.services:
         for key, mount, content in whole.mounts_of(name):
-            source, reason, remedy = content.file, "", "Remove it, or mount only the files that the service needs."
+            reason: str | None = None
+            source, remedy = content.file, "Remove it, or mount only the files that the service needs."
             if model.target_of(mount) == "/" or Path(model.target_of(mount)).is_relative_to("/proc"):
                 source, reason, remedy = mount.target, "nothing can be mounted there", "Choose another path."
             elif not source or "\0" in source or (saved and source in saved.trees):
                 continue
-            elif not (reason := mounts.refusal(source)) and not os.path.exists(source):
+            elif not (reason := mounts.why_forbidden(source)) and not os.path.exists(source):
                 if saved:
                     reason, remedy = (
                         "the run does not include a copy of this path",
@@ -257,6 +267,7 @@ def _mount_problems(whole: Model, saved: Copy | None) -> Iterator[NotedKey]:
 
 
 def _name_problems(whole: Model) -> Iterator[NotedKey]:
+    """Yields the aliases that are not valid host names, and service names that clash with a replica's name."""
     for name in whole.services:
         for alias in dict.fromkeys(filter(None, whole.aliases_of(name, 1))):
             if not _DNS_NAME.fullmatch(alias):
@@ -271,7 +282,7 @@ def _name_problems(whole: Model) -> Iterator[NotedKey]:
 
 
 def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterator[NotedKey]:
-    """A static IPv6 address does no harm as long as nothing uses it."""
+    """Yields the static IPv6 addresses that a command, variable or file uses. Unused ones do no harm."""
     used = [(each.entrypoint, each.command, each.environment, each.healthcheck) for each in whole.services.values()]
     text = b"\n".join(
         [msgspec.json.encode([used, whole.configs]), *(file.content for t in trees.values() for file in t.values())]
@@ -288,7 +299,7 @@ def _address_problems(whole: Model, trees: Mapping[str, mounts.Tree]) -> Iterato
 
 
 def missing_secrets(path: Path) -> list[str]:
-    """The variables that a run's copy needs, and that nothing supplies.  Raises UsageError."""
+    """Returns the secret variables that a run's copy needs but that are not available. Raises UsageError."""
     if (saved := copies.read(path)) is None:
         return []
     known = _known_secrets(saved.header)
@@ -296,6 +307,7 @@ def missing_secrets(path: Path) -> list[str]:
 
 
 def _known_secrets(header: Header) -> dict[str, str]:
+    """Returns the available values by variable: inherited, from the environment, or from the original file."""
     known = dict(os.environ) | _inherited().get(header.origin, {})
     if not known.keys() >= set(header.variables) and os.path.isfile(header.origin):
         with contextlib.suppress(UsageError):
@@ -304,6 +316,7 @@ def _known_secrets(header: Header) -> dict[str, str]:
 
 
 def _secrets_for(header: Header, path: Path) -> dict[str, str]:
+    """Returns the value of each secret that the copy in `path` needs. Raises UsageError if any is missing."""
     known = _known_secrets(header)
     if missing := [name for name in header.variables if name not in known]:
         raise UsageError(

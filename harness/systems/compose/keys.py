@@ -21,7 +21,7 @@ Treatment = Literal["supported", "harmless", "noted", "refused"]
 
 
 class Rule(NamedTuple):
-    """How a key is treated, why, and what you can do about a refusal."""
+    """How a Compose key is treated, why, and what the user can do if it is refused."""
 
     treatment: Treatment
     reason: str = ""
@@ -144,7 +144,7 @@ TABLE: tuple[tuple[str, Rule], ...] = (
         ),
     ),
 )
-"""Keys of a service, and with a `/` those of the top level."""
+"""The rules, each with its space-separated keys. Keys with a leading `/` are top-level; the rest are in a service."""
 
 _RULES = [(*entry.partition("=")[::2], rule) for entries, rule in TABLE for entry in entries.split()]
 _NAMED = ("networks", "/networks", "/volumes", "/secrets", "/configs")
@@ -152,7 +152,7 @@ _NAMED = ("networks", "/networks", "/volumes", "/secrets", "/configs")
 
 
 class NotedKey(NamedTuple):
-    """A key that is noted or refused, and whose it is: "service db", "volume data", or "" for the top level."""
+    """A key that is ignored with a note, or refused. `owner` is like "service db", or "" for the top level."""
 
     owner: str
     key: str
@@ -163,7 +163,7 @@ class NotedKey(NamedTuple):
 
 
 def rule_of(key: str, value: object) -> tuple[str, Rule]:
-    """The rule for a key with dots and one of its values, after the words by which a message names them."""
+    """Returns how messages should name a dotted key with this value, and the first rule that matches it."""
     text = str(value).upper().removeprefix("CAP_") if key == "cap_add" else str(value)
     for name, pattern, rule in _RULES:
         if f"{key}.".startswith(f"{name}.") and (not pattern or fnmatchcase(text, pattern)):
@@ -172,7 +172,7 @@ def rule_of(key: str, value: object) -> tuple[str, Rule]:
 
 
 def findings(model: Mapping[str, Any]) -> list[NotedKey]:
-    """The keys that are noted or refused, in what `config` printed."""
+    """Returns the keys in the output of `config` that are refused, or ignored with a note."""
     parts = [(f"service {name}", "", service) for name, service in model.get("services", {}).items()]
     for key, table in model.items():
         if f"/{key}" in _NAMED:
@@ -184,7 +184,7 @@ def findings(model: Mapping[str, Any]) -> list[NotedKey]:
 
 
 def notes(ignored: list[NotedKey]) -> list[str]:
-    """One sentence for each key that is noted, with all who have it."""
+    """Returns one sentence for each ignored key, naming everything in the file that uses it."""
     owners: dict[tuple[str, str], list[str]] = {}
     for finding in ignored:
         owners.setdefault((finding.key, finding.rule.reason), []).append(finding.owner.partition(" ")[2])
@@ -192,13 +192,17 @@ def notes(ignored: list[NotedKey]) -> list[str]:
 
 
 def _leaves(key: str, value: Any) -> Iterator[tuple[str, Any]]:
-    """Each value that is set, with its key.  Positions in lists and the names of networks are left out."""
+    """Yields (dotted key, value) for each non-empty value. Keys omit list positions and network names; `x-` keys are
+    skipped.
+    """
     if isinstance(value, list):
         for item in value:
             yield from _leaves(key, item)
     elif isinstance(value, dict):
-        for entry in value.values() if key == "networks" else [value]:
+        entries = list(value.values()) if key == "networks" else [value]
+        for entry in entries:
             for name, item in (entry or {}).items():
-                yield from () if name.startswith("x-") else _leaves(f"{key}.{name}" if key else name, item)
+                if not name.startswith("x-"):
+                    yield from _leaves(f"{key}.{name}" if key else name, item)
     elif value:
         yield key, value

@@ -1,15 +1,15 @@
-"""What we have to know of a system to test it in a Compose file, above all how to read its timeouts and ports.
+"""What Onethrone needs to know about a system to test it in a Compose file, mainly how to read timeouts and ports.
 
-The model.  An image may turn any variable into any flag or file, so the Compose file does not say what a timeout is.
-The running server does, in its log, its configuration or its status.  The result is the table `[assumed]`.
-A built-in system has its `KNOWLEDGE` in `compose.py` of its folder, and one of the catalog has `[in_force]`.
+An image may turn any variable into any flag or file, so the Compose file does not reveal the timeouts. The running
+server does, in its log, configuration or status. The result is the table `[assumed]`. A built-in system defines
+`KNOWLEDGE` in the `compose.py` of its folder, and a catalog system has an `[in_force]` table.
 
 The rules:
 
-1.  Where the members differ, the longest timeout counts.
-2.  Without the timeouts there are no bounds: promises about time are measured, and not judged.
-3.  The built-in clients are used only if every member lets them in without TLS, and with a login that the Compose file
-    has, if they need one.  `[assumed]` says only which login that is, since a run's folder must not have a password.
+1.  If the members have different timeouts, the longest is used.
+2.  Without the timeouts there are no deadlines, so timing guarantees are measured but not enforced.
+3.  The built-in clients are used only if every member accepts them without TLS. If a login is needed, it must be in the
+    Compose file. `[assumed]` only records which login works, because a run's folder must not contain passwords.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ from onethrone.harness.systems.toml_system.tables import AssumedTable, ImportsTa
 from onethrone.harness.workloads.interface import Clients, Connect
 
 Servers = Mapping[str, RunningServer]
-"""By the names of their services."""
+"""Running servers, by service name."""
 
 Login = Mapping[str, str]
-"""What a client sends to log in, in the words of its system."""
+"""The credentials that a client sends, with the field names that its system uses."""
 
 LOCKED = "the servers require TLS, or a password that is not in the Compose file"
 LOGINS_MAX = 8
 """Maximum number of logins that are tried."""
 FILES_MAX = 32
-"""Maximum number of files of a mounted folder that are searched for them."""
+"""The maximum number of files in a mounted folder that are searched for logins."""
 
 
 class Knowledge(NamedTuple):
@@ -57,7 +57,7 @@ class Knowledge(NamedTuple):
     common_group: str | None = None
     """In a system with many leaders, the group that all servers are in."""
     status: Callable[[int, Connect, float], list[StateReport]] | None = None
-    """Replaces its `ServerSpec.status`, and first takes a port."""
+    """Replaces the system's `ServerSpec.status`. It takes the status port as an extra first argument."""
     steps_down: bool = False
     """Whether its `ServerSpec.step_down` works wherever its clients need no login."""
     logins: Callable[[Service], Iterable[Login]] = lambda _: ()
@@ -71,8 +71,8 @@ class Knowledge(NamedTuple):
 
 
 @cache
-def of(system: str) -> Knowledge:
-    """What we know of the system or log format with this name."""
+def for_system(system: str) -> Knowledge:
+    """Returns what Onethrone knows about the system or log format with this name, or defaults if it is unknown."""
     folder = Path(__file__).parents[1]
     modules = {file.parent.name: f"{file.parent.name}.compose" for file in folder.glob("*/compose.py")}
     if system not in modules:
@@ -84,7 +84,7 @@ def of(system: str) -> Knowledge:
 
 @cache
 def description(system: str) -> SystemFile | None:
-    """The system's file in the catalog, if that can read the settings of servers which it did not start."""
+    """Returns the system's catalog file if it has an `[in_force]` command to read servers' settings, or else None."""
     if (path := catalog.descriptions().get(system)) is None:
         return None
     document = schema.read_document(path)
@@ -93,21 +93,25 @@ def description(system: str) -> SystemFile | None:
 
 
 def oldest_releases_of(system: str) -> tuple[OldestRelease, ...]:
-    """The oldest supported releases of the built-in system with this name.  Empty for a mere log format."""
+    """Returns the oldest supported releases of a built-in system. Empty if it only has a log format."""
     if file := description(system):
         return file.oldest_releases
     return oldest_releases.of_class(registry.load(system)) if system in registry.names() else ()
 
 
 def logins(system: str, services: Iterable[Service]) -> list[Login]:
-    """The logins for this system that the services have, always in the same order."""
-    every = [login for one in sorted(services, key=lambda one: one.name) for login in of(system).logins(one)]
+    """Returns the distinct logins for this system that are found in the services, always in the same order."""
+    every = [
+        login
+        for service in sorted(services, key=lambda service: service.name)
+        for login in for_system(system).logins(service)
+    ]
     return list({repr(login): login for login in every}.values())[:LOGINS_MAX]
 
 
-def text_of(one: Service) -> str:
-    """A service's commands, and the small text files that it mounts, with its variables filled in."""
-    container = one.container
+def text_of(service: Service) -> str:
+    """Returns a service's commands and small mounted text files as one string, with its variables substituted."""
+    container = service.container
     check = container.healthcheck.test if container.healthcheck else ()
     paths = [Path(volume.source) for volume in container.volumes if volume.source]
     paths += [path for folder in paths if folder.is_dir() for path in sorted(folder.glob("*.*"))[:FILES_MAX]]
@@ -118,9 +122,11 @@ def text_of(one: Service) -> str:
 
 
 def inspect(system: str, servers: Servers, services: Iterable[Service] = ()) -> AssumedTable:
-    """What the members and observers of one cluster show.  A server that cannot be read leaves the bounds unknown."""
-    if (read := of(system).inspect) is None:
-        return unknown(
+    """Reads the timeouts and ports of a cluster's running servers. If that fails, the result has no deadlines or
+    clients.
+    """
+    if (read := for_system(system).inspect) is None:
+        return without_deadlines(
             "Onethrone cannot derive deadlines from this system's timeouts",
             "Onethrone has no built-in client for this system",
         )
@@ -131,18 +137,18 @@ def inspect(system: str, servers: Servers, services: Iterable[Service] = ()) -> 
         return AssumedTable(no_deadlines=why, no_clients=why, unreadable=True)
 
 
-def unknown(why: str, no_clients: str = "") -> AssumedTable:
-    """The table of a cluster whose bounds are unknown, and which gets no built-in clients (rule 2)."""
+def without_deadlines(why: str, no_clients: str = "") -> AssumedTable:
+    """Returns an `[assumed]` table with no deadlines and no built-in clients, and the reasons for both."""
     return AssumedTable(no_deadlines=why, no_clients=no_clients or why)
 
 
 def log_of(server: RunningServer) -> str:
-    """The most recent lines of its log, as one text."""
+    """Returns the most recent lines of a server's log as one string."""
     return "\n".join(server.backlog())
 
 
 def logged_by_each(servers: Servers, pattern: str, what: str) -> dict[str, Any]:
-    """What the pattern last captures in each server's log.  Raises UsageError if a log lacks it."""
+    """Returns the last match of `pattern` in each server's log. Raises UsageError, naming `what`, if a log has none."""
     matches = {name: re.findall(pattern, log_of(server)) for name, server in servers.items()}
     if lacking := [name for name in matches if not matches[name]]:
         raise UsageError(f"{lacking[0]} does not log {what}")
@@ -150,6 +156,6 @@ def logged_by_each(servers: Servers, pattern: str, what: str) -> dict[str, Any]:
 
 
 def common_ports(servers: Servers) -> tuple[int, ...]:
-    """The ports on which all servers listen.  Those of their peers are among them."""
+    """Returns the ports on which all servers listen. These include the ports for traffic between servers."""
     every = [server.listens for server in servers.values()]
     return tuple(sorted(frozenset.intersection(*every))[:PORTS_MAX]) if every else ()

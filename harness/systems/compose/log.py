@@ -1,17 +1,17 @@
-"""Parses a member's log with the reader that `onethrone import` has for its system.
+"""Parses a member's log with the same reader that `onethrone import` uses for its system.
 
-The model.  The reader knows one server's messages at the default level, and names servers as the log does.  Each member
-logs its own names when it starts.  So the members' parsers learn together which name stands for which host.
+The reader understands one server's messages at the default log level, and refers to servers by the names in the log.
+Each member logs its own names when it starts, so the members' parsers together learn which name belongs to which host.
 
 The rules:
 
-1.  A line is dated by when it appeared, because a container may have any time zone.
-2.  Starts and stops come from the host, not from the log.  Each process gets a new reader.  So does a shutdown, of
-    which a reader would skip the rest: a leader may step down long before it exits.
-3.  A leader whose name is unknown is left out.  The server then follows somebody, which accuses nobody.
-4.  Of a system with many groups, one is judged.
-5.  An entrypoint that starts its server in a loop hides each exit from the host.  So a start in the log, after a role
-    and without a shutdown, is an exit of unknown cause.
+1.  A line is timestamped when it is read, because a container may use any time zone.
+2.  Starts and stops come from the host, not from the log. Each process gets a new reader. So does a logged shutdown,
+    because the old reader would skip the lines after it, and a leader may step down long before it exits.
+3.  If a leader's name is unknown, the report only says that the server is a follower. This cannot cause a violation.
+4.  In a system with many groups, only one group is checked.
+5.  An entrypoint that restarts its server in a loop hides each exit from the host. So if the log shows a start after
+    a role, with no shutdown in between, the server is taken to have exited for an unknown reason.
 """
 
 from __future__ import annotations
@@ -41,25 +41,29 @@ RESTARTED_INSIDE = "(the server was restarted from inside its container)"
 
 
 class MemberNames(NameIndex):
-    """The names of the members.  A service's own names come first, as in `db2`, `db2:7000` or `rabbit@db2`."""
+    """Maps names in logs to members. It also recognizes service names, as in `db2`, `db2:7000` or `rabbit@db2`."""
 
     def __init__(self, services: Mapping[str, Service], *arguments: Any) -> None:
         """`services` are by host.  The other arguments are those of `NameIndex`."""
         super().__init__(*arguments)
-        every = [name for one in services.values() for name in {one.name, *one.aliases}]
+        every = [name for service in services.values() for name in {service.name, *service.aliases}]
         self._own = {
-            host: {name for name in (one.name, *one.aliases) if every.count(name) == 1}
-            for host, one in services.items()
+            host: {name for name in (service.name, *service.aliases) if every.count(name) == 1}
+            for host, service in services.items()
         }
 
     def _tests(self, name: str) -> Iterator[Callable[[str], bool]]:
+        """Yields predicates that say whether `name` refers to a given host, the most reliable first."""
         words = re.findall(r"[\w.-]+", name)
         yield lambda host: name in self._found.get(host, ())
         yield lambda host: any(f"{word}.".startswith(f"{own}.") for word in words for own in self._own[host])
         yield from super()._tests(name)
 
     def translated(self, state: StateReport, host: str) -> StateReport:
-        """A report of the server on a host, with our ids for the system's own.  Rule 3."""
+        """Returns a state report from `host` with the system's server names replaced by Onethrone's IDs.
+
+        A leader whose name is unknown is left out. The report is timestamped when it is read.
+        """
         leader = state.leader and self.resolve(state.leader, host)
         sender = state.deposed_by and self.resolve(state.deposed_by[1], host)
         return replace(
@@ -73,12 +77,13 @@ class MemberNames(NameIndex):
 
 
 class MemberLogParser(PatternLogParser):
-    """Implements `LogParser`.  The file's own patterns still apply, such as those for errors.
+    """A `LogParser` that uses a log format's reader. The system file's patterns, such as for errors, also apply.
 
     Args:
         new_reader: Creates the reader for one process.
-        group: The group to judge, or "" if the system has only one.
-        starts_once: Whether each process logs only one start, so that rule 5 applies.
+        group: The group to check, or "" if the system has only one.
+        starts_once: True if each process logs only one start, so that another start means a restart inside the
+            container.
     """
 
     names: MemberNames
@@ -98,10 +103,12 @@ class MemberLogParser(PatternLogParser):
         self._initial = None
 
     def _reset(self, *, started: bool = False) -> None:
+        """Forgets the previous process's state, and creates a new reader."""
         super()._reset(started=started)
         self._reader, self._has_joined = self._new_reader(), False
 
     def _line(self, text: str) -> Iterator[ServerReport]:
+        """Yields the reports for one log line, first from the file's patterns and then from the reader."""
         yield from super()._line(text)
         for report in self._reader.read(parse_record(text), HostTime(wall_ns=time.time_ns())):
             if isinstance(report, log_formats.ServerNames) and report.is_self:

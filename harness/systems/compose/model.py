@@ -1,4 +1,4 @@
-"""The keys of a Compose project that a lab obeys, in the long form that `config` prints, and the services they make."""
+"""The Compose keys that a lab supports, in the long form that `config` prints, and their conversion to services."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from msgspec import Meta, field
 
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.compose.mounts import Tree
-from onethrone.harness.systems.containers import Condition, Container, File, HealthCheck, Service, Volume
+from onethrone.harness.systems.containers import Condition, Container, HealthCheck, Service, Volume, VolumeFile
 from onethrone.harness.systems.logs.log_parsing import go_duration_s
 from onethrone.nemesis.injector.network.dns_control import NAME
 
@@ -33,19 +33,25 @@ Count = Annotated[int, Meta(ge=0, le=10_000)]
 
 
 class _Table(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a table does not declare is dropped, so it does not reach a run's copy either."""
+    """The base class of all Compose tables. Undeclared keys are dropped, so they never reach a run's copy."""
 
 
 class _TmpfsOptions(_Table, frozen=True):
+    """The `tmpfs` options of a mount: its size in bytes, and its file mode."""
+
     size: int = 0
     mode: int = 0
 
 
 class _VolumeOptions(_Table, frozen=True):
+    """The `volume` options of a mount."""
+
     nocopy: bool = False
 
 
 class Mount(_Table, frozen=True):
+    """One entry of a service's `volumes`: a bind mount, a named volume or a tmpfs."""
+
     type: str
     target: str
     source: str = ""
@@ -66,16 +72,20 @@ class Grant(_Table, frozen=True):
 
 
 class _GrantMount(Mount, frozen=True, kw_only=True):
+    """A read-only mount that makes a secret or a config available in a container."""
+
     grant: Grant
 
-    def file(self, text: str) -> File:
-        """The file in the container, if the secret or config has this content."""
+    def file(self, text: str) -> VolumeFile:
+        """Returns the file that the container sees, with `text` as its content and the grant's mode and owner."""
         mode = int(self.grant.mode, 8) if isinstance(self.grant.mode, str) else self.grant.mode
-        return File(stat.S_IFREG | mode & 0o777, text.encode(errors="surrogateescape"), self.grant.uid, self.grant.gid)
+        return VolumeFile(
+            stat.S_IFREG | mode & 0o777, text.encode(errors="surrogateescape"), self.grant.uid, self.grant.gid
+        )
 
 
 class Content(_Table, frozen=True):
-    """A secret or a config."""
+    """The source of a secret or a config: a local file, an environment variable, or inline text."""
 
     file: str = ""
     environment: str = ""
@@ -83,6 +93,8 @@ class Content(_Table, frozen=True):
 
 
 class _Check(_Table, frozen=True):
+    """A service's `healthcheck`, with Docker's defaults."""
+
     test: list[str] = field(default_factory=list)
     disable: bool = False
     interval: str = "30s"
@@ -92,45 +104,63 @@ class _Check(_Table, frozen=True):
 
 
 class _Dependency(_Table, frozen=True):
+    """One entry of a service's `depends_on`."""
+
     condition: Condition
 
 
 class _Network(_Table, frozen=True):
+    """One entry of a service's `networks`."""
+
     aliases: list[str] = field(default_factory=list)
     ipv4_address: str = ""
     ipv6_address: str = ""
 
 
 class _NetworkDefinition(_Table, frozen=True):
+    """One entry of the top-level `networks`."""
+
     name: str = ""
 
 
 class _Port(_Table, frozen=True):
+    """One entry of a service's `ports`. `target` is the port inside the container."""
+
     target: int
     protocol: str = "tcp"
 
 
 class _Limit(_Table, frozen=True):
+    """One entry of a service's `ulimits`."""
+
     soft: int = 0
     hard: int = 0
 
 
 class _RestartPolicy(_Table, frozen=True):
+    """A service's `deploy.restart_policy`."""
+
     condition: str = ""
     max_attempts: int = 0
 
 
 class _Placement(_Table, frozen=True):
+    """A service's `deploy.placement`."""
+
     constraints: list[str] = field(default_factory=list)
 
 
 class _Deploy(_Table, frozen=True):
+    """A service's `deploy` table."""
+
     placement: _Placement = field(default_factory=_Placement)
     replicas: Count = 1
     restart_policy: _RestartPolicy = _RestartPolicy()
 
 
 class _Build(_Table, frozen=True):
+    """A service's `build` table."""
+
     context: str = "."
     dockerfile: str = "Dockerfile"
     target: str = ""
@@ -176,23 +206,24 @@ class Entry(_Table, frozen=True):
 
     @property
     def replicas(self) -> int:
+        """The number of containers that this service runs. `scale` overrides `deploy.replicas`."""
         return self.deploy.replicas if self.scale is None else self.scale
 
     @property
     def node(self) -> str:
-        """The one machine of a swarm on which it may run, or nothing."""
+        """The Docker Swarm node that this service is pinned to, or "" if it may run anywhere."""
         pins = (re.fullmatch(r"node\.(?:hostname|id) *== *(\S+)", text) for text in self.deploy.placement.constraints)
         return next((pin[1] for pin in pins if pin), "")
 
     @property
     def addresses(self) -> list[str]:
-        """Its static addresses."""
+        """The service's static IPv4 and IPv6 addresses, on all of its networks."""
         networks = filter(None, self.networks.values())
         return [address for each in networks for address in (each.ipv4_address, each.ipv6_address) if address]
 
 
 class Model(_Table, frozen=True):
-    """A whole project."""
+    """A whole Compose project."""
 
     name: Name
     services: dict[Name, Entry] = field(default_factory=dict)
@@ -201,23 +232,26 @@ class Model(_Table, frozen=True):
     configs: dict[str, Content] = field(default_factory=dict)
 
     def image_of(self, service: str) -> str:
-        """For a service that only has `build`, this is the name that Compose gives to the result."""
+        """Returns a service's image name. If it only has `build`, this is the name that Compose would give it."""
         return self.services[service].image or f"{self.name}-{service}"
 
     def build_of(self, service: str) -> str:
-        """What its image is built from, even if another service builds it; or nothing.  `args` play no part."""
+        """Returns "DOCKERFILE#TARGET" for the build that produces a service's image, or "" if it is not built.
+
+        The build may belong to another service with the same image. Build `args` are ignored.
+        """
         image = self.image_of(service).removesuffix(":latest")
         users = (entry for name, entry in self.services.items() if self.image_of(name).removesuffix(":latest") == image)
         build = next((entry.build for entry in users if entry.build), None)
         return f"{posixpath.normpath(posixpath.join(build.context, build.dockerfile))}#{build.target}" if build else ""
 
     def containers_of(self, service: str) -> list[str]:
-        """The names of its replicas.  A single one has the name of the service."""
+        """Returns the names of a service's containers: `db` for one replica, or `db-1`, `db-2` and so on."""
         count = self.services[service].replicas if service in self.services else 0
         return [service] if count == 1 else [f"{service}-{number}" for number in range(1, count + 1)]
 
     def aliases_of(self, service: str, number: int) -> Iterator[str]:
-        """The names under which Docker would know this replica.  Some may be empty."""
+        """Yields the host names that Docker would give to replica `number` (from 1). Some may be empty strings."""
         entry = self.services[service]
         yield from (service, entry.container_name or f"{self.name}-{service}-{number}", entry.hostname)
         if entry.hostname and entry.domainname:
@@ -230,17 +264,20 @@ class Model(_Table, frozen=True):
             yield from (alias for alias, _, address in hosts if address in entry.addresses)
 
     def qualified_names_of(self, service: str, number: int) -> Iterator[str]:
-        """Docker also resolves each alias with the name of a network after it, as in `db.shop_default`."""
+        """Yields each alias of a replica followed by a network name, as in `db.shop_default`.
+
+        Docker resolves these names too.
+        """
         for key in self.services[service].networks:
             network = (self.networks.get(key) or _NetworkDefinition()).name or f"{self.name}_{key}"
             names = (f"{alias}.{network}".lower() for alias in self.aliases_of(service, number))
             yield from filter(NAME.fullmatch, names)
 
     def extra_hosts_of(self, service: str) -> Iterator[tuple[str, str]]:
-        """The names and addresses for its /etc/hosts.
+        """Yields the (name, address) pairs to add to a service's /etc/hosts.
 
-        The name of a service is left to DNS.  Its address here is usually that of the user's machine, with a published
-        port, and a lab has neither.
+        Names of services are left to DNS. In `extra_hosts`, they usually point to a published port on the user's
+        machine, which a lab cannot reach.
         """
         known = {alias for name in self.services for alias in self.aliases_of(name, 1)}
         for text in self.services[service].extra_hosts:
@@ -249,7 +286,10 @@ class Model(_Table, frozen=True):
                 yield name, address
 
     def mounts_of(self, service: str) -> Iterator[tuple[str, Mount, Content]]:
-        """All that it mounts, with its key.  The `Content` is empty unless it comes from the controller."""
+        """Yields (Compose key, mount, content) for each volume, tmpfs, secret and config of a service.
+
+        The content is empty unless it comes from the controller.
+        """
         entry = self.services[service]
         for mount in entry.volumes:
             yield "volumes", mount, Content(file=mount.source if mount.type == "bind" else "")
@@ -267,7 +307,11 @@ class Model(_Table, frozen=True):
 
 
 def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mapping[str, str]) -> dict[str, Service]:
-    """A service for each container of the file `path`.  `trees` has the mounts that travel, by their paths."""
+    """Converts a project into one `Service` per container, by container name.
+
+    `path` is the original Compose file. `trees` has the saved mounts by source path, and `secrets` has the secret
+    values by variable.
+    """
     volumes = _volumes(model, trees, secrets)
     return {
         own: Service(
@@ -289,6 +333,7 @@ def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mappin
 
 
 def _container(model: Model, name: str, number: int, volumes: list[Volume], path: str) -> Container:
+    """Returns the container for replica `number` (from 1) of the service `name` in the Compose file `path`."""
     entry, own = model.services[name], model.containers_of(name)[number - 1]
     return Container(
         image=model.image_of(name),
@@ -323,10 +368,14 @@ def _container(model: Model, name: str, number: int, volumes: list[Volume], path
 
 
 def _volumes(model: Model, trees: Mapping[str, Tree], secrets: Mapping[str, str]) -> dict[str, list[Volume]]:
-    """By service.  A volume or a folder is shared if it is mounted twice on one machine, and somebody can write."""
+    """Returns the volumes of each service.
+
+    A volume or folder is shared between containers if it is mounted more than once on the same Swarm node, and at least
+    one mount is writable.
+    """
     mounts = [(name, mount, content) for name in model.services for _, mount, content in model.mounts_of(name)]
     nodes = {name: entry.node for name, entry in model.services.items()}
-    first = min(filter(None, nodes.values()), default="")  # it gets the services that may run anywhere
+    first = min(filter(None, nodes.values()), default="")  # unpinned services run on this node
     suffix = {name: "" if node in ("", first) else f"@{node}" for name, node in nodes.items()}
     uses: collections.Counter[str] = collections.Counter()
     for name, mount, _ in mounts:
@@ -359,7 +408,7 @@ def _volumes(model: Model, trees: Mapping[str, Tree], secrets: Mapping[str, str]
 
 
 def _tmpfs_options(entry: Entry, mount: Mount) -> Iterator[str]:
-    """The options that a lab obeys, from the short syntax under `tmpfs` or the long one under `volumes`."""
+    """Yields a mount's supported tmpfs options, from the short (`tmpfs`) or the long (`volumes`) syntax."""
     for text in entry.tmpfs:
         target, _, options = text.partition(":")
         if target == mount.target:
@@ -371,11 +420,12 @@ def _tmpfs_options(entry: Entry, mount: Mount) -> Iterator[str]:
 
 
 def target_of(mount: Mount) -> str:
-    """Its absolute path in the container."""
+    """Returns the normalized absolute path of a mount inside the container."""
     return posixpath.normpath("/" + mount.target.lstrip("/"))
 
 
 def _ports(entry: Entry) -> Iterator[int]:
+    """Yields the container's TCP ports from `ports` and `expose`, with ranges expanded."""
     yield from (port.target for port in entry.ports if port.protocol == "tcp")
     for text in entry.expose:
         if match := re.fullmatch(r"(\d{1,5})(?:-(\d{1,5}))?(?:/tcp)?", text):
@@ -383,6 +433,7 @@ def _ports(entry: Entry) -> Iterator[int]:
 
 
 def _restart(entry: Entry) -> str:
+    """Returns a service's restart policy in the form of `docker run --restart`. `deploy` overrides `restart`."""
     deployed = entry.deploy.restart_policy
     if deployed.condition == "on-failure" and deployed.max_attempts:
         return f"on-failure:{deployed.max_attempts}"
@@ -391,8 +442,12 @@ def _restart(entry: Entry) -> str:
 
 
 def _health_check(check: _Check) -> HealthCheck | None:
-    """None if it only changes the times of the image's own check."""
-    kind, *words = ["NONE"] if check.disable else check.test or [""]
+    """Converts a `healthcheck` table. Returns None if it has no test and only retimes the image's own check."""
+    if check.disable:
+        test = ["NONE"]
+    else:
+        test = check.test or [""]
+    kind, *words = test
     if not kind:
         return None
     return HealthCheck(

@@ -1,7 +1,7 @@
-"""The files and folders of the controller that a Compose project mounts: which are refused, and which travel.
+"""Decides which local files and folders a Compose project may mount, and which of them are saved with a run.
 
-A container only ever gets a copy.  Still, a copy of your home folder would hand your keys to an image, and a copy of a
-socket or of /proc is of no use.  A mount *travels* with a run if it is small, and nothing in it looks like a secret.
+A container only ever gets a copy. Even so, a copy of your home folder would give your keys to an image, and a copy of a
+socket or of /proc is useless. A mount is saved in the run's folder if it is small and nothing in it looks secret.
 """
 
 from __future__ import annotations
@@ -12,26 +12,26 @@ import os
 import stat
 from pathlib import Path
 
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.masking import Mask
-from onethrone.harness.systems.containers import File
+from onethrone.harness.systems.containers import VolumeFile
 from onethrone.harness.systems.toml_system.sources import may_be_secret
 
 BYTES_MAX = 1 << 20
 ENTRIES_MAX = 100
-"""Maximum size, and number of files and folders, of a mount that travels."""
+"""The maximum size, and number of files and folders, of a mount that is saved with a run."""
 _KERNEL = ("/proc", "/sys", "/dev")
 _ENGINES = ("/run/docker", "/run/podman", "/run/containerd", "/var/lib/docker", "/var/lib/containers")
 _SYSTEM = "/bin /boot /etc /home /lib /root /run /run/user /sbin /tmp /usr /var /var/lib"
 _PRIVATE = (".ssh", ".gnupg", ".aws", ".docker", ".kube", ".config", ".local", ".local/state", ".local/state/onethrone")
 
 
-Tree = dict[str, File]
-"""A mount by the paths in it, parents first.  "." is the mount itself."""
+Tree = dict[str, VolumeFile]
+"""The contents of a mount by relative path, parents first. "." is the mount itself."""
 
 
-def refusal(source: str) -> str:
-    """Why this path may not be mounted, or "".  A link counts as what it leads to."""
+def why_forbidden(source: str) -> str | None:
+    """Returns why this path must not be mounted, or None if it is allowed. A symlink's target is checked too."""
     home = Path(os.path.realpath(os.path.expanduser("~")))
     paths = [Path("/" + os.path.normpath(source).lstrip("/"))]
     with contextlib.suppress(OSError):  # a link in /proc that we may not read
@@ -48,16 +48,18 @@ def refusal(source: str) -> str:
             return "a home folder, or a folder with keys in it, cannot be mounted"
     if os.path.exists(source) and not (os.path.isfile(source) or os.path.isdir(source)):
         return "only files and folders can be copied into a container"
-    return ""
+    return None
 
 
-def small_tree(source: Path, project: Path, secrets: Mask) -> Tree | None:
-    """All of a mount that travels; None for any other.  One that is missing is an empty folder, as with Docker.
+def read_if_savable(source: Path, project: Path, secrets: Mask) -> Tree | None:
+    """Reads a whole mount so that it can be saved with the run.
 
-    `project` is the folder of the Compose file.  Outside of it, a file that is hidden or private may be a secret.
+    Returns None if the mount is too large, is unreadable, or may contain a secret. A missing path becomes an empty
+    folder, as in Docker. `project` is the folder of the Compose file. Outside that folder, any hidden or private file
+    counts as a possible secret.
     """
     if not os.path.lexists(source):
-        return {".": File(stat.S_IFDIR | 0o777)}
+        return {".": VolumeFile(stat.S_IFDIR | 0o777)}
     root, tree, room = Path(os.path.realpath(source)), Tree(), BYTES_MAX
     way = os.path.relpath(root, project.resolve()).split("/")
     is_outside = way[0] == ".."
@@ -67,18 +69,22 @@ def small_tree(source: Path, project: Path, secrets: Mask) -> Tree | None:
         paths = [root, *itertools.islice(files.walk(root) if root.is_dir() else (), ENTRIES_MAX)]
         for path in paths:
             mode = path.lstat().st_mode
-            if len(paths) > ENTRIES_MAX or not _may_travel(path) or (is_outside and not mode & stat.S_IROTH):
+            if len(paths) > ENTRIES_MAX or not _can_be_saved(path) or (is_outside and not mode & stat.S_IROTH):
                 return None
             content = b"" if stat.S_ISDIR(mode) else files.read(path, room)
             room -= len(content)
-            tree[str(path.relative_to(root))] = File(mode, content)
+            tree[str(path.relative_to(root))] = VolumeFile(mode, content)
     except OSError:
         return None
     return None if any(secrets.is_in(file.content) for file in tree.values()) else tree
 
 
-def _may_travel(path: Path) -> bool:
-    """A copy has no links and no owners.  An empty file such as `.gitkeep` is no secret."""
+def _can_be_saved(path: Path) -> bool:
+    """Returns True if this file or folder can be saved with a run.
+
+    The saved copy cannot represent symlinks or other owners, and must not contain secrets. An empty file such as
+    `.gitkeep` is never a secret.
+    """
     status = path.lstat()
     is_plain = not stat.S_ISLNK(status.st_mode) and status.st_uid in (0, os.geteuid())
     return is_plain and not (status.st_size and may_be_secret(path))

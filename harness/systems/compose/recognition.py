@@ -1,19 +1,20 @@
-"""Finds out from the logs of a first boot which services elect a leader, and which system they are.
+"""Detects from the logs of a first boot which services elect a leader, and which system they run.
 
-The model.  Each service's log goes to every format that `onethrone import` knows.  A service *votes* in the format that
-recognizes most of its lines, if that format's reader finds a role in them.  The voters of one format and one cluster
-are a *tier*.  The names of services and images play no part.
+Each service's log is offered to every format that `onethrone import` knows. The format that recognizes the most lines
+wins, and the service is a *voter* if that format's reader finds a role in them. The voters of one format and one
+cluster form a *tier*. The names of services and images are not used.
 
 The rules:
 
-1.  Observers, agents and clients are no voters, even if they have the same image.
-2.  Of several clusters, only the user knows which one matters, so we ask.  A cluster that is slow, broken or of an
-    unknown system logs no role, so services that merely look like one count too.
-3.  Two leaders in one tier may be two clusters whose logs give no id.  We ask then, too, unless the file shows that
-    all leaders but one are *standalone* servers.
-4.  A *database* is a tier whose format names those that decide its failover (`decided_by`): a store, or Sentinels.  It
-    is the subject, and they are its *deciders*.  A service that runs both is a member, and decides too.
-5.  Of a database with shards, one shard is the subject, and the others decide.  Only its servers can tell them apart.
+1.  Observers, agents and clients are not voters, even if they have the same image.
+2.  If there are several clusters, we ask the user which one to test. A cluster that is slow, broken or of an unknown
+    system logs no role, so services that only look like a cluster count too.
+3.  Two leaders in one tier may be two clusters that do not log their IDs. We ask in that case too, unless the file
+    shows that all leaders but one are *standalone* servers.
+4.  A *database* is a tier whose failover is managed by *coordinators* (`decided_by`): a DCS, or Sentinels. The database
+    is the cluster under test. A service that runs both is a member and a coordinator.
+5.  In a sharded database, one shard is the cluster under test, and the other shards are its coordinators. Only the
+    running servers can say which shard they belong to.
 """
 
 from __future__ import annotations
@@ -35,33 +36,34 @@ LINES_MAX = 20_000
 
 
 def decided_by(log_format: LogFormat) -> Sequence[str]:
-    """The formats of the servers that may decide its failover.  Empty if its own servers vote."""
+    """Returns the log format names of a database's possible coordinators. Empty if its servers elect a leader."""
     return getattr(log_format, "decided_by", ())
 
 
 def is_sharded(log_format: LogFormat) -> bool:
-    """Whether a cluster has several primaries (rule 5)."""
+    """Returns True if a cluster with this log format has several primaries, one for each shard."""
     return getattr(log_format, "is_sharded", False)
 
 
-def decides(log_format: LogFormat, database: LogFormat) -> bool:
-    """Whether servers with this log may decide the failover of that database."""
+def coordinates(log_format: LogFormat, database: LogFormat) -> bool:
+    """Returns True if servers with this log format can be coordinators for `database`."""
     return log_format.name in decided_by(database) and log_format is not database
 
 
 @dataclass
 class _Reading:
-    """What one format makes of a log."""
+    """The result of reading a log with one format."""
 
     format: LogFormat
     reader: MessageReader
     roles: dict[str | None, Role] = field(default_factory=dict)
-    """The latest one in each group."""
+    """The server's latest role in each group."""
     cluster: str = ""
     may_vote: bool = False
 
     def read(self, record: Record) -> None:
-        self.may_vote = self.may_vote or bool(re.search(knowledge.of(self.format.name).voter_line, record.line))
+        """Reads one record, and updates the roles, the cluster ID, and whether the server may be a voter."""
+        self.may_vote = self.may_vote or bool(re.search(knowledge.for_system(self.format.name).voter_line, record.line))
         for report in self.reader.read(record, HostTime()):
             if isinstance(report, StateReport):
                 self.roles[report.group] = report.role
@@ -70,7 +72,7 @@ class _Reading:
 
 
 class ServiceLog:
-    """The beginning of one service's log, and what the formats make of it."""
+    """The beginning of one service's log, and the system and role that it shows."""
 
     def __init__(self, name: str, formats: Sequence[LogFormat]) -> None:
         self.name = name
@@ -80,15 +82,15 @@ class ServiceLog:
         self._recognized: Counter[LogFormat] = Counter()
 
     def feed(self, line: str) -> None:
-        """Read the next line."""
+        """Reads the next line with every format that has recognized this log. Lines after LINES_MAX are ignored."""
         if len(self.lines) >= LINES_MAX:
             return
         record = parse_record(line)
-        for each in self._formats:
-            if each.recognizes(record):
-                self._recognized[each] += 1
-                if each not in self._readings:
-                    reading = self._readings[each] = _Reading(each, each.reader(self.name))
+        for known_format in self._formats:
+            if known_format.recognizes(record):
+                self._recognized[known_format] += 1
+                if known_format not in self._readings:
+                    reading = self._readings[known_format] = _Reading(known_format, known_format.reader(self.name))
                     for earlier in self.lines:
                         reading.read(parse_record(earlier))
         self.lines.append(line)
@@ -97,46 +99,47 @@ class ServiceLog:
 
     @property
     def _reading(self) -> _Reading | None:
-        readings = [self._readings[each] for each, _ in self._recognized.most_common()]
-        databases = [one for one in readings if one.roles and decides(readings[0].format, one.format)]
+        """The reading of the best-matching format, preferring a database to its coordinator; None if none match."""
+        readings = [self._readings[known_format] for known_format, _ in self._recognized.most_common()]
+        databases = [one for one in readings if one.roles and coordinates(readings[0].format, one.format)]
         return next(iter(databases or readings), None)
 
-    def decides_for(self, database: LogFormat) -> bool:
-        """Whether it runs a server that may decide the failover of this database, even beside another one."""
+    def coordinates_for(self, database: LogFormat) -> bool:
+        """Returns True if the service runs a possible coordinator for `database`, even alongside another server."""
         readings = self._readings.values()
-        return any(one.roles and one.may_vote and decides(one.format, database) for one in readings)
+        return any(one.roles and one.may_vote and coordinates(one.format, database) for one in readings)
 
     @property
     def format(self) -> LogFormat | None:
-        """The format that recognizes most of its lines, or the database beside that (rule 4)."""
+        """The format that recognizes the most lines. If the service also runs a database, the database's format."""
         return self._reading.format if self._reading else None
 
     @property
-    def is_no_voter(self) -> bool:
-        """Whether it has logged a role as a client does, without the line of a voter."""
+    def is_non_voter(self) -> bool:
+        """True if the service has logged a role but not the line that marks a voter, as a client would."""
         return self._reading is not None and bool(self._reading.roles) and not self._reading.may_vote
 
     @property
     def cluster(self) -> str:
-        """The id of its cluster, if it has logged one."""
+        """The cluster ID that the service has logged, or ""."""
         return self._reading.cluster if self._reading else ""
 
     @property
     def group(self) -> str | None:
-        """The group that all servers are in, or else the first."""
+        """The group to check: the one that all servers belong to, or else the first one in the log."""
         roles = self._reading.roles if self._reading else {}
-        return knowledge.of(self.format.name if self.format else "").common_group or next(iter(roles), None)
+        return knowledge.for_system(self.format.name if self.format else "").common_group or next(iter(roles), None)
 
     @property
     def role(self) -> Role | None:
-        """Its latest role in that group.  None if it has logged none, or if it is no server of its system."""
+        """The service's latest role in `group`. None if it has not logged a role, or is only a client or an agent."""
         reading = self._reading
         return reading.roles.get(self.group) if reading and reading.may_vote else None
 
 
 @dataclass(frozen=True)
 class Tier:
-    """The servers of one cluster.  `voters` and `observers` are the logs of its services; the rest are names."""
+    """The services that form one cluster. `voters` and `observers` hold logs; the other lists hold service names."""
 
     format: LogFormat
     voters: Sequence[ServiceLog]
@@ -146,7 +149,7 @@ class Tier:
 
     @property
     def members_min(self) -> int:
-        """The least number of voters that survives a failure."""
+        """The smallest number of voters that can survive a failure."""
         return guess.REPLICATED_MIN if decided_by(self.format) else guess.MEMBERS_MIN
 
     @property
@@ -156,12 +159,16 @@ class Tier:
 
     @property
     def leaders(self) -> list[str]:
-        """Those that lead now."""
+        """The names of the voters that are currently leaders."""
         return [log.name for log in self.voters if log.role == "LEADING"]
 
     @property
     def is_settled(self) -> bool:
-        """Whether it has elected, as far as it ever does without a fault."""
+        """True once the cluster has a leader that the others follow.
+
+        A sharded cluster may have several leaders. In a system without a permanent leader, every voter only needs a
+        role.
+        """
         is_led = 0 < len(self.leaders) < len(self.voters) if is_sharded(self.format) else len(self.leaders) == 1
         has_elected = is_led and all(log.role in ("LEADING", "FOLLOWING") for log in self.voters)
         return has_elected if self.format.standing_leader else all(log.role for log in self.voters)
@@ -171,7 +178,7 @@ class Tier:
 
 
 def tiers(logs: Mapping[str, ServiceLog]) -> list[Tier]:
-    """The tiers in these logs, the largest first."""
+    """Returns the clusters that these logs show, the largest first."""
     with_role: defaultdict[LogFormat, list[ServiceLog]] = defaultdict(list)
     for log in (logs[name] for name in guess.in_order(logs)):
         if log.format and log.role:
@@ -181,7 +188,7 @@ def tiers(logs: Mapping[str, ServiceLog]) -> list[Tier]:
 
 
 def by_format(logs: Iterable[ServiceLog]) -> list[Tier]:
-    """For each format, all of these services that log in it, with a role or without."""
+    """Groups services by log format, whether or not they logged a role. Groups too small for a cluster are dropped."""
     groups: defaultdict[LogFormat, list[ServiceLog]] = defaultdict(list)
     for log in logs:
         if log.format:
@@ -190,7 +197,10 @@ def by_format(logs: Iterable[ServiceLog]) -> list[Tier]:
 
 
 def without_standalone(tier: Tier, services: Collection[Service]) -> Tier:
-    """Rule 3.  A member with a mistake in its settings leads alone, too.  So one that looks like a member stays."""
+    """Returns the tier without its standalone servers, if the rest is a cluster with one leader.
+
+    A misconfigured member also elects itself, so any service that looks like a member is kept.
+    """
     alone = guess.unrelated([one for one in services if one.name in tier.members])
     rest = replace(tier, voters=[log for log in tier.voters if log.name not in alone], standalone=alone)
     is_cluster = len(rest.voters) >= tier.members_min and len(rest.leaders) == 1
@@ -198,40 +208,47 @@ def without_standalone(tier: Tier, services: Collection[Service]) -> Tier:
 
 
 def with_coordinators(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> Tier:
-    """Rule 4.  Of several stores, the one that a member names counts.  So does a server of it that has no role yet."""
+    """Returns the tier with its coordinators filled in, including those that have not logged a role yet.
+
+    If several clusters could be the coordinators, the one that a member refers to is chosen.
+    """
     named = guess.named_by([one for one in services if one.name in tier.members], services)
-    own = [log.name for log in tier.voters if log.decides_for(tier.format)]
-    stores = [other.members for other in tiers(logs) if decides(other.format, tier.format)]
+    own = [log.name for log in tier.voters if log.coordinates_for(tier.format)]
+    stores = [other.members for other in tiers(logs) if coordinates(other.format, tier.format)]
     store = max(stores, key=lambda names: not named.isdisjoint(names), default=[])
     return replace(tier, coordinators=guess.in_order({*own, *store, *silent_peers(store, logs, services)}))
 
 
 def silent_peers(names: Collection[str], logs: Mapping[str, ServiceLog], services: Collection[Service]) -> list[str]:
-    """The services that look like one more of these servers, and have shown no role."""
+    """Returns the services that look like peers of these servers, but have not logged a role."""
     peers = guess.peers(services, names) if names else []
-    return [name for name in peers if not (logs[name].role or logs[name].is_no_voter)]
+    return [name for name in peers if not (logs[name].role or logs[name].is_non_voter)]
 
 
 def other_clusters(tier: Tier, logs: Mapping[str, ServiceLog], services: Collection[Service]) -> dict[str, list[str]]:
-    """Rule 2: the services of what may be further clusters, each by its description.
+    """Returns the possible clusters other than `tier`, as a map from a description to the service names.
 
-    Beside a database, services that merely look alike are proxies, applications, or deciders that log to a file.
+    If `tier` is a database, services that only look alike are ignored. They are usually proxies, applications, or
+    coordinators that log to a file.
     """
     others = [other for other in tiers(logs) if {*other.members}.isdisjoint(tier.members)]
     others = [other for other in others if other.members[0] not in tier.coordinators]
     clusters = {str(other): other.members for other in others if len(other.voters) > 1}
     voters = [name for other in others for name in other.members]
     own = [name for name, log in logs.items() if log.format is tier.format and name not in voters]  # agents too
-    for names in [] if decided_by(tier.format) else guess.replicas(services, own):
+    if decided_by(tier.format):
+        return clusters
+    for names in guess.replicas(services, own):
         if not any({*names} & {*members} for members in clusters.values()):
             clusters[f"{join_names(names)}, which look like replicas of the same server"] = names
     return clusters
 
 
 def tier_of(members: Sequence[ServiceLog], others: Iterable[ServiceLog], named: LogFormat | None) -> Tier | None:
-    """The tier of members that the user has named, even if they elected nobody.  None unless they have one format.
+    """Returns the tier of the `members` that the user listed, or None unless they all have the same log format.
 
-    A database needs no log, since it is polled.  So if the user has `named` that format too, its logs may show none.
+    They need not have elected a leader. A database is polled and needs no log, so if the user has `named` a database's
+    format, logs with no recognized format count as that format.
     """
     default = named if named and decided_by(named) else None
     first = members[0].format or default
@@ -241,12 +258,13 @@ def tier_of(members: Sequence[ServiceLog], others: Iterable[ServiceLog], named: 
 
 
 def _clusters(logs: Sequence[ServiceLog]) -> Collection[Sequence[ServiceLog]]:
-    """A server may log the id of its cluster late, or never.  So ids divide the servers only if they differ."""
+    """Splits logs by cluster ID, but only if different IDs appear, because a server may log its ID late or never."""
     ids = dict.fromkeys(log.cluster for log in logs if log.cluster)
     return [[log for log in logs if log.cluster == one] for one in ids] if len(ids) > 1 else [logs]
 
 
 def _tier(logs: Sequence[ServiceLog]) -> Tier:
+    """Returns the tier for the logs of one cluster, split into voters and observers."""
     assert logs[0].format is not None
     observers = [log for log in logs if log.role == "OBSERVING"]
     return Tier(logs[0].format, [log for log in logs if log not in observers], observers)

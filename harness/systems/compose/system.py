@@ -1,20 +1,20 @@
-"""The plug-in behind a system file with `compose`: `onethrone run --system compose.yaml`.
+"""The plug-in for a system file with a `compose` key, and for `onethrone run --system compose.yaml`.
 
-The model.  It is a TOML system whose servers are the `members` of a Compose file, each in its container on a host of
-its own.  The file's other services run beside them.  Three layers describe it, and each overrides the one before:
+It is a TOML system whose servers are the `members` of a Compose file. Each member runs in its container on its own
+host, and the file's other services run alongside them. Three layers describe the system, and each overrides the last:
 
-    the built-in system that `system` names      its words, its formulas for bounds, its clients and its status
+    the built-in system that `system` names      its vocabulary, deadline formulas, clients and status requests
     the table [assumed]                          the members' real timeouts and ports, from a first boot
-    the file's own keys                          whatever you know better, such as one bound under [guarantees]
+    the file's own keys                          your overrides, such as a deadline under [guarantees]
 
 The rules:
 
-1.  The members log at their default level, so no promise is judged that needs more.
-2.  Without known timeouts, a promise about time is only measured, unless the file claims it with a bound.
-    A cluster that ends without a leader is still not valid (`Features.must_recover`).
-3.  A system of the catalog brings its poll and its clients.  They run on the host, since an image may lack their tools.
-    So their scripts lie outside the working directory, to which a container may write.
-    If nothing in the Compose file forms the cluster, it also brings the commands that do.
+1.  The members log at their default level, so guarantees that need more detailed logs are not enforced.
+2.  If the timeouts are unknown, timing guarantees are only measured, unless the file sets a deadline. Even then, a run
+    does not pass if the cluster ends without a leader (`Features.must_recover`).
+3.  A system from the catalog supplies its poll command and its clients. They run on the host, because an image may not
+    have the tools that they need. Their scripts are kept outside the working directory, which a container can write
+    to. If nothing in the Compose file initializes the cluster, the catalog also supplies the commands for that.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ from onethrone.checker.interface import Need
 from onethrone.checker.plural import plural
 from onethrone.checker.replication import Replication
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import Document, Problem
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Document, Problem
 from onethrone.harness.systems import attached, notation, registry, services, timeouts
 from onethrone.harness.systems.catalog import descriptions
 from onethrone.harness.systems.compose import file as compose_file
@@ -67,22 +67,22 @@ from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.formatting import join_names
 
 BOOT_DEADLINE_S = 120.0
-"""The default of `boot_s`.  Nobody knows what an entrypoint does before it starts the server."""
+"""The default of `boot_s`. It is generous, because an entrypoint may do anything before it starts the server."""
 
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
     *("name", "boot_s", "settings", "refusals", "shortest_timeouts", "files", "membership"),
     *("lowest_thresholds", "thresholds_since", "snapshot_writes", "in_force", "services", "oldest_releases"),
 )
-"""The keys of a system of the catalog that are about servers which it starts itself."""
+"""The keys of a catalog file that only apply when Onethrone starts the servers itself."""
 _FORMING = ("ready", "init", "join", "after_start", "peers")
-"""Those of them that make a cluster of servers which wait for that."""
+"""The keys among those that initialize a cluster. They are kept if the Compose file does not initialize it."""
 _ON_HOST = "/proc/self/root/bin/sh -c "
-"""No image has this path, so the command stays on the host."""
+"""A command prefix that makes the command run on the host, because no image has this path."""
 
 
 def load_class(path: Path) -> type[System]:
-    """Build the plug-in class for a Compose file, or for a file that names one.  Raises UsageError."""
+    """Builds the plug-in class for a Compose file, or for a system file that names one. Raises UsageError."""
     written = schema.read_document(path)
     own = schema.parse(written, path)
     project = project_of(own, path)
@@ -98,21 +98,23 @@ def load_class(path: Path) -> type[System]:
 
 
 def _with_assumed(written: Document, settings: Mapping[str, object]) -> Document:
-    """The document with other settings under `[assumed]`."""
+    """Returns a copy of the document with the settings under `[assumed]` replaced by `settings`."""
     return written | {"assumed": written["assumed"] | {"settings": dict(settings)}}
 
 
 def _setting_names(file: SystemFile) -> Mapping[str, str]:
-    """By setting under `[assumed]`, its name in the members' own configuration."""
+    """Maps each setting under `[assumed]` to its name in the servers' own configuration."""
     described = described_by(file, file.system)
-    return described.in_force.names if described else knowledge.of(file.system).setting_names
+    return described.in_force.names if described else knowledge.for_system(file.system).setting_names
 
 
 def _class_of(written: Document, path: Path, project: Project) -> type[System]:
-    """The plug-in class for the document of the file in `path`.  Raises UsageError."""
+    """Builds the plug-in class from `written`, the document of the system file in `path`. Raises UsageError."""
     own = schema.parse(written, path)
     is_own = bool(own.in_force.command)
-    document = in_force.applied(written, own.assumed) if own.assumed and is_own else _with_catalog(written, own)
+    document = (
+        in_force.with_assumed_settings(written, own.assumed) if own.assumed and is_own else _with_catalog(written, own)
+    )
     file = schema.parse(document, path)
 
     class FromFile(ComposeSystem):
@@ -130,7 +132,7 @@ def _class_of(written: Document, path: Path, project: Project) -> type[System]:
             super().__init__(configured, ensemble, project, document.keys())
 
         def other_settings(self) -> Iterator[NumericSetting]:
-            """Implements `HasOtherSettings`: those that the first boot has read from the members."""
+            """Returns the numeric settings that the first boot read from the members (`HasOtherSettings`)."""
             in_force_now = self._assumed.settings
 
             def system_with(key: str, value: float) -> System:
@@ -143,13 +145,14 @@ def _class_of(written: Document, path: Path, project: Project) -> type[System]:
 
 
 def project_of(file: SystemFile, path: Path) -> Project:
-    """The Compose file that the system file in `path` names, if the two fit together.  Raises UsageError."""
+    """Reads the Compose project that a system file names. Raises UsageError if the two files do not match."""
     project = compose_file.read(schema.compose_file_of(path, file.settings) or path)
-    toml.refuse(path, list(_problems(file, project)))
+    toml.raise_problems(path, list(_problems(file, project)))
     return project
 
 
 def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
+    """Yields the mistakes in a system file's `members`, `assumed.settings` and `system` keys."""
     for name in file.members:
         if name not in project.services:
             yield Problem(
@@ -162,32 +165,36 @@ def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
             f"must list at least {_members_min(file)} services; a smaller cluster cannot tolerate any failure",
         )
     described = file.assumed and described_by(file, file.system)
-    for key, value in file.assumed.settings.items() if file.assumed else ():
-        if described and not in_force.fits(type(described.settings.get(key)), value):
+    assumed_settings = file.assumed.settings if file.assumed else {}
+    for key, value in assumed_settings.items():
+        if described and not in_force.is_acceptable_value(type(described.settings.get(key)), value):
             yield Problem(
                 "assumed.settings",
                 key,
                 "must be a number, a boolean or a single word, matching the type of the setting's default",
             )
         elif not described and type(value) not in (int, float) and key not in ("flags", "config"):
-            yield Problem("assumed.settings", key, "must be a number")  # a text may name a program to fetch
-    names = dict.fromkeys(each.name for each in formats()) if file.system else ()
+            yield Problem("assumed.settings", key, "must be a number")  # a string could name a program to download
+    names = dict.fromkeys(known_format.name for known_format in formats()) if file.system else ()
     if file.system and file.system not in names:
         yield Problem("", "system", f"must be one of {', '.join(names)}, not {file.system!r}")
 
 
 def _members_min(file: SystemFile) -> int:
-    """Only a first boot shows whether the servers are a primary and its replicas, unless the file says so."""
+    """Returns the minimum number of members: 2 if they may be a primary and its replicas, and otherwise 3.
+
+    Unless the file says so, only a first boot shows whether they are a primary and its replicas.
+    """
     is_database = (known := format_of(file.system)) and decided_by(known)
     may_be_one = file.replication or is_database or (needs_first_boot(file) and not file.system)
     return guess.REPLICATED_MIN if may_be_one else guess.MEMBERS_MIN
 
 
 def members_of(file: SystemFile, project: Project) -> list[str]:
-    """The members that the file names, or else the likely ones.  Raises UsageError if there are too few services."""
+    """Returns the members that the file names, or else a guess. Raises UsageError if there are too few services."""
     every = project.services.values()
     servers = guess.in_order(project.services.keys() - guess.jobs(every))
-    members = list(file.members) or _database(file, every) or guess.members(every) or servers
+    members = list(file.members) or _database_services(file, every) or guess.members(every) or servers
     if len(members) < _members_min(file):
         raise UsageError(
             f"a cluster needs at least {guess.MEMBERS_MIN} members, but only {plural(len(members), 'service')} "
@@ -198,51 +205,70 @@ def members_of(file: SystemFile, project: Project) -> list[str]:
     return members
 
 
-def _database(file: SystemFile, every: Collection[Service]) -> list[str]:
-    """A first boot prefers a database to its store.  So does the guess, if a program has the database's name."""
+def _database_services(file: SystemFile, every: Collection[Service]) -> list[str]:
+    """Returns the services whose program is a known replicated database, or [] if there are fewer than two.
+
+    This only applies before a first boot. It makes the guess prefer a database to its coordinators, as the first boot
+    does.
+    """
     known = formats() if needs_first_boot(file) and not file.members else []
-    names = [each.name for each in known if decided_by(each) and each.name not in decided_by(each)]
+    names = [
+        known_format.name
+        for known_format in known
+        if decided_by(known_format) and known_format.name not in decided_by(known_format)
+    ]
     servers = guess.running(every, [name for name in names if file.system in ("", name)])
     return servers if len(servers) >= guess.REPLICATED_MIN else []
 
 
 def mentioned_systems(path: Path) -> list[str]:
-    """The systems of the catalog that the services of this file name in their images, commands or variables."""
-    containers = [one.container for one in project_of(schema.read(path), path).services.values()]
-    texts = [text for one in containers for text in (one.image, *(one.command or ()), *one.environment)]
+    """Returns the catalog systems whose names appear in the services' images, commands or variable names."""
+    containers = [service.container for service in project_of(schema.read(path), path).services.values()]
+    texts = [
+        text
+        for container in containers
+        for text in (container.image, *(container.command or ()), *container.environment)
+    ]
     words = set(re.findall("[a-z]+", " ".join(texts).lower()))
     return [name for name in descriptions() if name in words]
 
 
 def needs_first_boot(file: SystemFile) -> bool:
-    """Whether the file leaves something to be found out from running members."""
+    """Returns True if the services must be booted once to detect what the system file does not specify."""
     return file.assumed is None and bool(file.system or file.in_force.command or not file.sources("leads"))
 
 
 @cache
 def formats() -> list[LogFormat]:
-    """The formats that can be recognized: those of `import`, and the logs of the catalog's other systems."""
+    """Returns all recognizable log formats: those of `onethrone import`, and those of the other catalog systems."""
     return [*registry.log_formats(), *log_format.of_servers().values()]
 
 
 def format_of(system: str) -> LogFormat | None:
-    """The format of the members' log, if they are this system.  That of its deciders may have the same name."""
-    return {each.name: each for each in formats()}.get(system) if system else None
+    """Returns the log format of this system's members, or None if the system is unknown.
+
+    If the system's coordinators have a format with the same name, the members' format wins.
+    """
+    return {known_format.name: known_format for known_format in formats()}.get(system) if system else None
 
 
 def described_by(file: SystemFile, system: str) -> SystemFile | None:
-    """The file whose `[in_force]` reads the settings of members that are this system, if there is one."""
+    """Returns the file whose `[in_force]` reads the members' settings: `file` itself, the catalog's, or None."""
     return file if file.in_force.command else knowledge.description(system)
 
 
 def _catalog_file(file: SystemFile) -> Path | None:
-    """Its system's file in the catalog, if the members answer that file's poll."""
+    """Returns the path of the system's catalog file, or None if that file cannot be used for these members.
+
+    It is used if a first boot could read the members' settings, and the user's file has no `[in_force]` command of its
+    own.
+    """
     answers = knowledge.description(file.system) and file.assumed is not None and not file.assumed.no_deadlines
     return descriptions()[file.system] if answers and not file.in_force.command else None
 
 
 def _catalog_scripts(file: SystemFile) -> dict[str, Callable[[], bytes]]:
-    """The scripts of its system in the catalog, as further `ServerSpec.files` (rule 3)."""
+    """Returns the scripts of the system's catalog file, as extra entries for `ServerSpec.files`."""
     if (path := _catalog_file(file)) is None:
         return {}
     entries = schema.read_document(path).get("files", {}).items()
@@ -254,19 +280,21 @@ def _catalog_scripts(file: SystemFile) -> dict[str, Callable[[], bytes]]:
 
 
 def _with_catalog(document: Document, file: SystemFile) -> Document:
-    """Rule 3: the document on top of its system's file in the catalog."""
+    """Returns the user's document merged over the system's catalog file, or unchanged if there is none to use.
+
+    The catalog's commands are rewritten to run on the host, and its keys for starting servers are dropped.
+    """
     if (path := _catalog_file(file)) is None or file.assumed is None:
         return document
-    base = placeholders.with_settings(in_force.applied(schema.read_document(path), file.assumed))
+    base = placeholders.with_settings(in_force.with_assumed_settings(schema.read_document(path), file.assumed))
     if file.assumed.no_clients and file.clients is None:
         base.pop("clients", None)
         needs = {name: guarantee.needs for name, guarantee in catalog.guarantees().items()}
         base["guarantees"] = {name: spec for name, spec in base["guarantees"].items() if "clients" not in needs[name]}
     if "poll" not in base and "leads" not in base.get("patterns", {}):
         base.pop("log_format", None)  # the reader of `import` understands more layouts of the log
-    own_coordinators = base.get("replication", {}).pop(
-        "coordinators", ()
-    )  # the Compose file has its own, in their place
+    # The Compose file's coordinators replace the catalog's.
+    own_coordinators = base.get("replication", {}).pop("coordinators", ())
     ports = file.assumed.client_ports
     endpoints = ",".join(f"{name}:{ports[name]}" if name in ports else name for name in file.assumed.coordinators)
     values = dict.fromkeys(own_coordinators, shlex.quote(endpoints))
@@ -279,19 +307,23 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
         "guarantees": base["guarantees"],
         "as_store": {key: value for key, value in base.get("as_store", {}).items() if key == "port"},
     }
-    forming = _FORMING if file.assumed.unformed else ("ready",) if "replication" in base else ()  # it may be rewound
+    forming: tuple[str, ...] = ()
+    if file.assumed.unformed:
+        forming = _FORMING
+    elif "replication" in base:
+        forming = ("ready",)  # a restarted database server may have to be rewound first
     kept = {key: value for key, value in base.items() if key not in _OWN_START or key in forming}
     return kept | document | {key: table | document.get(key, {}) for key, table in tables.items()}
 
 
 class ComposeSystem(TomlSystem):
-    """The services of a Compose file.  `given` are the keys that the system file has."""
+    """A system whose servers are the services of a Compose file. `given` lists the keys set in the system file."""
 
     names: MemberNames
     _has_own_patterns = False
-    """Whether the user's file has [patterns] or [poll].  Otherwise no message may send the user there."""
+    """Whether the user's file has [patterns] or [poll]. If not, messages must not refer to them."""
     _deadline_sources: Mapping[str, str] = {}
-    """Where each bound comes from that the user's file does not claim itself."""
+    """Where each deadline comes from, for the guarantees that the user's file does not declare."""
 
     def __init__(self, file: SystemFile, ensemble: Ensemble, project: Project, given: Collection[str]) -> None:
         """Raises UsageError unless there is one host for each member."""
@@ -316,10 +348,15 @@ class ComposeSystem(TomlSystem):
         self._format = format_of(file.system)
 
     def _member(self, host: str) -> str:
+        """Returns the name of the service that runs on this host."""
         return self._members[host].name
 
     def _built_in(self, host: str = "") -> System | None:
-        """The system in Python that the members are, with their timeouts, and with the port of one of them."""
+        """Returns the built-in Python plug-in for the members' system, or None if there is none to use.
+
+        It is configured with the members' real timeouts, and with the client port of `host` (by default, the first
+        member).
+        """
         name, assumed = self._file.system, self._assumed
         if self._file.assumed is None or name not in registry.names() or registry.in_catalog(name):
             return None
@@ -327,7 +364,7 @@ class ComposeSystem(TomlSystem):
         problems: list[Problem] = []
         values = assumed.settings | ({"client_port": port} if port else {})
         settings = toml.decode(values, registry.load(name).Settings, problems, "assumed.settings")
-        toml.refuse(self._file.name, problems)
+        toml.raise_problems(self._file.name, problems)
         if wrong := {problem.key: values[problem.key] for problem in toml.out_of_range(settings)}:
             raise timeouts.out_of_range_error(wrong, _setting_names(self._file), Path(self._file.compose).name)
         return registry.create(name, settings, Ensemble(self._nodes))
@@ -335,6 +372,7 @@ class ComposeSystem(TomlSystem):
     # ---- the profile -------------------------------------------------------------------------------------------------
 
     def profile(self) -> Profile:
+        """Returns the profile, combined from the built-in system or log format, the first boot and the file."""
         file, own, built_in = self._file, super().profile(), self._built_in()
         profile = self._on_top_of(built_in.profile(), own) if built_in else self._with_format(own)
         profile = replace(profile, guarantees=self._guarantees(profile), timing=self._timing(profile.timing))
@@ -348,7 +386,7 @@ class ComposeSystem(TomlSystem):
             features=replace(profile.features, must_recover="convergence" not in file.guarantees),
             name=file.name,
             title=file.title or (self._format.title if self._format else file.name),
-            systems={host: one.name for host, one in self._members.items()},
+            systems={host: service.name for host, service in self._members.items()},
             assumptions=list(self._assumptions(profile)),
             services=[services.from_compose(self._project.services[name], directory) for name in others],
             fixed_hosts=len(self._member_names),
@@ -358,23 +396,34 @@ class ComposeSystem(TomlSystem):
         )
 
     def _default_reports_from(self) -> str:
+        """Returns what to tell the user to check if the members report no state."""
         if self.polls:
             return "the members' logs, and whether the members answer status requests"
         return "the members' log level and log format"
 
     def _replication(self) -> Replication | None:
-        """With the deciders that the first boot found, unless the file names them.  A member's host stands for it."""
+        """Returns how the primary is chosen, or None if the members elect a leader themselves.
+
+        The coordinators are those that the file names, or else those that the first boot found. A coordinator that is
+        also a member is identified by its host.
+        """
         if (own := super()._replication()) is None and not self._assumed.coordinators:
             return Replication() if len(self._member_names) < guess.MEMBERS_MIN else None
-        own, hosts = own or Replication(), {one.name: host for host, one in self._members.items()}
+        own, hosts = own or Replication(), {service.name: host for host, service in self._members.items()}
         names = own.coordinators or self._assumed.coordinators
         return msgspec.structs.replace(own, coordinators=tuple(hosts.get(name, name) for name in names))
 
     def _on_top_of(self, base: Profile, own: Profile) -> Profile:
-        """The built-in system's profile, with what the file says itself."""
+        """Returns the built-in system's profile `base`, overridden by the system file's profile `own`."""
         assumed, has_own_clients = self._assumed, self._file.clients is not None
         ports = [ServerPort(port) for port in assumed.ports if "ports" not in self._given]
         ports += [ServerPort(port, peers=False) for port in sorted(set(assumed.client_ports.values()))]
+        if has_own_clients:
+            clients = own.clients
+        elif assumed.no_clients:
+            clients = None
+        else:
+            clients = self._logged_in(base.clients)
         return replace(
             base,
             features=replace(
@@ -387,13 +436,13 @@ class ComposeSystem(TomlSystem):
             known_limits=(*base.known_limits, *own.known_limits),
             settings={key: value for key, value in base.settings.items() if key in assumed.settings} | {**own.settings},
             ports=(*own.ports, *ports),
-            clients=own.clients if has_own_clients else None if assumed.no_clients else self._logged_in(base.clients),
+            clients=clients,
             client_port=base.default_port,
         )
 
     @cached_property
     def _login(self) -> Login:
-        """What the built-in clients log in with; empty if they need nothing.  Raises UsageError."""
+        """The credentials of the built-in clients, which are empty if none are needed. Raises UsageError."""
         if not self._assumed.login:
             return {}
         logins = knowledge.logins(self._file.system, self._project.services.values())
@@ -403,15 +452,17 @@ class ComposeSystem(TomlSystem):
         return logins[self._assumed.login - 1]
 
     def _logged_in(self, clients: ClientSpec | None) -> ClientSpec | None:
-        log_in = knowledge.of(self._file.system).log_in
-        return (
-            replace(clients, sessions=log_in(clients.sessions, self._login))
-            if clients and log_in and self._login
-            else clients
-        )
+        """Returns the built-in clients with the login from the Compose file, if they need one."""
+        log_in = knowledge.for_system(self._file.system).log_in
+        if clients and log_in and self._login:
+            return replace(clients, sessions=log_in(clients.sessions, self._login))
+        return clients
 
     def _with_format(self, own: Profile) -> Profile:
-        """Of a system that only has a log format, we know the words, and that its epochs have one leader each."""
+        """Returns the profile for members that have no built-in plug-in, with the detected ports added.
+
+        If a known log format reads their logs, this also adds its vocabulary and the guarantee `unique-leader`.
+        """
         ports = (*own.ports, *(ServerPort(port) for port in self._assumed.ports if "ports" not in self._given))
         if self._format is None or self._file.sources("leads"):
             return replace(own, ports=ports)
@@ -423,22 +474,26 @@ class ComposeSystem(TomlSystem):
         )
 
     def _guarantees(self, profile: Profile) -> list[GuaranteeSpec]:
-        """The claims that the members' logs and their known timeouts let us judge (rules 1 and 2)."""
+        """Returns the run's guarantees. Those that need missing log data, deadlines or clients are not enforced.
+
+        A guarantee that the system file declares overrides this.
+        """
         result: Iterable[GuaranteeSpec] = profile.guarantees
         if self._format is not None:
             lacking: set[Need] = {"disk", "restarts", "internals", "votes"}
-            lacking.update([] if self._format.has_epochs else ["epochs"])
-            result = attached.only_reported(
+            if not self._format.has_epochs:
+                lacking.add("epochs")
+            result = attached.with_unenforced(
                 result, lacking, "the members do not log the necessary data at their default log level"
             )
         if why := self._assumed.no_deadlines:
-            result = attached.only_reported(result, {"deadlines"}, f"no deadline is known, because {why}")
+            result = attached.with_unenforced(result, {"deadlines"}, f"no deadline is known, because {why}")
         if profile.clients is None:
-            result = attached.only_reported(
+            result = attached.with_unenforced(
                 result, {"clients"}, self._assumed.no_clients or "the system file has no [clients]"
             )
         if self._file.clients is not None:
-            result = attached.only_reported(
+            result = attached.with_unenforced(
                 result, {"appends"}, "the system file does not guarantee it for its [clients]"
             )
         by_name = {spec.guarantee: spec for spec in result}
@@ -447,6 +502,7 @@ class ComposeSystem(TomlSystem):
         return [spec for name, spec in by_name.items() if catalog.declared_as(name) == name]
 
     def _timing(self, timing: Timing) -> Timing:
+        """Returns `timing` with the system file's overrides, and a boot deadline that suits containers."""
         file = self._file
         if "detect_s" in self._given:
             timing = replace(timing, detect_s=file.detect_s, detection_s=file.detection_s)
@@ -456,6 +512,7 @@ class ComposeSystem(TomlSystem):
         return replace(timing, boot_deadline_s=boot_s, snapshot_writes=file.snapshot_writes)
 
     def _assumptions(self, profile: Profile) -> Iterator[str]:
+        """Yields sentences that tell the user what Onethrone detected or assumed about the cluster."""
         file = self._file
         members = join_names(self._member_names)
         if file.members:
@@ -492,22 +549,23 @@ class ComposeSystem(TomlSystem):
     # ---- the servers -------------------------------------------------------------------------------------------------
 
     def server(self, host: str) -> ServerSpec:
-        one, own, file = self._members[host], super().server(host), self._file
-        server = replace(own, aliases=(one.name, *one.aliases), startup=services.startup_of(one))
+        """Returns how to run and observe the member on this host, using the built-in plug-in if there is one."""
+        service, own, file = self._members[host], super().server(host), self._file
+        server = replace(own, aliases=(service.name, *service.aliases), startup=services.startup_of(service))
         if (built_in := self._built_in(host)) is None:
-            own_port = self._assumed.client_ports.get(one.name, 0)
+            own_port = self._assumed.client_ports.get(service.name, 0)
             return replace(server, files={**server.files, **_catalog_scripts(file)}, client_port=own_port)
-        base, assumed, known = built_in.server(host), self._assumed, knowledge.of(file.system)
+        base, assumed, known = built_in.server(host), self._assumed, knowledge.for_system(file.system)
         if not (assumed.no_clients or file.clients):
             server = _with_commands_of(base, server, steps_down=known.steps_down and not self._login)
         if self._login and known.login_file:
             server = replace(server, files={**server.files, known.login_file: msgspec.json.encode(self._login)})
-        port = assumed.status_ports.get(one.name)
+        port = assumed.status_ports.get(service.name)
         status = port and (partial(known.status, port) if known.status else base.status)
         return replace(
             server,
             command=replace(own.command, clock=base.command.clock),
-            client_port=assumed.client_ports.get(one.name, 0),
+            client_port=assumed.client_ports.get(service.name, 0),
             status=partial(self._status, host, status) if status else None,
             events={**{name: lines for name, lines in base.events.items() if name in assumed.events}, **own.events},
             unsupported_faults=own.unsupported_faults,
@@ -516,27 +574,34 @@ class ComposeSystem(TomlSystem):
     def _status(
         self, host: str, ask: Callable[[Connect, float], Iterable[StateReport]], connect: Connect, deadline_s: float
     ) -> list[StateReport]:
+        """Asks a member for its state with `ask`, and returns the checked group's reports with Onethrone's IDs."""
         group = self._assumed.group or None
         return [self.names.translated(state, host) for state in ask(connect, deadline_s) if state.group == group]
 
     def _parser(self, host: str, create: Callable[..., PatternLogParser] = PatternLogParser) -> PatternLogParser:
+        """Creates a member's log parser. It uses the known log format, unless the file says how to find the leader."""
         if self._format is not None and not self._file.sources("leads"):
             new_reader = partial(self._format.reader, self._members[host].name)
-            starts_once = not knowledge.of(self._format.name).restarts_itself
+            starts_once = not knowledge.for_system(self._format.name).restarts_itself
             create = partial(MemberLogParser, new_reader, self._assumed.group, starts_once=starts_once)
         return super()._parser(host, create)
 
     def _unsupported_faults(self, has_container: bool) -> Mapping[str, str]:
-        is_static = any(one.container.addresses for one in self._project.services.values())
+        """Returns the reason for each unsupported fault type. Static IP addresses rule out `new-address`."""
+        is_static = any(service.container.addresses for service in self._project.services.values())
         static = {"new-address": "the Compose file uses static IP addresses"} if is_static else {}
         return {**super()._unsupported_faults(has_container), **static}
 
     def _container(self, host: str) -> Container:
+        """Returns the container of the member on this host."""
         return self._members[host].container
 
 
 def _with_commands_of(base: ServerSpec, server: ServerSpec, *, steps_down: bool) -> ServerSpec:
-    """The server with the built-in system's commands that act as a client.  They run on the host, from its scripts."""
+    """Returns `server` with the `prepare` command and Python scripts of the built-in system's server `base`.
+
+    If `steps_down` is true, it also gets the step-down command, unless it has its own. These commands run on the host.
+    """
     scripts = {path: content for path, content in base.files.items() if path.endswith(".py")}
     step_down = server.step_down or (base.step_down if steps_down else ())
     return replace(server, files={**server.files, **scripts}, prepare=base.prepare, step_down=step_down)

@@ -1,6 +1,6 @@
-"""Lets a setting change a variable of a Compose file: `--set ELECTION_MS=500`, or `compose.yaml/ELECTION_MS=500`.
+"""Lets a setting change a Compose file's variable: `--set ELECTION_MS=500`, or `compose.yaml/ELECTION_MS=500`.
 
-The model.  A variable may change anything, even the members, so it is filled in before the first boot.  The result is a
+A variable may change anything, even the members, so it is substituted before the first boot. The result is a
 copy of the project (`copies`), which each run saves as usual.  So reruns and packs keep the value.
 """
 
@@ -18,7 +18,10 @@ from onethrone.harness.systems.toml_system import schema
 
 
 def project_with(path: Path, changes: Iterable[str]) -> Project | None:
-    """The project of a system, with the variables among these settings; None without any.  Raises UsageError."""
+    """Reads the Compose project of the system in `path`, with the variables that `changes` (NAME=VALUE) set.
+
+    Returns None if there is no variable to change. Raises UsageError if a variable is unknown or already substituted.
+    """
     file, changes = schema.read(path), list(changes)
     values = notation.settings_table(changes, [change.partition("=")[0] for change in changes])
     wanted = {name: value for name, value in values.items() if name not in file.settings}
@@ -44,13 +47,13 @@ def project_with(path: Path, changes: Iterable[str]) -> Project | None:
 
 
 def label(name: str, project: Project | None) -> str:
-    """A file name that tells a system with these variables from one with others, as in a campaign's results."""
+    """Returns a file name made of `name` and the project's variable settings, to tell variants of a system apart."""
     values = project.copy.header.settings.items() if project else ()
     return re.sub(r"[^\w-]", "_", "-".join([name, *(word for pair in values for word in pair)]), flags=re.ASCII)[:100]
 
 
 def without_variables(path: Path, changes: Iterable[str]) -> list[str]:
-    """The settings that are left for a system whose variables are filled in.  Raises UsageError."""
+    """Returns the `changes` that do not set an already substituted Compose variable. Raises UsageError."""
     compose = schema.compose_file_of(path)
     filled = compose_file.read(compose).copy.header.settings if compose else {}
     return [change for change in changes if change.partition("=")[0] not in filled]

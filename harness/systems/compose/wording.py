@@ -1,6 +1,6 @@
 r"""Guesses what a line of an unknown log says about an election, and writes a pattern for such lines.
 
-The model.  A line becomes plain words, whatever its layout, so text, key=value and JSON read the same.  A number is
+A line is first reduced to plain words, so that text, key=value and JSON logs are all read the same way. A number is
 `#`, and a server's name, address or long id is `@`.  The first of `_PHRASES` that is in those words gives the line its
 meaning.  The pattern is the original text of that phrase, of the epoch and of the leader, and no more.
 
@@ -8,7 +8,7 @@ meaning.  The pattern is the original text of that phrase, of the epoch and of t
 
 The words alone can mislead, so `proposal` tries each pattern against what really happened.
 
->>> reading = Reader(["db1", "db2"]).read("10:00:01 [db1] term=7 retries=0 now following db2")
+>>> reading = LineInterpreter(["db1", "db2"]).read("10:00:01 [db1] term=7 retries=0 now following db2")
 >>> reading.key, reading.epoch, reading.leader, reading.pattern()
 ('follows', 7, 'db2', '\\bterm=(?P<epoch>\\d+).*?\\bfollowing (?P<leader>db\\d+)')
 """
@@ -69,7 +69,7 @@ _NAMED = (
         )
     ),
 )
-_SUBJECT = re.compile(r"(?P<slot>[#@])(?: #)?(?: (?:has|was|is|been))* $")
+_NAME_BEFORE_PHRASE = re.compile(r"(?P<slot>[#@])(?: #)?(?: (?:has|was|is|been))* $")
 _EPOCH = re.compile(
     r"(?<!last )(?<!prev )(?<!log )(?<!old )(?<!previous )"
     r"\b(?:term|epoch|ballot|view|round|generation|T)(?: (?:is|to|now|number|from|changed|updated))*(?: # to)? #"
@@ -78,7 +78,7 @@ _CONNECTIVES = frozenset({"in", "for", "at", "of", "on", "the", "with", "new", "
 
 
 class Token(NamedTuple):
-    """A word, `#` or `@`, and where it is in the line."""
+    """A word, number (`#`) or server name (`@`), with its start and end offsets in the line."""
 
     word: str
     start: int
@@ -87,7 +87,7 @@ class Token(NamedTuple):
 
 @dataclass(frozen=True)
 class Reading:
-    """What a line may mean.  The ranges and the slots are indexes of `tokens`.
+    """The likely meaning of a log line. The ranges and the slots are indexes of `tokens`.
 
     Attributes:
         key: The key of `[patterns]` that fits it.
@@ -106,26 +106,27 @@ class Reading:
 
     @property
     def epoch(self) -> int | None:
-        """The epoch that it names."""
+        """The epoch in the line, or None if it has none."""
         return None if self.epoch_slot is None else int(self._text(self.epoch_slot))
 
     @property
     def leader(self) -> str:
-        """The name in `leader_slot`, or nothing."""
+        """The name of the server that the line calls leader, or "" if there is none."""
         return "" if self.leader_slot is None else self._text(self.leader_slot)
 
     @cached_property
     def shape(self) -> str:
-        """The same for all lines of one wording."""
+        """The line's default pattern, which is the same for all lines with the same wording."""
         return self.pattern()
 
     def _text(self, index: int) -> str:
+        """Returns the original text of the token at `index`."""
         return self.line[self.tokens[index].start : self.tokens[index].end]
 
     def pattern(self, leader: str = "(?P<leader>{})", margin: int = 0) -> str:
-        """A regular expression for such lines, with `margin` more words around the phrase.
+        """Returns a regular expression for lines like this one, with `margin` extra words around the key phrase.
 
-        `leader` replaces the leader's name, and {} in it stands for the form of that name.
+        `leader` is the template for the leader's name. The `{}` in it is replaced with a pattern for such names.
         """
         slots = {self.epoch_slot: "(?P<epoch>{})", self.leader_slot: leader}
         start = self.parts[0][0]
@@ -145,12 +146,16 @@ class Reading:
 
 
 def pattern_of(line: str, tokens: Sequence[Token], indexes: Sequence[int], slots: dict[int | None, str]) -> str:
-    """A regular expression for these tokens of a line.  Each of the `slots` is a format for the form of its token."""
+    """Returns a regular expression that matches the tokens at `indexes` in a line.
+
+    `slots` maps a token's index to a template, such as a named group, whose `{}` is replaced with the token's pattern.
+    """
     pattern, before = "", None
     for index in indexes:
         gap = range(before + 1, index) if before is not None else None
         is_joined = gap is not None and len(gap) <= 3 and all(tokens[one].word in _CONNECTIVES for one in gap)
-        for one in [*gap, index] if gap is not None and is_joined else [index]:
+        included = [*gap, index] if gap is not None and is_joined else [index]
+        for one in included:
             word, start, end = tokens[one]
             between = line[tokens[one - 1].end : start] if is_joined else ""
             if not is_joined or re.search(_NOISE, between):
@@ -165,24 +170,29 @@ def pattern_of(line: str, tokens: Sequence[Token], indexes: Sequence[int], slots
 
 
 def _start_of_word(before: str) -> str:
-    """So that `term` matches no `lastTerm`, a pattern begins where its word does.  A color code hides that place."""
+    """Returns a pattern that anchors a token at the start of its word, given the text `before` the token.
+
+    This keeps `term` from matching `lastTerm`. The word boundary is left out after noise such as a color code.
+    """
     word = re.split(r"\W", plain := re.sub(_NOISE, "\0", before))[-1]
     return ("" if plain.removesuffix(word).endswith("\0") else r"\b") + re.sub(r"\d+", r"\\d+", word)
 
 
 def _literal(text: str) -> str:
+    """Returns a regular expression for this text, in which runs of spaces and non-ASCII characters may vary."""
     escaped = re.sub(r"[\\.^$*+?()\[\]{}|]", r"\\\g<0>", text)
     return re.sub(r"\s{2,}|[^\S ]|[^ -~]", lambda match: r"\s+" if match[0].isspace() else ".", escaped)
 
 
 def _form(value: str) -> str:
+    """Returns a regular expression for values of the same form as this number, hexadecimal ID or server name."""
     if re.fullmatch(r"[0-9a-f-]{6,}", value) and not value.isdigit():
         return "[0-9a-f-]+"
     return re.sub(r"\d+", r"\\d+", _literal(value)) if re.search(r"\d", value) else r"[\w.-]+"
 
 
-class Reader:
-    """Reads the lines of servers that have these names."""
+class LineInterpreter:
+    """Guesses the meaning of log lines from servers with the given names."""
 
     def __init__(self, names: Collection[str]) -> None:
         own = "|".join(map(re.escape, sorted(names, key=len, reverse=True)))
@@ -192,13 +202,13 @@ class Reader:
         )
 
     def tokens(self, line: str) -> list[Token]:
-        """The words of a line, without times and positions in the source."""
+        """Splits a line into tokens, skipping timestamps, color codes and source code locations."""
         words = {"name": "@", "number": "#", "none": "none", "to": "to", "T": "T"}
         matches = (match for match in self._token.finditer(line, 0, LINE_MAX) if match.lastgroup != "noise")
         return [Token(words.get(one.lastgroup or "", one[0].lower()), *one.span()) for one in matches]
 
     def read(self, line: str) -> Reading | None:
-        """None if the line does not seem to be about an election."""
+        """Returns the likely meaning of a line, or None if it does not seem to be about an election."""
         tokens = self.tokens(line) if _CUE.search(line, 0, LINE_MAX) else []
         text = " ".join(token.word for token in tokens)
         epoch = max(_epochs(line, tokens, text), key=lambda part: int(line[slice(*tokens[part[-1]][1:])]), default=None)
@@ -211,7 +221,7 @@ class Reader:
         if _NEGATION.search(text) and key not in ("steps_down", "no_leader") and not (key == "follows" and not named):
             return None
         if key == "leads" and not is_label:
-            named = named or _SUBJECT.search(" ".join(token.word for token in tokens[: phrase[0]]) + " ")
+            named = named or _NAME_BEFORE_PHRASE.search(" ".join(token.word for token in tokens[: phrase[0]]) + " ")
         slot = _range(text, *named.span("slot"))[0] if named and key in ("leads", "follows") else None
         slot = None if epoch and slot == epoch[-1] else slot
         around = _range(text, *named.span()) if named and slot is not None else None
@@ -220,11 +230,12 @@ class Reader:
 
 
 def _range(text: str, start: int, end: int) -> range:
-    """The tokens in this part of their text."""
+    """Converts character offsets in the space-separated token `text` into a range of token indexes."""
     return range(text.count(" ", 0, start), text.count(" ", 0, len(text[:end].rstrip())) + 1)
 
 
 def _epochs(line: str, tokens: Sequence[Token], text: str) -> Iterator[range]:
+    """Yields the token range of each phrase such as "term 7", unless the number has 20 digits or more."""
     for match in _EPOCH.finditer(text):
         part = _range(text, *match.span())
         if tokens[part[-1]].end - tokens[part[-1]].start < 20:
@@ -232,7 +243,10 @@ def _epochs(line: str, tokens: Sequence[Token], text: str) -> Iterator[range]:
 
 
 def _meaning(line: str, tokens: Sequence[Token], text: str) -> tuple[str, range | None, bool]:
-    """The key, the phrase, and whether that is a label.  Of two changes in one line, the last counts."""
+    """Returns the line's `[patterns]` key, the token range of its key phrase, and whether that is only a role label.
+
+    The key is "" if no phrase matches. If a line has two role changes, the last one is used.
+    """
     for kind, phrase in _PHRASES:
         if kind == "label" and (index := next(_labels(line, tokens), None)) is not None:
             return _key_of(tokens[index].word), range(index, index + 1), True
@@ -244,6 +258,7 @@ def _meaning(line: str, tokens: Sequence[Token], text: str) -> tuple[str, range 
 
 
 def _labels(line: str, tokens: Sequence[Token]) -> Iterator[int]:
+    """Yields the indexes of role names that are used as labels, such as `[leader]` or `FOLLOWER`."""
     for index, (word, start, end) in enumerate(tokens):
         is_enclosed = re.search(r"[\[(|</:,] *$", line[:start]) and re.match(r" *[\])|>/,]", line[end:])
         is_shouted = line[start:end].isupper() and not re.search(r"\w", line[:start][-1:] + line[end : end + 1])
@@ -252,4 +267,7 @@ def _labels(line: str, tokens: Sequence[Token]) -> Iterator[int]:
 
 
 def _key_of(role: str) -> str:
-    return "no_leader" if role == "candidate" else "leads" if re.fullmatch(_LEADER, role) else "follows"
+    """Returns the `[patterns]` key for a role name: "leads", "follows", or "no_leader" for a candidate."""
+    if role == "candidate":
+        return "no_leader"
+    return "leads" if re.fullmatch(_LEADER, role) else "follows"

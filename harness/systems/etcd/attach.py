@@ -1,7 +1,7 @@
 """Reads the members and timeouts of etcd servers that are already running.
 
-Each server shows its command line and its Raft state at `/debug/vars` of its client port.  That needs neither the JSON
-gateway nor a password.  The timeouts come from where etcd takes them: its configuration file if it has one, or else
+Each server shows its command line and its Raft state at `/debug/vars` of its client port. That needs neither the JSON
+gateway nor a password. The timeouts come from where etcd takes them: its configuration file if it has one, or else
 its flags, and then its environment.
 """
 
@@ -28,7 +28,7 @@ _VERSION = re.compile(r'^etcd_server_version\{server_version="([\w.-]{1,40})"\}'
 
 
 class RaftStatus(msgspec.Struct, frozen=True):
-    """A server's Raft state at one instant.  Ids are in hex, and `lead` is "0" without a leader."""
+    """A server's Raft state at one instant. Ids are in hex, and `lead` is "0" without a leader."""
 
     id: str
     term: queries.Term
@@ -37,6 +37,7 @@ class RaftStatus(msgspec.Struct, frozen=True):
     """A leader has an entry for each member."""
 
     def report(self) -> StateReport:
+        """Returns this status as a `StateReport` with the server's role, leader and term."""
         if self.lead == "0":
             return StateReport(HostTime(), "LOOKING")
         leads = self.lead == self.id
@@ -44,13 +45,13 @@ class RaftStatus(msgspec.Struct, frozen=True):
 
 
 class Variables(msgspec.Struct, frozen=True):
-    """The response to `VARIABLES`."""
+    """The parts of etcd's `/debug/vars` that we use: its command line and its Raft status."""
 
     cmdline: tuple[str, ...]
     raft: RaftStatus = msgspec.field(name="raft.status")
 
 
-class Member(NamedTuple):
+class RunningEtcdMember(NamedTuple):
     """A running server: the port at which it answers plain HTTP, and its state when it was found."""
 
     port: int
@@ -60,21 +61,24 @@ class Member(NamedTuple):
     learner: bool
 
 
-class RunningSettings(EtcdSettings, frozen=True):
+class RunningEtcdSettings(EtcdSettings, frozen=True):
     """The settings of a cluster that is already running."""
 
-    members: dict[str, Member] = {}  # noqa: RUF012 - msgspec copies it
-    """By host."""
+    members: dict[str, RunningEtcdMember] = {}  # noqa: RUF012 - msgspec copies it
+    """The running server on each host."""
 
 
 def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-    """Implements `SupportsAttach`."""
+    """Reads the members, timeouts and current states of running etcd servers, for `SupportsAttach`.
+
+    Raises UsageError unless they form one healthy cluster with equal timeouts and readable logs.
+    """
     members = {host: member_of(server) for host, server in servers.items()}
     _check_members(members)
     options = {host: options_of(server, members[host].command) for host, server in servers.items()}
     for host, server in servers.items():
         _check_log(server, members[host].version, options[host])
-    settings = RunningSettings(
+    settings = RunningEtcdSettings(
         heartbeat_ms=_common_number(options, "heartbeat-interval", EtcdSettings().heartbeat_ms),
         election_ms=_common_number(options, "election-timeout", EtcdSettings().election_ms),
         members=members,
@@ -92,13 +96,16 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
 
 
 def peer_ports(server: RunningServer, option: Callable[[str], str]) -> frozenset[int]:
-    """The ports on which a server listens for its peers."""
+    """Returns the ports on which a server listens for its peers. `option` looks up the server's options by name."""
     ports = re.findall(r":(\d{1,5})(?![\w:\]])", option("listen-peer-urls")) or [EtcdSettings().peer_port]
     return server.listens.intersection(map(int, ports))
 
 
-def member_of(server: RunningServer) -> Member:
-    """What a server shows over plain HTTP.  Raises UsageError."""
+def member_of(server: RunningServer) -> RunningEtcdMember:
+    """Queries a running server over plain HTTP, and returns its port, Raft status, command line and version.
+
+    Raises UsageError if the process does not answer like etcd.
+    """
     answer = server.find_port(VARIABLES, Variables, EtcdSettings().client_port)
     if answer is None:
         raise UsageError(
@@ -117,13 +124,13 @@ def member_of(server: RunningServer) -> Member:
         )
     metrics = server.query(port, _METRICS)
     version = _VERSION.search(metrics)
-    return Member(
+    return RunningEtcdMember(
         port, variables.raft, variables.cmdline, version[1] if version else "", bool(_LEARNER.search(metrics))
     )
 
 
-def _check_members(members: Mapping[str, Member]) -> None:
-    """Raise UsageError unless the hosts are exactly the members of one cluster, which has a leader."""
+def _check_members(members: Mapping[str, RunningEtcdMember]) -> None:
+    """Raises UsageError unless the hosts are exactly the members of one cluster, and agree on a leader."""
     statuses = {member.raft.id: member.raft for member in members.values()}
     leaders = {status.lead for status in statuses.values()}
     if len(leaders) > 1 or "0" in leaders:
@@ -133,7 +140,9 @@ def _check_members(members: Mapping[str, Member]) -> None:
             remedy="List only the hosts of one cluster, and wait until that cluster is healthy.",
         )
     (leader,) = leaders
-    if missing := sorted({*(statuses[leader].progress if leader in statuses else [leader])} - statuses.keys()):
+    # The leader knows all members. If it is not on any of the hosts, then it is itself a missing member.
+    member_ids = set(statuses[leader].progress) if leader in statuses else {leader}
+    if missing := sorted(member_ids - statuses.keys()):
         raise UsageError(
             f"the cluster has a member that is not on any of the hosts: {missing[0][:16]}",
             where=WHERE,
@@ -146,7 +155,11 @@ def _check_members(members: Mapping[str, Member]) -> None:
 
 
 def options_of(server: RunningServer, command: Sequence[str]) -> Callable[[str], str]:
-    """Looks up a server's options by name.  One that is not set is empty."""
+    """Returns a function that looks up a server's option by name, and gives "" for an option that is not set.
+
+    Like etcd, it uses the configuration file if there is one. Otherwise it uses the flags in `command`, then the
+    environment.
+    """
     flags = {}
     for word, following in zip(command, [*command[1:], ""], strict=True):
         if word.startswith("-"):
@@ -163,7 +176,7 @@ def options_of(server: RunningServer, command: Sequence[str]) -> Callable[[str],
 
 
 def _common_number(options: Mapping[str, Callable[[str], str]], name: str, default: int) -> int:
-    """The value that all servers have for an option.  Raises UsageError."""
+    """Returns the value of the option `name` in milliseconds. Raises UsageError if it is invalid or differs by host."""
     (first, text), *others = ((host, option(name) or str(default)) for host, option in options.items())
     if not re.fullmatch(r"[1-9][0-9]{0,4}", text):
         raise UsageError(f"{first}: {name} is {text[:20]!r}, which is not a number of milliseconds", where=WHERE)
@@ -179,7 +192,10 @@ def _common_number(options: Mapping[str, Callable[[str], str]], name: str, defau
 
 
 def _check_log(server: RunningServer, version: str, option: Callable[[str], str]) -> None:
-    """The first states come from `VARIABLES`, so a useless log would otherwise go unnoticed until after a fault."""
+    """Raises UsageError if a server's log level hides elections, or UnreadableLog if its log is not in etcd's format.
+
+    The initial states come from `/debug/vars`, so a useless log would otherwise go unnoticed until after a fault.
+    """
     if (level := option("log-level")) not in ("", "info", "debug"):
         raise UsageError(
             f"{server.host}: etcd's log-level is {level[:20]!r}, so it does not log elections",
@@ -187,7 +203,8 @@ def _check_log(server: RunningServer, version: str, option: Callable[[str], str]
             remedy="Set log-level to info.",
         )
     if server.log[0] == "journalctl" and version.startswith("3.4.") and option("logger") != "zap":
-        return  # there, only the lines about elections have a layout, and the last election may be long ago
+        # In this setup, only the lines about elections are recognizable, and the last election may be long ago.
+        return
     lines = server.backlog()
     if (sample := sample_line(lines)) and not any(map(is_log_line, lines)):
         raise UnreadableLog({server.host: sample}, remedy="Set `log` in [attach] to the file that etcd logs to.")

@@ -1,4 +1,4 @@
-"""etcd in a Compose file."""
+"""Detects the settings, ports and credentials of an etcd cluster that runs from a Compose file."""
 
 import json
 import re
@@ -15,7 +15,7 @@ from onethrone.harness.systems.compose.knowledge import (
     Servers,
     logged_by_each,
     text_of,
-    unknown,
+    without_deadlines,
 )
 from onethrone.harness.systems.containers import Service
 from onethrone.harness.systems.etcd import attach
@@ -26,7 +26,11 @@ from onethrone.harness.workloads.etcd import EtcdClients
 
 
 def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
-    """Its first lines have its options, wherever they came from.  Over TLS it tells us nothing else."""
+    """Returns the election timeout, the ports and the working login of running etcd servers, as an `[assumed]` table.
+
+    The timeout comes from the first lines of the log, which show it however it was set. If etcd only has TLS ports, the
+    table says that the built-in clients cannot be used.
+    """
     timeouts = logged_by_each(servers, r'(?:"election-timeout":"|election = )([\w.]+)', "its election timeout")
     options = {name: attach.options_of(server, server.argv) for name, server in servers.items()}
     unsynced = any("--unsafe-no-fsync" in " ".join(server.argv) for server in servers.values()) or any(
@@ -44,28 +48,30 @@ def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
     except UsageError:
         return msgspec.structs.replace(assumed, no_clients=LOCKED)
     if any(member.learner or len(member.raft.progress) > len(members) for member in members.values()):
-        return unknown("the cluster's voters are not the same as the members in the Compose file")
+        return without_deadlines("the cluster's voters are not the same as the members in the Compose file")
     ports = {name: member.port for name, member in members.items()}
 
     def works(endpoint: str, request: Login) -> bool:
+        """Returns True if every server answers this request to the JSON gateway successfully."""
         body = json.dumps(request)
         text = f"POST /v3/{endpoint} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}"
         return all(queries.json_body(servers[name].query(port, text)) for name, port in ports.items())
 
     assumed = msgspec.structs.replace(assumed, client_ports=ports, status_ports=ports)
-    if works("kv/range", {"key": "AA=="}):  # a job may still turn on authentication
+    if works("kv/range", {"key": "AA=="}):  # no password is needed now, but a job may still enable authentication
         return msgspec.structs.replace(assumed, login=min(1, len(logins)))
     number = next((number for number, login in enumerate(logins, 1) if works("auth/authenticate", login)), 0)
     refused = "etcd's JSON gateway is disabled, or needs a root password that is not in the Compose file"
     return msgspec.structs.replace(assumed, login=number, no_clients="" if number else refused)
 
 
-def _logins(one: Service) -> Iterator[Login]:
-    """Root's password: in Bitnami's variable, in those of etcdctl, or in a command of etcdctl."""
-    variables = one.container.environment
+def _logins(service: Service) -> Iterator[Login]:
+    """Yields the possible root logins in a Compose service: from Bitnami's or etcdctl's variables, or its commands."""
+    variables = service.container.environment
     passwords = [variables.get("ETCD_ROOT_PASSWORD", "")]
-    passwords += [variables.get("ETCDCTL_PASSWORD", "")] * (variables.get("ETCDCTL_USER") == "root")
-    text = f"{text_of(one)} --user={variables.get('ETCDCTL_USER', '')}"
+    if variables.get("ETCDCTL_USER") == "root":
+        passwords.append(variables.get("ETCDCTL_PASSWORD", ""))
+    text = f"{text_of(service)} --user={variables.get('ETCDCTL_USER', '')}"
     for before in (r"(?:user add |--user[ =])[\"']?root:", r"add root .*--new-user-password[ =][\"']?"):
         passwords += re.findall(before + r"([^\s\"';&]+)", text)
     return ({"name": "root", "password": password} for password in passwords if password)

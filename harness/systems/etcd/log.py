@@ -1,6 +1,6 @@
 """Parses the log of etcd 3.2 and later: JSON (`--logger zap`), or the plain text that is the default up to 3.4.
 
-The model.  etcd logs each change of its Raft state.  Each line is one instant, and names the server and the term:
+etcd logs each change of its Raft state. Each line is one instant, and names the server and the term:
 
 ========================================  =============================================================================
 message                                   meaning
@@ -18,15 +18,15 @@ message                                   meaning
 
 What the log does not show:
 
-*   **Whether a term is on disk, except for a leader.**  etcd logs the term of a follower or a candidate before it
-    stores it, so after a kill its log may legitimately go back a term (etcd issue 10000).  A leader has stored its own
-    vote before it asks for others.  So `accepted_epoch` comes from leaders alone.
-*   **That the leader is the same in a new term.**  etcd logs a leader only when it changes.  So a follower that
+*   **Whether a term is on disk, except for a leader.** etcd logs the term of a follower or a candidate before it
+    stores it, so after a kill its log may legitimately go back a term (etcd issue 10000). A leader has stored its own
+    vote before it asks for others. So `accepted_epoch` comes from leaders alone.
+*   **That the leader is the same in a new term.** etcd logs a leader only when it changes. So a follower that
     `became follower` keeps following, unless a later line shows that it lost its leader.
-*   **Whether a leader has committed anything in its term.**  `serving` is unknown.
+*   **Whether a leader has committed anything in its term.** `serving` is unknown.
 
-In a run, a line of JSON is dated by the wall clock, cut to a millisecond.  Plain text has no time zone, so it is dated
-by when it appeared.  The Go runtime also writes plain text when the process dies (`panic: ...`).
+In a run, a JSON line has its own wall-clock time, truncated to a millisecond. Plain text has no time zone, so it gets
+the time at which it appeared. The Go runtime also writes plain text when the process dies (`panic: ...`).
 """
 
 from __future__ import annotations
@@ -56,10 +56,12 @@ _ANSWER_TO_A_LEADER = re.compile(rf"{ID} \[term: \d+\] received a Msg(?:App|Hear
 _STARTED = re.compile(r"starting an etcd server|etcd Version: (?P<version>\d[\w.+-]{0,40})?")
 _DIED = re.compile(r"panic: |fatal error: ")
 _PLAIN = re.compile(r"raft\d{4}/|\d{4}-\d\d-\d\d [\d:.]{8,15} [A-Z] \| ")
-"""How a plain line begins: from the Raft library, or from the rest of etcd."""
+"""Matches the start of a plain-text line, from the Raft library or from the rest of etcd."""
 
 
 class _State(NamedTuple):
+    """A server's Raft state as one log line shows it. `candidate_term` is the term in which it asks for votes."""
+
     role: Role
     leader: str | None = None
     term: int | None = None
@@ -67,24 +69,25 @@ class _State(NamedTuple):
 
 
 class EtcdLog:
-    """Parses the log of a run's server."""
+    """Parses the log of one etcd server during a run."""
 
     path = LOG
 
     def __init__(self, state: StateReport | None = None, ids: MemberIds | None = None) -> None:
-        """`state`: that of a server that is already running.  `ids`: for a run in which members may be added."""
+        """Creates a parser. `state` is an attached server's initial state, and `ids` maps the IDs of added members."""
         self._ids = ids
         self._at = HostTime(wall_ns=0)
         """When the last line was logged."""
         self._reader = EtcdReader(state, ids.identity if ids else str)
 
     def parse(self, line: str) -> Iterator[ServerReport]:
-        """Implements `LogParser`."""
+        """Yields the reports in one log line, and learns the IDs of added members. Implements `LogParser`."""
         record = parse_record(line)
         if record.line.startswith("{"):
             if record.time is None or not _is_whole_json(record):
                 yield UnreadableLine(line[:LINE_MAX], "the line is not in etcd's log format")
                 return
+            # The timestamp is truncated to a millisecond, so use the middle of that millisecond.
             self._at = HostTime(wall_ns=record.time.ns + 500_000, error_ns=500_000)
         elif not _DIED.match(record.line):
             self._at = HostTime()
@@ -95,20 +98,20 @@ class EtcdLog:
 
 
 class EtcdReader:
-    """Reads one server's messages, across its restarts.
+    """Turns one server's log records into reports of its starts, errors and Raft states, across restarts.
 
-    `state` is that of a server that is already running.  `identity` translates a member's id.
+    `state` is the initial state of a server that is already running. `identity` maps a member ID to the ID to report.
     """
 
     def __init__(self, state: StateReport | None = None, identity: Callable[[str], str] = str) -> None:
         self._identity = identity
         self._last_state = None if state is None else _State(state.role, state.leader, state.epoch)
         self._higher_term: re.Match[str] | None = None
-        """The message that has just told it, as a leader, of a higher term."""
+        """The message that has just told this server, as leader, about a higher term."""
         self._errors = ErrorLimiter()
 
     def read(self, record: Record, at: HostTime) -> Iterator[ServerReport]:
-        """Implements `MessageReader`."""
+        """Yields the error, process start or state change in one record, dated `at`. Implements `MessageReader`."""
         message = record.message
         if _DIED.match(record.line):
             yield from self._errors.report(at, without_numbers(record.line.strip()), record.line)
@@ -130,6 +133,10 @@ class EtcdReader:
             yield self._report(at, state, message)
 
     def _report(self, at: HostTime, state: _State, message: str) -> StateReport:
+        """Stores a new state, and returns its report.
+
+        If a higher term deposed the leader, the report names the sender.
+        """
         leads = state.role == "LEADING"
         higher = None if leads else self._higher_term
         self._last_state, self._higher_term = state, None
@@ -144,31 +151,37 @@ class EtcdReader:
 
 
 def is_log_line(line: str) -> bool:
-    """Whether a line has one of the layouts of etcd's log."""
+    """Returns True if a line is in one of etcd's log formats, JSON or plain text."""
     record = parse_record(line)
     return bool(_PLAIN.match(record.line)) or _is_whole_json(record)
 
 
 def text_field(record: Record, name: str) -> str:
-    """A field of a line of JSON, or "" if it is missing or no text."""
+    """Returns a string field of a JSON record, or "" if the field is missing or not a string."""
     value = record.fields.get(name)
     return value if isinstance(value, str) else ""
 
 
 def _is_whole_json(record: Record) -> bool:
+    """Returns True if a record is a complete JSON line of etcd, with `msg` and a `ts` that has a time zone."""
     dated = record.time is not None and record.time.has_zone
     return dated and "msg" in record.fields and "ts" in record.fields and not record.maybe_cut
 
 
 def _state_in(message: str, follows: bool) -> _State | None:
-    """The state in a message, or None if it is about something else."""
+    """Returns the Raft state that a log message shows, or None if the message is about something else.
+
+    `follows` is True if the server was following a leader. It then keeps following after `became follower`.
+    """
     if became := BECAME.match(message):
         term = int(became["term"])
-        return {
-            "leader": _State("LEADING", became["server"], term),
-            "candidate": _State("LOOKING", candidate_term=term),
-            "follower": _State("FOLLOWING", None, term) if follows else _LOOKING,
-        }.get(became["role"], _LOOKING)
+        if became["role"] == "leader":
+            return _State("LEADING", became["server"], term)
+        if became["role"] == "candidate":
+            return _State("LOOKING", candidate_term=term)
+        if became["role"] == "follower" and follows:
+            return _State("FOLLOWING", None, term)
+        return _LOOKING
     if match := _LEADER_KNOWN.match(message):
         role: Role = "LEADING" if match["leader"] == match["server"] else "FOLLOWING"
         return _State(role, match["leader"], int(match["term"]))

@@ -1,7 +1,7 @@
-"""Reads an etcd log that no run wrote, from 3.2 to 3.6, also inside k3s.
+"""Reads production logs of etcd 3.2 to 3.6, also from inside k3s, for `onethrone import`.
 
-The model.  The states are those of `harness.systems.etcd.log`.  Raft's lines begin with the id of the member that wrote
-them, so an excerpt needs no start.  Names come from the lines of a start: the member's own when it publishes it, and
+The states are those of `harness.systems.etcd.log`. Raft's lines begin with the id of the member that wrote
+them, so an excerpt needs no start. Names come from the lines of a start: the member's own when it publishes it, and
 those of the others from `initial-cluster`, by their URLs.
 
 Symptoms tell the usual faults apart:
@@ -28,7 +28,7 @@ from onethrone.harness.systems.etcd.log import BECAME, ID, LOST, EtcdReader, tex
 from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom, SymptomKind
 from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
-    SUBJECTS_MAX,
+    TRACKED_PEERS_MAX,
     SymptomLimiter,
     failure_kind,
     go_duration_s,
@@ -46,7 +46,7 @@ from onethrone.harness.systems.reports import (
 )
 
 SHUTDOWN_NS = 30 * 10**9
-"""Maximum time that a shutdown takes.  Later lines are from a process whose start is missing in the log."""
+"""Maximum time that a shutdown takes. Later lines are from a process whose start is missing in the log."""
 
 _WRITER = re.compile(
     rf"({ID}) (?:became |is starting a new election|\[(?:term|logterm|quorum|q)\b|received Msg|has received "
@@ -63,7 +63,7 @@ _TIMEOUT = re.compile(r"starting an etcd server$|election = (\d{1,9}ms)$")
 _SIGNAL = re.compile(r"received (?:signal; shutting down|\w+ signal, shutting down)")
 _MEMBER_STARTS = re.compile(rf"(?:re)?starting (?:local member$|member {ID} in cluster (?P<cluster>{ID}))")
 _NO_DATA = re.compile(rf"{ID} became follower at term [01]$")
-"""A new member begins in term 0, and one that was restored from a snapshot in term 1."""
+"""Matches a start without data. A new member begins in term 0, and one restored from a snapshot in term 1."""
 _OWN_NAME = re.compile(r"(?:published )?\{Name:(?P<name>\S+) ClientURLs:.*?(?: to cluster (?P<cluster>[0-9a-f]+))?$")
 _ADDED = re.compile(rf"added member(?:$| (?P<id>{ID}) \[(?P<urls>.*?)\] to cluster (?P<cluster>{ID}))")
 _MENTION = re.compile(
@@ -82,9 +82,12 @@ _PEER_FIELDS = ("remote-peer-id", "peer-id", "remote-member-id", "removed-remote
 _REMOVED = re.compile(rf"removed member(?:$| ({ID}) from cluster)")
 _WAS_REMOVED = "the member has been permanently removed from the cluster"
 _ROUTINE = re.compile(r"(?:context|request) canceled(?! while waiting)|use of closed network conn|failed to find local")
-"""It closed the connection itself, or the peer is up and has not yet read its list of members."""
+"""Matches harmless errors: this server closed the connection, or the peer has not yet read its member list."""
 _CONNECTION_ERROR = re.compile(rf"failed to (?:dial|read|write|find member) {ID} ")
-"""Up to 3.4 these are logged as errors.  Every fault causes them, so they are symptoms at most."""
+"""Matches connection failures, which etcd logs as errors up to 3.4.
+
+Every fault causes them, so they are not reported as errors.
+"""
 _TRANSFER = re.compile(rf"{ID} \[term \d+\] (?:starts to transfer leadership to|received MsgTimeoutNow from) ({ID})")
 _LOST_QUORUM = re.compile(rf"{ID} stepped down to follower since quorum is not active")
 _ONLY_A_LEADER = re.compile(
@@ -98,29 +101,33 @@ _DELAYS: dict[SymptomKind, tuple[re.Pattern[str], str]] = {
     ),
     "slow-disk": (re.compile(r"slow fdatasync|sync duration of ([\w.]+)"), "took"),
 }
-"""The message, with the duration in plain text, and the field that has it in JSON."""
+"""For each kind of delay: its message, which captures the duration in plain text, and the duration's JSON field."""
 
 
 class EtcdFormat:
-    """Implements `LogFormat`."""
+    """The log format of etcd, for `onethrone import`. Implements `LogFormat`."""
 
     name = title = run_as = "etcd"
     words = RAFT
     has_epochs = standing_leader = True
 
     def recognizes(self, record: Record) -> bool:
+        """Returns True if a log record looks like etcd's, by its message or by the package that logged it."""
         if _writer(record) or _OWN_MESSAGE.match(record.message):
             return True
         return bool(_OWN_CONTEXT.search(record.context) or _OWN_CONTEXT.search(text_field(record, "caller")))
 
     def writer(self, record: Record) -> str | None:
+        """Returns the ID of the member that wrote a record, or None if the record does not show it."""
         return _writer(record)
 
     def reader(self, identity: str) -> _Reader:
+        """Returns a new reader for the log of the server named `identity`."""
         return _Reader(identity)
 
 
 def _writer(record: Record) -> str | None:
+    """Returns the ID of the member that wrote a record, from its message or its `local-member-id`, or None."""
     if match := _WRITER.match(record.message):
         return match[match.lastindex or 0]
     member = text_field(record, "local-member-id")
@@ -128,7 +135,7 @@ def _writer(record: Record) -> str | None:
 
 
 class _Reader:
-    """Implements `MessageReader`."""
+    """Turns one etcd server's imported log into states, symptoms and names. Implements `MessageReader`."""
 
     def __init__(self, identity: str) -> None:
         self._identity = identity
@@ -146,7 +153,8 @@ class _Reader:
         self._signal_ns: int | None = None
 
     def read(self, record: Record, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
-        if self._may_be_cut(record):
+        """Yields the names, symptoms, starts, stops, errors and state changes in a record logged at the time `at`."""
+        if self._may_be_truncated(record):
             yield UnreadableLine(record.line[:LINE_MAX], "the line may be truncated")
             return
         yield from self._names.read(record)
@@ -159,18 +167,23 @@ class _Reader:
             self._led_at_signal = self._state is not None and self._state.role == "LEADING"
             yield ProcessStopped(at)
         stopping = self._is_stopping(record.message, at)
-        symptom = self._election_symptom(record.message, at) or _removal(record, at)
-        symptom = symptom or (None if stopping else _symptom(record, at))
+        symptom = self._election_symptom(record.message, at) or _removal_symptom(record, at)
+        if symptom is None and not stopping:
+            symptom = _symptom(record, at)
         if symptom is not None:
-            yield from self._names.member(None if symptom.kind == "removed" else symptom.peer)  # starts replay those
+            if symptom.kind != "removed":  # each start replays old removals, which do not name current members
+                yield from self._names.member(symptom.peer)
             yield from self._symptoms.report(symptom)
         if not _CONNECTION_ERROR.match(record.message):
             yield from self._reports(record, at, stopping)
 
     def _reports(self, record: Record, at: HostTime, stopping: bool) -> Iterator[ServerReport]:
-        if not stopping and (vote := _VOTE.match(record.message)) and self._state and self._state.leader is None:
-            granted = GrantedEpoch(int(vote[2]), vote[1])  # it bounds the two clocks
-            yield StateReport(at, self._state.role, epoch=self._state.epoch, granted=granted)
+        """Yields the vote, process start, error or state change in one record.
+
+        `stopping` is True while the server shuts down. Its votes and most of its state changes are then left out.
+        """
+        if not stopping:
+            yield from self._vote_report(record.message, at)
         led = self._state is not None and self._state.role == "LEADING"
         if led and _MEMBER_STARTS.match(record.message):  # the log lacks the banner
             led, self._state = False, None
@@ -189,18 +202,34 @@ class _Reader:
                 self._lacks_quorum = False
                 yield replace(report, leader=self._identity)
             elif isinstance(report, StateReport) and led and not (stopping or report.deposed_by or self._lacks_quorum):
-                yield replace(report, extra={**report.extra, "after_missing_lines": True})  # Raft always says why
+                # Raft always logs why a leader steps down. No reason was seen, so lines must be missing.
+                yield replace(report, extra={**report.extra, "after_missing_lines": True})
             elif not stopping:
                 yield report
             elif isinstance(report, StateReport) and report.leader and self._led_at_signal:
-                yield from (report, ProcessStopped(at))  # it has handed the lead over on its way out
+                yield from (report, ProcessStopped(at))  # it transferred its leadership during the shutdown
 
-    def _may_be_cut(self, record: Record) -> bool:
-        """A leader's term is that of its campaign, so a line that repeats that term has lost no digit."""
+    def _vote_report(self, message: str, at: HostTime) -> Iterator[StateReport]:
+        """Yields the current state with the vote in `message`, if there is one and the server knows no leader."""
+        vote = _VOTE.match(message)
+        if vote and self._state and self._state.leader is None:
+            granted = GrantedEpoch(int(vote[2]), vote[1])  # a vote helps to align the two servers' clocks
+            yield StateReport(at, self._state.role, epoch=self._state.epoch, granted=granted)
+
+    def _may_be_truncated(self, record: Record) -> bool:
+        """Returns True if a plain-text line ends in a term number that may have lost digits.
+
+        A term that equals the term of the last role change is complete, as when a leader repeats the term of its
+        campaign.
+        """
         term = _AT_TERM.search(record.message) if record.maybe_cut and not record.fields else None
         return term is not None and term[1] != self._term
 
     def _is_stopping(self, message: str, at: HostTime) -> bool:
+        """Returns True if the server is still shutting down after a signal.
+
+        A restart or SHUTDOWN_NS ends that state.
+        """
         if self._signal_ns is None:
             return False
         restarted = message.startswith("newRaft ") or _MEMBER_STARTS.match(message)
@@ -209,7 +238,11 @@ class _Reader:
         return self._signal_ns is not None
 
     def _election_symptom(self, message: str, at: HostTime) -> Symptom | None:
-        """Raft names the leader that a candidate gave up on only after the campaign has begun."""
+        """Tracks role changes, and returns a symptom for a transfer, a leader timeout or a former leader, or None.
+
+        Raft names the leader that a candidate gave up on only after the campaign has begun, so this needs the earlier
+        lines.
+        """
         if became := BECAME.match(message):
             self._term = became["term"]
             self._timed_out = became["role"].endswith("candidate") and not self._asked_to_lead
@@ -218,20 +251,22 @@ class _Reader:
             self._asked_to_lead = "MsgTimeoutNow" in message
             return Symptom(at, "transfer", message, transfer[1])
         elif self._timed_out and (lost := LOST.match(message)):
-            longest_s = self._timeout_s and 2 * self._timeout_s  # Raft draws each timeout from this range
+            longest_s = self._timeout_s and 2 * self._timeout_s  # Raft picks each timeout from this range
             return Symptom(at, "leader-timeout", message, lost["leader"], self._timeout_s, longest_s=longest_s)
         elif not self._has_had_leader and (lost := LOST.match(message)) and not _ONLY_A_LEADER.match(message):
             return Symptom(at, "led-before", message, lost["leader"])
         return None
 
 
-def _removal(record: Record, at: HostTime) -> Symptom | None:
+def _removal_symptom(record: Record, at: HostTime) -> Symptom | None:
+    """Returns a `removed` symptom if a record says that a peer or this server was removed from the cluster, or None."""
     if (removed := _REMOVED.match(record.message)) and (peer := _peer(record, removed)):
         return Symptom(at, "removed", record.message, peer)
     return Symptom(at, "removed", _WAS_REMOVED) if _WAS_REMOVED in record.line else None
 
 
 def _symptom(record: Record, at: HostTime) -> Symptom | None:
+    """Returns the symptom in a record, such as a failed peer, a lost quorum or a slow disk, or None if it has none."""
     message = record.message
     if failed := _PEER_FAILED.match(message):
         error = text_field(record, "error")
@@ -250,13 +285,17 @@ def _symptom(record: Record, at: HostTime) -> Symptom | None:
 
 
 def _peer(record: Record, match: re.Match[str]) -> str | None:
+    """Returns the ID of the peer that a record is about, from the last group of `match` or a JSON field, or None."""
     if match.lastindex:
         return match[match.lastindex]
     return next(filter(None, (text_field(record, name) for name in _PEER_FIELDS)), None)
 
 
 class _Names:
-    """Joins ids and names.  URLs stay in here, because an address may pass from one server to another."""
+    """Links the member IDs in one server's log to member names.
+
+    Peer URLs are used for the linking but are never reported, because an address may pass from one server to another.
+    """
 
     def __init__(self) -> None:
         self._id: str | None = None
@@ -265,6 +304,7 @@ class _Names:
         self._name_by_url: dict[str, str] = {}
 
     def read(self, record: Record) -> Iterator[ServerNames]:
+        """Yields the member IDs and names, of this server or its peers, that a record reveals."""
         message, cluster = record.message, text_field(record, "cluster-id")
         if (member := _writer(record)) and member != self._id:
             self._id, self._has_name = member, False
@@ -277,25 +317,32 @@ class _Names:
         elif message.startswith("published ") and self._id and not self._has_name:
             if own := _OWN_NAME.match(text_field(record, "local-member-attributes") or message):
                 self._has_name = True  # a plain line has no id, so a second name may be another server's
-                yield ServerNames(_named(own["name"], self._id), True, own["cluster"] or cluster)
+                yield ServerNames(_member_names(own["name"], self._id), True, own["cluster"] or cluster)
         elif (added := _ADDED.match(message)) and (peer := added["id"] or text_field(record, "added-peer-id")):
             yield from self._added(peer, added["urls"] or record.fields.get("added-peer-peer-urls"))
         elif mention := _MENTION.match(message):
             yield from self.member(_peer(record, mention))
 
     def member(self, peer: str | None) -> Iterator[ServerNames]:
-        """Name a member, if this is its first mention."""
-        if peer and peer != self._id and peer not in self._peers and len(self._peers) < SUBJECTS_MAX:
+        """Yields a report of a peer's ID, if this is the first time that the log mentions that peer."""
+        if peer and peer != self._id and peer not in self._peers and len(self._peers) < TRACKED_PEERS_MAX:
             self._peers.add(peer)
             yield ServerNames((peer,))
 
     def _added(self, peer: str, urls: object) -> Iterator[ServerNames]:
-        """A restart replays the addition of members that have long been removed, so only a named one counts."""
-        first = urls.split(" ")[0] if isinstance(urls, str) else urls[0] if isinstance(urls, list) and urls else None
+        """Yields the name and ID of an added member, if its first peer URL is listed in `initial-cluster`.
+
+        Other additions are ignored, because a restart replays the addition of members that were removed long ago.
+        """
+        first = None
+        if isinstance(urls, str):
+            first = urls.split(" ")[0]
+        elif isinstance(urls, list) and urls:
+            first = urls[0]
         if name := self._name_by_url.get(str(first)):
-            yield ServerNames(_named(name, peer))
+            yield ServerNames(_member_names(name, peer))
 
 
-def _named(name: str, member: str) -> tuple[str, ...]:
-    """Every member that was given no name is called "default"."""
+def _member_names(name: str, member: str) -> tuple[str, ...]:
+    """Returns (name, ID) for a member, or only its ID if it has no name. etcd calls every unnamed member "default"."""
     return (member,) if name in ("", "default") else (name, member)

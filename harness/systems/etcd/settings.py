@@ -33,9 +33,10 @@ _RESERVED = {
     **dict.fromkeys(("log*", "enable-log-rotation"), LOG_IS_PARSED),
     **dict.fromkeys(("*-transport-security", "*cert-*", "*key-file", "*ca-file", "*auto-tls"), PLAIN_CLIENTS),
 }
+"""The etcd options that users may not set in `flags` or `config`, each with the reason."""
 
 SERVER_NAMES = {"heartbeat_ms": "heartbeat-interval", "election_ms": "election-timeout"}
-"""What etcd calls our settings."""
+"""Maps each timeout setting to the name of etcd's option for it."""
 
 _COMMENT = re.compile(r"(?:^|[ \t])#.*", re.MULTILINE)
 _SCALAR = re.compile(
@@ -49,25 +50,26 @@ class EtcdSettings(SystemSettings, frozen=True):
     heartbeat_ms: Annotated[int, Meta(gt=0, le=10_000), Timeout(shortest=10)] = 100
     election_ms: Annotated[int, Meta(gt=0, le=50_000), Timeout(shortest=100)] = 1000
     snapshot_count: Annotated[Count, Threshold(lowest=50)] = 0
-    """Entries between two snapshots.  0: the default of the release, which is 100,000 up to 3.5."""
+    """Entries between two snapshots. 0: the default of the release, which is 100,000 up to 3.5."""
     snapshot_catchup_entries: Annotated[Count, Threshold(lowest=10)] = 0
-    """Entries that stay in the log after a snapshot.  0: etcd's 5,000.  Old releases take it only from a file."""
+    """Entries that stay in the log after a snapshot. 0: etcd's 5,000. Old releases take it only from a file."""
     pre_vote: bool | None = None
     """None: the default of the release, which is off in 3.4 and on from 3.5."""
     reads: Literal["linearizable", "serializable"] = "linearizable"
-    """How clients read.  A serializable read may be stale, so it violates `linearizable-reads`."""
+    """How clients read. A serializable read may be stale, so it violates `linearizable-reads`."""
     peer_port: Port = 2380
     client_port: Port = 2379
     version: str = ""
-    """A release from conda-forge.  It takes precedence over `program`."""
+    """A release from conda-forge. It takes precedence over `program`."""
     program: str = ""
-    """The path of a build on the controller.  With neither this nor `version`, hosts run the etcd that they have."""
+    """The path of a build on the controller. With neither this nor `version`, hosts run the etcd that they have."""
     flags: str = ""
     """More flags for etcd's command line."""
     config: str = ""
     """More lines for etcd's configuration file, in YAML."""
 
     def problems(self) -> Sequence[str]:
+        """Returns a message for each reserved option, conflict between settings, or value that etcd would reject."""
         problems = [
             *flag_problems(self.flags, _RESERVED),
             *option_problems("config", yaml_scalars(self.config), _RESERVED),
@@ -91,7 +93,7 @@ class EtcdSettings(SystemSettings, frozen=True):
 
 
 def yaml_scalars(text: str) -> dict[str, str]:
-    """The keys of etcd's configuration file, which is YAML or JSON.  Only words and URLs are read in full.
+    """Returns the keys and values in etcd's YAML or JSON configuration. Only words and URLs are read in full.
 
     >>> yaml_scalars("election-timeout: 500  # ms\\n# name: n1\\nlog-level: 'warn'")
     {'election-timeout': '500', 'log-level': 'warn'}

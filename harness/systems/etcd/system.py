@@ -1,16 +1,17 @@
-"""etcd as the system under test: as the hosts have it, a release from conda-forge, or your own build.
+"""etcd as the system under test: the hosts' installed version, a release from conda-forge, or your own build.
 
-What it claims.  Raft grants a term to at most one leader, always.  Its elections are randomised: a server campaigns
-after 1 to 2 election time-outs of silence, and two that campaign together may split the vote.  Four such rounds in a
-row have a probability of less than one in a thousand, so the bound of `convergence` is the two time-outs in which a
-leader is missed, and four rounds of two.  A leader without a quorum notices within two time-outs (etcd's CheckQuorum).
+The guarantees and their deadlines: Raft always grants a term to at most one leader. Its elections are randomized. A
+server campaigns after 1 to 2 election timeouts of silence, and two servers that campaign together may split the vote.
+Four split votes in a row have a probability of less than one in a thousand. So the deadline of `convergence` is two
+timeouts to detect the failure, plus four rounds of two timeouts. A leader without a quorum notices within two timeouts
+(etcd's CheckQuorum).
 
-A server that has started serves no client until it has published its name through Raft.  If a change of leaders
-drops that proposal, it tries again after 5 s and two time-outs, however short those are.  So a majority may refuse
-writes for that long, and for one election.
+A server that has started serves no client until it has published its name through Raft. If a leader change drops that
+proposal, the server tries again after 5 s plus two timeouts, however short the timeouts are. So a majority may refuse
+writes for that long, plus one election.
 
-Without pre-vote, which is on by default only from 3.5, a server that was cut off comes back with a higher term and
-deposes a healthy leader.  That is one more election, and breaks no promise.
+Pre-vote is on by default only from 3.5. Without it, a server that was isolated rejoins with a higher term and deposes
+a healthy leader. That causes one more election, but violates no guarantee.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ TOKEN = "onethrone"
 """The cluster token, from which etcd derives the ids of its members."""
 
 BOOT_DEADLINE_S = 30.0
-"""It reads its whole write-ahead log first, from a disk that a fault may have made slow."""
+"""The boot deadline. etcd first reads its whole write-ahead log, from a disk that a fault may have slowed down."""
 
 EVENT_LINES: dict[str, EventLines] = {
     "looking": ((" became candidate at term ",),),
@@ -68,7 +69,7 @@ EVENT_LINES: dict[str, EventLines] = {
 }
 
 _OLD_CATCHUP_KEYS = ("SnapshotCatchUpEntries", "experimental-snapshot-catch-up-entries")
-"""Before etcd had an option for it, its file took the name of the field in Go.  A release ignores unknown keys."""
+"""The configuration keys for `snapshot_catchup_entries` before 3.7. We write both, since etcd ignores unknown keys."""
 
 _TRANSFER = """\
 import http.client, json, sys
@@ -88,6 +89,7 @@ if answer.status != 200 and "not leader" not in text:
     sys.exit("etcd refused to transfer leadership: %s" % text)
 print(text)
 """
+"""A Python script that asks the etcd at the address in its argument to transfer leadership to the next voter."""
 
 
 class Etcd:
@@ -109,15 +111,16 @@ class Etcd:
         self._nodes = ensemble.nodes
         self._is_store = ensemble.is_store
         self._has_config = bool(settings.config or settings.snapshot_catchup_entries)
-        self._members = settings.members if isinstance(settings, attach.RunningSettings) else {}
+        self._members = settings.members if isinstance(settings, attach.RunningEtcdSettings) else {}
         urls = {host: self._peer_url(node) for host, node in self._nodes.items()}
         self._ids = MemberIds(urls, {host: self._identity(host) for host in urls}, ensemble.found_names)
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-        """Implements `SupportsAttach`."""
+        """Reads the members and timeouts of servers that are already running. Implements `SupportsAttach`."""
         return attach.configured(servers)
 
     def profile(self) -> Profile:
+        """Returns etcd's guarantees, clients and ports, with deadlines derived from the election timeout."""
         settings, election_s = self._settings, self._settings.election_ms / 1000
         not_logged = "etcd does not log the data needed to check it"
         guarantees = (
@@ -137,6 +140,7 @@ class Etcd:
         )
         version = settings.version or " and ".join(sorted({member.version for member in self._members.values()}))
         sessions = EtcdClients(settings.client_port, serializable=settings.reads == "serializable")
+        # 100,000 and 5,000 are etcd's defaults.
         kept_entries = (settings.snapshot_count or 100_000) + (settings.snapshot_catchup_entries or 5000)
         return Profile(
             "etcd",
@@ -168,6 +172,7 @@ class Etcd:
         )
 
     def server(self, host: str) -> ServerSpec:
+        """Returns how to run, observe and control the etcd server on a host."""
         settings, member = self._settings, self._members.get(host)
         return ServerSpec(
             identity=self._identity(host),
@@ -187,27 +192,33 @@ class Etcd:
 
     @staticmethod
     def log_format() -> EtcdFormat:
-        """Implements `SupportsImport`."""
+        """Returns the format that reads etcd's production logs. Implements `SupportsImport`."""
         return EtcdFormat()
 
     def releases(self) -> list[str]:
-        """Implements `Versioned`."""
+        """Returns the supported etcd releases on conda-forge. Implements `Versioned`."""
         return list(oldest_releases.supported(Etcd, releases_of(Program("etcd", conda="etcd"))))
 
     def _identity(self, host: str) -> str:
-        """The member's id: a hash of its URL and the cluster's token, as etcd computes it for the initial members."""
+        """Returns the hexadecimal member ID of a host's server.
+
+        An attached server has reported its ID. Otherwise it is a hash of the peer URL and the cluster token, as etcd
+        computes it for the initial members.
+        """
         if host in self._members:
             return self._members[host].raft.id
         seed = f"{self._peer_url(self._nodes[host])}{TOKEN}".encode()
         return f"{int.from_bytes(hashlib.sha1(seed).digest()[:8]):x}"
 
     def _program(self) -> Program:
+        """Returns where the etcd binary comes from: conda-forge, the user's own build, or the hosts' installation."""
         version, path = self._settings.version, self._settings.program
         if version:
             return Program("etcd", conda="etcd", version=version)
         return Program("etcd", upload=path) if path else Program("etcd", debian="etcd-server")
 
     def _config(self, host: str) -> bytes:
+        """Returns the content of a host's `etcd.yaml`: our options, followed by the user's `config` lines."""
         options = self._options(host) | {"log-outputs": ["stderr"], "enable-grpc-gateway": True}  # off in 3.4's files
         if entries := self._settings.snapshot_catchup_entries:
             is_new = version_key(self._settings.version or "3.4") >= version_key("3.7")
@@ -216,10 +227,14 @@ class Etcd:
         return "\n".join(lines).encode()
 
     def _step_down(self, host: str) -> list[str]:
-        """etcd needs a successor, so we name the next voter by name.  A leader that cannot reach it keeps the lead."""
+        """Returns the argv that makes a host's server transfer its leadership to the next voter in name order.
+
+        etcd requires a named successor. A leader that cannot reach the successor stays leader.
+        """
         return ["python3", "-c", _TRANSFER, self._client_address(self._nodes[host])]
 
     def _command(self, host: str) -> Command:
+        """Returns the command that runs etcd on a host, with its options as flags or in a configuration file."""
         directory = self._nodes[host].directory
         options = {"config-file": f"{directory}/{CONFIG}"} if self._has_config else self._options(host)
         flags = (f"--{name}={json.dumps(value) if type(value) is bool else value}" for name, value in options.items())
@@ -228,6 +243,10 @@ class Etcd:
         return Command(argv, directory, f"{directory}/{LOG}", exits=exits)
 
     def _options(self, host: str) -> dict[str, object]:
+        """Returns the etcd options that Onethrone sets on a host, by name.
+
+        As a lock service, etcd accepts remote clients.
+        """
         node, settings = self._nodes[host], self._settings
         local_url = f"http://{self._client_address(node)}"
         client_url = f"http://{node.peer_address}:{settings.client_port}" if self._is_store else local_url
@@ -250,13 +269,20 @@ class Etcd:
         }
 
     def _client_address(self, node: Node) -> str:
+        """Returns the `address:port` at which clients on a server's own host connect to it."""
         return f"{node.client_address}:{self._settings.client_port}"
 
     def _peer_url(self, node: Node) -> str:
+        """Returns the URL at which the other members reach a server."""
         return f"http://{node.peer_name}:{self._settings.peer_port}"
 
     def _status(self, port: int, connect: Connect, deadline_s: float) -> list[StateReport]:
-        """Reads its variables, because `/v3/maintenance/status` may name a leader with its predecessor's term."""
+        """Queries a server's current state, and returns a list with one report, or an empty list for an invalid answer.
+
+        It reads `/debug/vars`, because `/v3/maintenance/status` may name a leader together with its predecessor's term.
+        """
         variables = queries.json_body(queries.request(connect(port), attach.VARIABLES, deadline_s), attach.Variables)
-        reports = [] if variables is None else [variables.raft.report()]
-        return [replace(report, leader=report.leader and self._ids.identity(report.leader)) for report in reports]
+        if variables is None:
+            return []
+        report = variables.raft.report()
+        return [replace(report, leader=report.leader and self._ids.identity(report.leader))]

@@ -1,4 +1,4 @@
-"""Images of containers, as trees in the cache of programs.  `sources.fetched` is the way in.
+"""Fetches container images, and unpacks them into the program cache. The entry point is `sources.fetched`.
 
     trees/etcd-3f9a1c2e5b7d0a41/
         rootfs/         the files, with the owners that they have in a lab; the lower layer of each container

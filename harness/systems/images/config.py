@@ -11,8 +11,8 @@ from typing import Annotated, Any
 
 import msgspec
 
-from onethrone.harness.common import files
-from onethrone.harness.systems.packages.program_cache import Tree, UnavailableProgram
+from onethrone.harness.filesystem import files
+from onethrone.harness.systems.packages.program_cache import ProgramTree, UnavailableProgram
 
 FILE = "image.json"
 Text = Annotated[str, msgspec.Meta(pattern=r"^[^\x00]*\Z")]
@@ -20,7 +20,7 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 62)]
 
 
 class Healthcheck(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
-    """`test` begins with CMD, CMD-SHELL or NONE.  Times are in nanoseconds, and 0 stands for Docker's default."""
+    """An image's HEALTHCHECK. `test` begins with CMD, CMD-SHELL or NONE. Times are in ns; 0 means Docker's default."""
 
     test: list[Text] | None = None
     interval: Count = 0
@@ -29,8 +29,8 @@ class Healthcheck(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
     retries: Count = 0
 
 
-class Config(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
-    """What a Dockerfile sets.  The keys of `exposed_ports` are such as "2379/tcp"."""
+class ImageConfig(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
+    """The settings that a Dockerfile gives an image. The keys of `exposed_ports` look like "2379/tcp"."""
 
     entrypoint: list[Text] | None = None
     cmd: list[Text] | None = None
@@ -46,16 +46,16 @@ class Config(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
 
 
 class Image(msgspec.Struct, frozen=True):
-    """`digest` is the image's id, as in "sha256:3f9a..."."""
+    """The content of `image.json`. `digest` is the image's ID, as in "sha256:3f9a..."."""
 
     digest: str = ""
     os: str = ""
     architecture: str = ""
-    config: Config = Config()
+    config: ImageConfig = ImageConfig()
 
 
 def decode(text: bytes, digest: str) -> Image:
-    """An image's own configuration, made safe.  Raises msgspec.DecodeError."""
+    """Parses an image's untrusted configuration, checking types and normalizing paths. Raises msgspec.DecodeError."""
     document = msgspec.json.decode(text, type=dict[str, Any])
     settings = document.get("config") or {}
     if isinstance(settings, dict):  # Docker writes null for what is not set
@@ -70,11 +70,12 @@ def decode(text: bytes, digest: str) -> Image:
 
 
 def _absolute(path: str) -> str:
+    """Returns the path as a normalized absolute path, without `..`."""
     return posixpath.normpath("/" + path.lstrip("/"))
 
 
-def read(tree: Tree) -> Image:
-    """The configuration of a fetched image.  Raises UnavailableProgram."""
+def read(tree: ProgramTree) -> Image:
+    """Returns the configuration of a fetched image. Raises UnavailableProgram if the file is corrupted."""
     if (image := files.read_record(tree.path / FILE, Image)) is None:
         raise UnavailableProgram(
             f"{tree.path / FILE} is corrupted", remedy=f"Move or delete {tree.path}, and try again."

@@ -29,6 +29,7 @@ class Reference(NamedTuple):
         return f"{self.registry}/{self.repository}" + (f"@{self.digest}" if self.digest else f":{self.tag}")
 
     def at(self, digest: str) -> Reference:
+        """Returns the reference to the image with this digest in the same repository."""
         return self._replace(tag="", digest=digest)
 
     @property
@@ -42,7 +43,7 @@ class Reference(NamedTuple):
 
 
 def parse(text: str) -> Reference | None:
-    """The reference with Docker's defaults, or None if the text is not one.
+    """Parses an image name and fills in Docker's defaults. Returns None if the text is not a valid name.
 
     >>> str(parse("redis")), str(parse("localhost:5000/a/b:1"))
     ('docker.io/library/redis:latest', 'localhost:5000/a/b:1')

@@ -1,4 +1,4 @@
-"""Images in a registry, with the user's login.
+"""Looks up and pulls images from a registry, using the user's login.
 
 skopeo finds the logins of `docker login` and `podman login` by itself, with one exception: Docker's `credsStore`.  So
 we ask Docker's credential helpers, and hand their answer to skopeo in a file without a name.
@@ -19,7 +19,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.systems.images import unpacking
 from onethrone.harness.systems.images.reference import DOCKER_HUB, Reference
 from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
@@ -29,35 +29,40 @@ HELPER_DEADLINE_S = 60
 
 
 class _DockerConfig(msgspec.Struct, rename="camel"):
+    """The credential helpers in Docker's config.json."""
+
     creds_store: str = ""
     cred_helpers: dict[str, str] = {}
 
 
 class _Login(msgspec.Struct, rename="pascal"):
+    """The output of a Docker credential helper."""
+
     username: str
     secret: str
 
 
 def digest_of(space: Workspace, reference: Reference, machine: str, at_most_s: float) -> str:
-    """The digest that a tag has now.  Raises UnavailableProgram and OSError."""
+    """Asks the registry which digest a tag currently has. Raises UnavailableProgram and OSError."""
     with _source(space, reference, machine) as source:
         return f"sha256:{hashlib.sha256(unpacking.inspect(space, source, machine, at_most_s=at_most_s)).hexdigest()}"
 
 
 def tags_of(space: Workspace, reference: Reference, machine: str, at_most_s: float) -> list[str]:
-    """All tags in the repository of a reference with a tag.  Raises as `digest_of` does."""
+    """Returns all tags in the repository of a reference that has a tag. Raises UnavailableProgram and OSError."""
     with _source(space, reference, machine) as source:
         return list(json.loads(unpacking.list_tags(space, source, machine, at_most_s))["Tags"] or ())
 
 
 def pull(space: Workspace, reference: Reference, machine: str, tree: Path) -> Contents:
-    """Fill the new folder `tree` with the image that has the reference's digest.  Raises as `digest_of` does."""
+    """Pulls an image by digest, and unpacks it into the new folder `tree`. Raises UnavailableProgram and OSError."""
     with _source(space, reference, machine) as source:
         return unpacking.unpack(space, source, machine, tree)._replace(version=reference.digest)
 
 
 @contextlib.contextmanager
-def _source(space: Workspace, reference: Reference, machine: str) -> Iterator[unpacking.Source]:
+def _source(space: Workspace, reference: Reference, machine: str) -> Iterator[unpacking.ImageSource]:
+    """Yields the image as a source for skopeo, with the user's login. Turns ToolFailed into UnavailableProgram."""
     options = ["tls-verify=false"] if reference.is_on_loopback else []
     with tempfile.TemporaryFile("w", dir=space.folder) as file:
         if login := _login_from_helper(reference.registry):
@@ -65,13 +70,16 @@ def _source(space: Workspace, reference: Reference, machine: str) -> Iterator[un
             file.flush()
             options.append(f"authfile=/proc/self/fd/{file.fileno()}")
         try:
-            yield unpacking.Source(f"docker://{reference}", options, _environment(space), [file.fileno()])
+            yield unpacking.ImageSource(f"docker://{reference}", options, _environment(space), [file.fileno()])
         except ToolFailed as error:
-            raise _explained(space.subject, reference, machine, unpacking.reason(error)) from None
+            raise _pull_error(space.display_name, reference, machine, unpacking.reason(error)) from None
 
 
 def _environment(space: Workspace) -> dict[str, str]:
-    """Without XDG_RUNTIME_DIR, skopeo looks for a login in a folder that only root may read, and gives up."""
+    """Returns the extra environment for skopeo: an XDG_RUNTIME_DIR, if a user other than root has none.
+
+    Without it, skopeo looks for a login in a folder that only root may read, and gives up.
+    """
     if os.geteuid() == 0 or os.environ.get("XDG_RUNTIME_DIR"):
         return {}
     podmans = (f"/run/user/{os.geteuid()}", f"/tmp/podman-run-{os.geteuid()}")
@@ -80,7 +88,7 @@ def _environment(space: Workspace) -> dict[str, str]:
 
 
 def _login_from_helper(registry: str) -> dict[str, str]:
-    """The entry of an auth file; empty if Docker has no helper, or the helper has no login."""
+    """Returns the registry's login from Docker's credential helper as an auth file entry, or {} if there is none."""
     folder = os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker")
     docker = files.read_record(Path(folder, "config.json"), _DockerConfig) or _DockerConfig()
     server = "https://index.docker.io/v1/" if registry == DOCKER_HUB else registry
@@ -99,13 +107,16 @@ def _login_from_helper(registry: str) -> dict[str, str]:
     return {"auth": base64.b64encode(f"{login.username}:{login.secret}".encode()).decode()} if login.secret else {}
 
 
-def _explained(subject: str, reference: Reference, machine: str, reason: str) -> UnavailableProgram:
-    """skopeo has one exit code for all failures, so only its words tell them apart."""
+def _pull_error(display_name: str, reference: Reference, machine: str, reason: str) -> UnavailableProgram:
+    """Returns an error with a remedy for a failed pull.
+
+    The cause is recognized by skopeo's message, `reason`, because skopeo has one exit code for all failures.
+    """
     registry = reference.registry
     words = reason.replace(reference.repository, "", 2) if len(reference.repository) > 5 else reason
-    build = f"If you build the image yourself, run: docker build --tag {subject} FOLDER"
+    build = f"If you build the image yourself, run: docker build --tag {display_name} FOLDER"
     if "no image found" in words:
-        return unpacking.wrong_platform(subject, machine)
+        return unpacking.wrong_platform(display_name, machine)
     if re.search(r"toomanyrequests|too many requests", words, re.IGNORECASE):
         problem, remedy = f"{registry} is rate-limiting your pulls", f"Try again later, or run: docker login {registry}"
     elif re.search(r"unauthorized|denied:|authentication required|invalid username|forbidden", words, re.IGNORECASE):
@@ -121,4 +132,4 @@ def _explained(subject: str, reference: Reference, machine: str, reason: str) ->
         remedy = f"Check your network and HTTPS_PROXY, or load the image into Docker or podman.\n  {build}"
     else:
         problem, remedy = reason, ""
-    return UnavailableProgram(f"the image {subject} cannot be pulled: {problem}", remedy=remedy)
+    return UnavailableProgram(f"the image {display_name} cannot be pulled: {problem}", remedy=remedy)

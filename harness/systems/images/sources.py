@@ -25,26 +25,27 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from onethrone.harness.common import files, progress
+from onethrone.harness.filesystem import files
 from onethrone.harness.systems.images import reference, registry, unpacking
 from onethrone.harness.systems.images.reference import Reference
 from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
 from onethrone.harness.systems.packages import program_cache
-from onethrone.harness.systems.packages.program_cache import DEADLINE_S, Contents, Tree, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import DEADLINE_S, Contents, ProgramTree, UnavailableProgram
+from onethrone.harness.terminal import progress
 
 ANSWER_S = 60
-"""Maximum seconds for a store or a registry to say which image has a name."""
+"""Maximum seconds for Docker, podman or a registry to say which image has a name."""
 REFRESH_S = 10
-"""The same for a tag whose last digest we know."""
+"""Maximum seconds for a registry to resolve a tag whose previous digest we can fall back on."""
 DOCKER_HUB_REFRESH_S = 3600
-"""Seconds between two questions to Docker Hub about a tag.  It counts each as a pull, and a campaign has many runs."""
+"""Minimum seconds between two lookups of a tag on Docker Hub, which counts each as a pull. Campaigns have many runs."""
 _PODMAN_CONFIGS = ("~/.config/containers/storage.conf", "/etc/containers/storage.conf")
 
-Fetched = contextlib.AbstractContextManager[Tree]
+Fetched = contextlib.AbstractContextManager[ProgramTree]
 
 
 def problems(image: str) -> Iterator[str]:
-    """What is wrong with the name of an image."""
+    """Yields a message if `image` is neither a valid image name nor an absolute path."""
     if "\0" in image or not (image.startswith("/") or reference.parse(image)):
         yield (
             f"image must be a name such as quay.io/coreos/etcd:v3.5.21, or the path of an image archive, not {image!r}"
@@ -52,7 +53,7 @@ def problems(image: str) -> Iterator[str]:
 
 
 def fetched(image: str, machine: str, pins: Sequence[str] = (), build: str = "") -> Fetched:
-    """The tree of an image for hosts with this `uname -m`.  It stays in the cache while the block lasts.
+    """Returns a context manager that fetches an image for this `uname -m`, and keeps it in the cache during the block.
 
     One of `pins` may give its tag a digest, as `IMAGE@sha256:HASH`.  That replaces only the question to the registry.
     `build` is the command that makes the image, if there is one.
@@ -70,6 +71,11 @@ def fetched(image: str, machine: str, pins: Sequence[str] = (), build: str = "")
 
 
 def _cached(image: str, origin: str, request: Sequence[str], fill: Callable[[Workspace, Path], Contents]) -> Fetched:
+    """Returns a context manager for the cached image that `request` identifies. On a cache miss, `fill` unpacks it.
+
+    `origin` is added to the progress message, as in " from docker".
+    """
+
     def build(tree: Path) -> Contents:
         space = Workspace(tree.parent, image)
         unpacking.require_root(space)
@@ -82,6 +88,7 @@ def _cached(image: str, origin: str, request: Sequence[str], fill: Callable[[Wor
 
 
 def _from_archive(path: Path, machine: str) -> Fetched:
+    """Returns a context manager for the image in an archive file, which is unpacked again whenever the file changes."""
     if not (os.path.isfile(path) and os.access(path, os.R_OK)):
         raise UnavailableProgram(
             f"the image archive {path} does not exist or is not readable",
@@ -93,6 +100,7 @@ def _from_archive(path: Path, machine: str) -> Fetched:
 
 
 def _engines(name: Reference) -> list[str]:
+    """Returns those of "docker" and "podman" that are installed and may have this image."""
     return [
         engine
         for engine in ("docker", "podman")
@@ -101,7 +109,10 @@ def _engines(name: Reference) -> list[str]:
 
 
 def _podman_may_have(name: Reference) -> bool:
-    """Any command of podman leaves locks behind, and without root a process.  So we first read its list of names."""
+    """Returns False if podman's list of images shows that it does not have this one, without running podman.
+
+    Any podman command leaves lock files behind, and also a process if it is not run as root.
+    """
     configs = (os.environ.get("CONTAINERS_STORAGE_CONF", ""), *map(os.path.expanduser, _PODMAN_CONFIGS))
     if any(map(os.path.exists, configs)):  # then its store may be anywhere
         return True
@@ -113,7 +124,7 @@ def _podman_may_have(name: Reference) -> bool:
 
 
 def _id_in_store(engine: str, image: str, machine: str) -> str:
-    """The id of the image, or "" if the store lacks it, has it for another platform, or does not answer."""
+    """Returns the image's ID in Docker or podman, or "" if the engine is down or has no such image for `machine`."""
     command = [engine, "image", "inspect", "--format", "{{.Id}} {{.Architecture}}", image]
     try:
         answer = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=ANSWER_S, check=True)
@@ -124,6 +135,8 @@ def _id_in_store(engine: str, image: str, machine: str) -> str:
 
 
 def _from_store(engine: str, image: str, image_id: str, machine: str) -> Fetched:
+    """Returns a context manager for an image that Docker or podman has, which is exported on a cache miss."""
+
     # Through the engine's own command: skopeo knows nothing of Docker's contexts, and old ones speak too old an API.
     def fill(space: Workspace, tree: Path) -> Contents:
         # With the containerd image store, Docker takes an id without its prefix for an invalid name.
@@ -138,8 +151,13 @@ def _from_store(engine: str, image: str, image_id: str, machine: str) -> Fetched
 
 
 @contextlib.contextmanager
-def _from_registry(image: str, name: Reference, machine: str, pin: str, build: str) -> Iterator[Tree]:
-    def at(digest: str) -> Tree:
+def _from_registry(image: str, name: Reference, machine: str, pin: str, build: str) -> Iterator[ProgramTree]:
+    """Yields an image from a registry: by the digest in its name, or else the `pin` digest, or else its tag.
+
+    If the tag cannot be pulled, the error suggests the `build` command, if there is one.
+    """
+
+    def at(digest: str) -> ProgramTree:
         return stack.enter_context(
             _cached(
                 image, "", [digest, machine], lambda space, tree: registry.pull(space, name.at(digest), machine, tree)
@@ -168,7 +186,11 @@ def _from_registry(image: str, name: Reference, machine: str, pin: str, build: s
         yield tree
 
 
-def _at_tag(image: str, name: Reference, machine: str, at: Callable[[str], Tree]) -> Tree:
+def _at_tag(image: str, name: Reference, machine: str, at: Callable[[str], ProgramTree]) -> ProgramTree:
+    """Resolves the image's tag to a digest, and returns `at(digest)`, which fetches the image.
+
+    The digest is remembered, and is reused if the registry does not answer, or if Docker Hub was asked recently.
+    """
     key = hashlib.sha256(str(name).encode()).hexdigest()[:32]
     with program_cache.workspace(f"tag-{key}", image) as folder:
         record = program_cache.subfolder("tags") / key
@@ -195,7 +217,10 @@ def _at_tag(image: str, name: Reference, machine: str, at: Callable[[str], Tree]
 
 
 def list_releases(pattern: str) -> tuple[str, ...]:
-    """The numbers that can replace `{version}` in a tag, oldest first.  Raises UnavailableProgram."""
+    """Returns the versions in the registry that can replace `{version}` in an image's tag, oldest first.
+
+    Raises UnavailableProgram.
+    """
     name, tag = reference.parse(pattern.replace("{version}", "0")), pattern.rpartition(":")[2]
     if name is None or not name.tag or pattern.count("{version}") != 1 or "{version}" not in tag:
         return ()
@@ -203,5 +228,6 @@ def list_releases(pattern: str) -> tuple[str, ...]:
         tags = registry.tags_of(Workspace(folder, pattern), name, os.uname().machine, ANSWER_S)
     shape = re.compile(r"(v?[0-9]+(?:\.[0-9]+)*)".join(map(re.escape, tag.split("{version}"))))
     versions = {match[1] for match in map(shape.fullmatch, tags) if match}
-    exact = [one for one in versions if not any(other.startswith(f"{one}.") for other in versions)]  # 7.2 moves
+    # A tag such as 7.2 moves with each 7.2.x release, so it is left out.
+    exact = [version for version in versions if not any(other.startswith(f"{version}.") for other in versions)]
     return tuple(sorted(exact, key=program_cache.version_key))

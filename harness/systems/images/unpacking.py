@@ -5,7 +5,7 @@ Why a hostile image harms nothing:
 1.  umoci resolves every path, link and whiteout of a layer inside `rootfs`.  (A whiteout of `..` does remove the
     folder above it, which is ours and still empty, and then umoci fails.)
 2.  Only the tree's owner can enter it, so no other user can run its setuid files.  Its device nodes are removed.
-3.  The `Workspace` bounds size, files and time.
+3.  The `Workspace` limits the size, the number of files and the time.
 4.  We never open a file below `rootfs`.  `du`, `find`, `tar` and `rm` walk it, and they follow no links.
 """
 
@@ -22,7 +22,8 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.common import files, user_namespace
+from onethrone.harness.filesystem import files
+from onethrone.harness.process import user_namespace
 from onethrone.harness.systems import tools
 from onethrone.harness.systems.images import config
 from onethrone.harness.systems.images.workspace import ToolFailed, Workspace
@@ -37,7 +38,7 @@ _MORE_IDS = "The UID or GID of that file is outside your range in /etc/subuid or
 _LAYOUT = "layout:image"
 
 
-class Source(NamedTuple):
+class ImageSource(NamedTuple):
     """An image as skopeo names it, with the options, variables and open files that skopeo needs to read it."""
 
     name: str
@@ -47,34 +48,43 @@ class Source(NamedTuple):
 
 
 class _Layers(msgspec.Struct):
+    """The `rootfs` object in an image's configuration, with the hashes of its layers."""
+
     diff_ids: list[str] | None = None
 
 
 class _WithLayers(msgspec.Struct):
+    """The part of an image's configuration that lists its layers."""
+
     rootfs: _Layers
 
 
 def architecture_of(machine: str) -> str:
+    """Returns the name that images use for the architecture with this `uname -m`, such as "amd64"."""
     return _ARCHITECTURES.get(machine, machine)
 
 
-def inspect(space: Workspace, source: Source, machine: str, *options: str, at_most_s: float = 2 * DEADLINE_S) -> bytes:
-    """The image's manifest, or with `--config` its configuration, byte for byte.  Raises ToolFailed."""
+def inspect(
+    space: Workspace, source: ImageSource, machine: str, *options: str, at_most_s: float = 2 * DEADLINE_S
+) -> bytes:
+    """Returns the image's raw manifest, or with the option `--config` its raw configuration. Raises ToolFailed."""
     arguments = ["inspect", "--raw", *options, *(f"--{option}" for option in source.options), source.name]
     return _skopeo(space, source, machine, arguments, at_most_s)
 
 
-def list_tags(space: Workspace, source: Source, machine: str, at_most_s: float) -> bytes:
-    """The tags of the image's repository, as JSON.  Raises ToolFailed."""
+def list_tags(space: Workspace, source: ImageSource, machine: str, at_most_s: float) -> bytes:
+    """Returns the tags in the image's repository, as JSON. Raises ToolFailed."""
     arguments = ["list-tags", *(f"--{option}" for option in source.options), source.name.rpartition(":")[0]]
     return _skopeo(space, source, machine, arguments, at_most_s)
 
 
-def _skopeo(space: Workspace, source: Source, machine: str, arguments: Sequence[str], at_most_s: float) -> bytes:
+def _skopeo(space: Workspace, source: ImageSource, machine: str, arguments: Sequence[str], at_most_s: float) -> bytes:
+    """Runs skopeo in the workspace for the hosts' platform, and returns its output. Raises ToolFailed."""
     has_policy = any(os.path.exists(os.path.expanduser(path)) for path in _POLICIES)
+    policy_options = [] if has_policy else ["--insecure-policy"]  # as in Docker, no signature is needed
     return space.run(
         *tools.command("skopeo"),
-        *([] if has_policy else ["--insecure-policy"]),  # as in Docker, no signature is needed
+        *policy_options,
         "--tmpdir=.",
         "--override-os=linux",
         f"--override-arch={architecture_of(machine)}",
@@ -86,7 +96,7 @@ def _skopeo(space: Workspace, source: Source, machine: str, arguments: Sequence[
 
 
 def require_root(space: Workspace) -> None:
-    """Raise UnavailableProgram unless this user can give files to other users, as in a lab."""
+    """Raises UnavailableProgram unless this user can become root in a user namespace, to set the owners of files."""
     try:
         space.run("true", root=True, at_most_s=60)
     except (ToolFailed, FileNotFoundError) as error:
@@ -94,13 +104,16 @@ def require_root(space: Workspace) -> None:
         if not shutil.which("newuidmap"):
             remedy = "To install newuidmap, run as root: apt-get install uidmap"
         raise UnavailableProgram(
-            f"the image {space.subject} cannot be unpacked without a user namespace: {reason(error)}",
-            remedy=user_namespace.missing_ids() or remedy,
+            f"the image {space.display_name} cannot be unpacked without a user namespace: {reason(error)}",
+            remedy=user_namespace.missing_ids_remedy() or remedy,
         ) from None
 
 
-def unpack(space: Workspace, source: Source, machine: str, tree: Path) -> Contents:
-    """Fill the new folder `tree`.  Raises UnavailableProgram, OSError, and ToolFailed if the source cannot be read."""
+def unpack(space: Workspace, source: ImageSource, machine: str, tree: Path) -> Contents:
+    """Copies an image, and unpacks it into the new folder `tree`. Returns its hash and size.
+
+    Raises UnavailableProgram, OSError, and ToolFailed if the source cannot be read.
+    """
     umoci = tools.command("umoci")
     text = inspect(space, source, machine, "--config")  # from the source, since a copy loses the health check
     sha256 = hashlib.sha256(text).hexdigest()
@@ -108,8 +121,10 @@ def unpack(space: Workspace, source: Source, machine: str, tree: Path) -> Conten
     options = ["--quiet", "--remove-signatures", "--retry-times=2", *(f"--src-{option}" for option in source.options)]
     options += ["--dest-compress-format=gzip", "--dest-compress-level=1"]  # umoci 0.4 cannot read zstd
     _skopeo(space, source, machine, ["copy", *options, source.name, f"oci:{_LAYOUT}"], 2 * DEADLINE_S)
-    if _layers(inspect(space, Source(f"oci:{_LAYOUT}"), machine, "--config")) != _layers(text):
-        raise UnavailableProgram(f"the image {space.subject} changed while it was being copied", remedy="Try again.")
+    if _layers(inspect(space, ImageSource(f"oci:{_LAYOUT}"), machine, "--config")) != _layers(text):
+        raise UnavailableProgram(
+            f"the image {space.display_name} changed while it was being copied", remedy="Try again."
+        )
     tree.mkdir(0o700)
     rootfs = f"{tree.name}/rootfs"
     try:
@@ -118,40 +133,47 @@ def unpack(space: Workspace, source: Source, machine: str, tree: Path) -> Conten
     except ToolFailed as error:
         remedy = _MORE_IDS if re.search(r"lchown .*invalid argument", str(error)) else ""
         raise UnavailableProgram(
-            f"the image {space.subject} cannot be unpacked: {reason(error)}", remedy=remedy
+            f"the image {space.display_name} cannot be unpacked: {reason(error)}", remedy=remedy
         ) from None
     if (tree / "rootfs").is_symlink() or not (tree / "rootfs").is_dir():
-        raise UnavailableProgram(f"the image {space.subject} cannot be unpacked: its root is not a folder")
+        raise UnavailableProgram(f"the image {space.display_name} cannot be unpacked: its root is not a folder")
     (tree / config.FILE).write_bytes(msgspec.json.encode(image))
     return Contents("", sha256, size_with_owners=space.size(tree))
 
 
 def _checked(space: Workspace, text: bytes, sha256: str, machine: str) -> config.Image:
+    """Parses an image's configuration. Raises UnavailableProgram if it is invalid, or for another platform."""
     try:
         image = config.decode(text, f"sha256:{sha256}")
         _layers(text)
     except JSON_ERRORS as error:
-        raise UnavailableProgram(f"the image {space.subject} has an invalid configuration: {reason(error)}") from None
+        raise UnavailableProgram(
+            f"the image {space.display_name} has an invalid configuration: {reason(error)}"
+        ) from None
     ours = architecture_of(machine)
     if image.os != "linux" or image.architecture not in (ours, _ALSO_RUNS.get(ours)):
-        raise wrong_platform(space.subject, machine, f"; it is built for {reason(f'{image.os}/{image.architecture}')}")
+        raise wrong_platform(
+            space.display_name, machine, f"; it is built for {reason(f'{image.os}/{image.architecture}')}"
+        )
     return image
 
 
 def _layers(text: bytes) -> list[str]:
+    """Returns the hashes of the layers in an image's raw configuration."""
     return msgspec.json.decode(text, type=_WithLayers).rootfs.diff_ids or []
 
 
-def wrong_platform(subject: str, machine: str, detail: str = "") -> UnavailableProgram:
+def wrong_platform(display_name: str, machine: str, detail: str = "") -> UnavailableProgram:
+    """Returns the error for an image that is not built for hosts with this `uname -m`."""
     platform = f"linux/{architecture_of(machine)}"
     return UnavailableProgram(
-        f"the image {subject} is not built for the hosts' platform, {platform}{detail}",
+        f"the image {display_name} is not built for the hosts' platform, {platform}{detail}",
         remedy=f"Choose another tag, or build it with --platform {platform}.",
     )
 
 
 def from_archive(space: Workspace, archive: Path, machine: str, tree: Path) -> Contents:
-    """Like `unpack`, for what `docker save` or `podman save` wrote, perhaps compressed."""
+    """Unpacks an archive from `docker save` or `podman save`, which may be compressed, into the new folder `tree`."""
     with files.open_file(archive) as file:
         head = file.read(8)
     try:
@@ -161,23 +183,23 @@ def from_archive(space: Workspace, archive: Path, machine: str, tree: Path) -> C
             (space.folder / "archive").symlink_to(archive)  # skopeo would end a path at its first colon
         names = space.run("tar", "--list", "--file=archive").split(b"\n")
         if {b"manifest.json", b"./manifest.json"} & set(names):
-            return unpack(space, Source("docker-archive:archive"), machine, tree)
+            return unpack(space, ImageSource("docker-archive:archive"), machine, tree)
         # skopeo's own transport for these archives follows their links, and writes wherever they lead.
         (space.folder / "oci").mkdir()
         space.run("tar", "--extract", "--file=archive", "--directory=oci", "--no-same-owner", "--no-same-permissions")
         space.run("find", "oci", "!", "-type", "f,d", "-delete")
-        return unpack(space, Source("oci:oci"), machine, tree)
+        return unpack(space, ImageSource("oci:oci"), machine, tree)
     except ToolFailed as error:
         if "no image found" in str(error):
-            raise wrong_platform(space.subject, machine) from None
+            raise wrong_platform(space.display_name, machine) from None
         raise UnavailableProgram(
-            f"{space.subject} is not an archive that contains exactly one image: {reason(error)}",
+            f"{space.display_name} is not an archive that contains exactly one image: {reason(error)}",
             remedy="To create one, run: docker save --output FILE IMAGE",
         ) from None
 
 
 def reason(error: Exception | str) -> str:
-    """A tool's last message, without its log's fields, and without what a terminal would obey."""
+    """Returns the last message in a tool's error output, without log fields and terminal control characters."""
     line = str(error).strip().rpartition("\n")[2]
     if match := re.search(r'msg="(.*)"', line):
         line = match[1].replace("\\", "")

@@ -15,7 +15,7 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from onethrone.harness.common.user_namespace import as_root
+from onethrone.harness.process.user_namespace import as_root
 from onethrone.harness.systems.packages.program_cache import DEADLINE_S, UnavailableProgram
 
 BYTES_MAX = 20 << 30
@@ -23,7 +23,7 @@ BYTES_MAX = 20 << 30
 FILES_MAX = 1_000_000
 FREE_BYTES_MIN = 256 << 20
 FREE_FILES_MIN = 10_000
-"""What an image must leave free on the cache's disk."""
+"""The number of inodes that an image must leave free on the cache's disk."""
 _OUTPUT_BYTES_MAX = 8 << 20
 _POLL_S = 0.02
 _MEASURE_S = 1.0
@@ -35,10 +35,13 @@ class ToolFailed(Exception):
 
 
 class Workspace:
-    """`subject` names the image in errors.  Every method raises UnavailableProgram at a limit, and OSError."""
+    """A folder in which tools process one image, with limits on size, files, free space and time.
 
-    def __init__(self, folder: Path, subject: str) -> None:
-        self.folder, self.subject = folder, subject
+    `display_name` names the image in errors. Every method raises UnavailableProgram at a limit, and may raise OSError.
+    """
+
+    def __init__(self, folder: Path, display_name: str) -> None:
+        self.folder, self.display_name = folder, display_name
         self._deadline = time.monotonic() + DEADLINE_S
 
     def run(
@@ -49,7 +52,10 @@ class Workspace:
         descriptors: Sequence[int] = (),
         at_most_s: float = 2 * DEADLINE_S,
     ) -> bytes:
-        """Run a tool in the folder, perhaps as the root of a lab, and return its output.  Raises ToolFailed."""
+        """Runs a tool in the folder, and returns its output. With `root`, it runs as root in a user namespace.
+
+        Raises ToolFailed if the tool fails, or takes more than `at_most_s` seconds.
+        """
         command = ["setpriv", "--pdeathsig", "KILL", "--", *argv]
         with tempfile.TemporaryFile(dir=self.folder) as output, tempfile.TemporaryFile(dir=self.folder) as errors:
             tool = subprocess.Popen(
@@ -76,13 +82,14 @@ class Workspace:
             return output.read(_OUTPUT_BYTES_MAX)
 
     def _watch(self, tool: subprocess.Popen[bytes], at_most_s: float) -> None:
+        """Waits for the tool to exit, and raises an error as soon as it exceeds a limit on time or disk usage."""
         began = measured = time.monotonic()
         while tool.poll() is None:
             time.sleep(_POLL_S)
             self._require_room()
             if time.monotonic() > self._deadline:
                 raise UnavailableProgram(
-                    f"the image {self.subject} could not be fetched and unpacked within {DEADLINE_S} s",
+                    f"the image {self.display_name} could not be fetched and unpacked within {DEADLINE_S} s",
                     remedy="If your network is slow, pull it with Docker or podman first.",
                 )
             if time.monotonic() > began + at_most_s:
@@ -94,25 +101,27 @@ class Workspace:
                 measured = time.monotonic()
 
     def _require_room(self) -> None:
+        """Raises UnavailableProgram if the disk is almost out of space or inodes."""
         disk = os.statvfs(self.folder)
         if disk.f_bavail * disk.f_frsize < FREE_BYTES_MIN or (disk.f_files and disk.f_favail < FREE_FILES_MIN):
             raise UnavailableProgram(
-                f"not enough disk space in {self.folder.parents[1]} for the image {self.subject}",
+                f"not enough disk space in {self.folder.parents[1]} for the image {self.display_name}",
                 remedy="Free some space there, or set XDG_CACHE_HOME to a folder on a larger disk.",
             )
 
     def size(self, folder: Path) -> int:
-        """The bytes that a folder takes on the disk.  Links are not followed."""
+        """Returns a folder's disk usage in bytes. Raises UnavailableProgram if it has too many bytes or files."""
         size, count = (_disk_usage(folder, unit) for unit in ("--block-size=1", "--inodes"))
         if size > BYTES_MAX or count > FILES_MAX:
             limit = f"{BYTES_MAX / (1 << 30):g} GB" if size > BYTES_MAX else f"{FILES_MAX:,} files"
             raise UnavailableProgram(
-                f"the image {self.subject} is too large: over {limit}", remedy="Use a smaller image."
+                f"the image {self.display_name} is too large: over {limit}", remedy="Use a smaller image."
             )
         return size
 
 
 def _disk_usage(folder: Path, unit: str) -> int:
+    """Returns the total that `du` prints for the folder. `unit` is the option that selects bytes or inodes."""
     command = as_root("du", "--summarize", unit, "--", str(folder))
     try:
         du = subprocess.run(command, capture_output=True, timeout=DEADLINE_S, check=False)

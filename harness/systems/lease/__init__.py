@@ -1,1 +1,1 @@
-"""Elections through a lease: candidates, and the store in which they keep it."""
+"""Leader election through a lease: the candidates, and the lock service in which they keep the lease."""

@@ -1,6 +1,6 @@
-"""A candidate for a lease on one host: its files, its command, and the parser of its log.
+"""Describes how a lease candidate runs on one host: its files, its command, and the parser of its log.
 
-`candidate_on_host` runs it there.  docs/leases.md, "The contract", says what it has to print.
+`candidate_on_host` runs it there. docs/leases.md, "What your program prints", says what it has to print.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ _NO_CLIENTS = "candidates have no clients; target store or store-leader instead,
 
 @dataclass(frozen=True)
 class CandidateSpec:
-    """What to run as a candidate, with all placeholders filled in.  Commands are for `sh`, and run in `data/`.
+    """What to run as a candidate, with all placeholders filled in. Commands are for `sh`, and run in `data/`.
 
     Attributes:
         start: The command that runs the candidate in the foreground.
-        user: The user that runs all commands, where we are root.
+        user: The user that runs all commands, if Onethrone runs as root on the host.
         env: Variables for all commands.
-        files: The files of the working directory, by path.  They are executable.
+        files: The files of the working directory, by path. They are executable.
         patterns: The alternatives for `act`, `lead`, `want` and `error`; `work_reports.pattern_problems` checks one.
-            Any of the first three keys that is missing keeps the contract's word, unless there is a probe.
-        probe: A command that exits with 0 if this host acts.  It replaces the lines of acts.
+            Any of the first three keys that is missing matches its default marker, unless there is a probe.
+        probe: A command that exits with 0 while this host works as leader. It replaces the `ACT` lines.
         probe_every_s: Seconds from the start of one probe to the start of the next.
         lease_s: The duration of the lease.
         log_files: Files that are read like the candidate's output.
-        probe_deadline_s: Seconds after which a probe is killed.  It then counts as no act.
+        probe_deadline_s: Seconds after which a probe is killed. That probe counts as not working as leader.
         ready: A command that exits with 0 while the candidate leads or could take over.
         cleanup: A command that runs when the run ends, to remove what a killed candidate left, such as an address.
         restart_s: Seconds after which a candidate that has exited is started again.
-        container: The container in which it runs, if it does.  It gets `env` and the working directory.
+        container: The container in which it runs, if it does. It gets `env` and the working directory.
     """
 
     start: str
@@ -62,7 +62,7 @@ class CandidateSpec:
 
 
 def server(spec: CandidateSpec, node: Node) -> ServerSpec:
-    """How the candidate runs on its host."""
+    """Returns the `ServerSpec` that runs a candidate on the host `node`, through `candidate_on_host`."""
     directory = node.directory
     program = ("python3", "-B", f"{directory}/candidate_on_host.py", f"{directory}/{CONFIGURATION}")
     check_log = ("python3", "-B", f"{directory}/commands_on_host.py", program[-1], commands_on_host.CHECK_LOG)
@@ -92,7 +92,7 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
 
 
 def _configuration(spec: CandidateSpec) -> bytes:
-    """What `candidate_on_host` needs to know."""
+    """Returns the content of `commands.json`, which configures `candidate_on_host`."""
     configuration = {
         **{key: getattr(spec, key) for key in ("start", "user", "lease_s", "ready", "cleanup")},
         **{key: getattr(spec, key) for key in ("probe", "probe_every_s", "probe_deadline_s")},
@@ -107,8 +107,13 @@ def _configuration(spec: CandidateSpec) -> bytes:
 
 
 def _host_patterns(spec: CandidateSpec) -> dict[str, list[str]]:
+    """Returns the patterns for `want`, `lead` and `act` lines, translated for Python's `re` on the host.
+
+    A kind without its own patterns uses the default marker. With a probe, there are no defaults and no `act` patterns.
+    """
     patterns = {} if spec.probe else dict(work_reports_on_host.WORDS)
-    for kind in ("want", "lead") if spec.probe else work_reports_on_host.KINDS:
+    kinds = ("want", "lead") if spec.probe else work_reports_on_host.KINDS
+    for kind in kinds:
         if spec.patterns.get(kind):
             patterns[kind] = [work_reports.for_host(pattern.strip("\n")) for pattern in spec.patterns[kind]]
     return patterns

@@ -1,34 +1,35 @@
-"""Runs a candidate for a lease on its host, and records its acts.  Standard library only, Python 3.9.
+"""Runs a lease candidate on its host, and records when it works as leader. Standard library only, Python 3.9.
 
-    python3 candidate_on_host.py commands.json run      the injector's server: one life of the candidate
+    python3 candidate_on_host.py commands.json run      the injector's server: runs the candidate once
     python3 candidate_on_host.py commands.json read     the injector's reader: lasts as long as the run
 
-The model.  Faults reach the stand-in's session.  They spare the keeper, which has the mark of a helper, and with it the
-daemons that have a session of their own (`nemesis.injector.server.process_tree`).
+The *stand-in* is the process that the injector treats as the server, so faults hit its session. They spare the
+*keeper*, which is marked as a helper, and the daemons that have their own session
+(`nemesis.injector.server.process_tree`). The process tree is:
 
     injector
-      reader             owns the terminal and `server.log`, stamps and folds the lines, and runs the probe
+      reader             owns the terminal and `server.log`, timestamps and collapses lines, and runs the probe
       stand-in           the leader of the group; exits with the candidate's code
         keeper           in a group of its own; adopts the daemons that the candidate leaves behind
           sh -c START    in the stand-in's group
 
-The reader copies the candidate's lines to `server.log`, except for acts, and logs its own records after PREFIX:
+The reader copies the candidate's lines to `server.log`, except `ACT` lines. It logs its own records after PREFIX:
 
     {"started": 4711, "at_ns": 100}                                     a new process
     {"f": "act", "token": 7, "since_ns": 100, "until_ns": 300}          also `lead` and `want` (`work_reports_on_host`)
     {"exited": 1}                                                       later lines come from what it left behind
     {"probe": 1, "output": "..."}                                       the probe's exit code has changed
-    {"f": "ready", "ready": false, "until_ns": 300}                     so has the outcome of `ready`
+    {"f": "ready", "ready": false, "until_ns": 300}                     the outcome of `ready` has changed
     {"unreadable": "why", "line": "..."}, {"buffered": 1024, "line": "..."}, {"error": "..."}
 
 The rules:
 
 1.  A kill or a pause loses no line, and stops no probe.
-2.  No process of the session outlives the candidate.  If SIGTERM ends a wrapper, the others get the time to resign.
-3.  Daemons outside the session go on until the run ends.  The reader then closes the terminal, as its death would, and
-    each keeper ends its daemons.  The reader also ends when the injector dies.
-4.  Above LOG_MAX bytes the log takes only records, and above RECORDS_MAX nothing.
-5.  The reader skips what a log file held before the run.  So the candidate waits until the reader has started.
+2.  No process of the session outlives the candidate. If SIGTERM ends a wrapper, the others get the time to resign.
+3.  Daemons outside the session go on until the run ends. The reader then closes the terminal, as its death would, and
+    each keeper ends its daemons. The reader also ends when the injector dies.
+4.  Once the log exceeds LOG_MAX bytes, only records are added to it. Above RECORDS_MAX, nothing is added.
+5.  The reader skips what a log file held before the run. So the candidate waits until the reader has started.
 """
 
 from __future__ import annotations
@@ -57,21 +58,22 @@ else:
     import work_reports_on_host as work_reports
 
 HEARTBEATS = "heartbeats"
-"""A file that grows by an empty line several times a second, while the candidate acts.  The reader locks it."""
+"""A file that grows by a newline several times a second while the candidate works as leader. The reader locks it."""
 FLUSH = "flush"
-"""The controller creates this file to have the latest act recorded now.  The reader then removes it."""
+"""The controller creates this file to have the latest `ACT` line recorded at once. The reader then removes it."""
 KEEPERS_LOCK = "keepers.lock"
 MARK = b"\0" + common.PREFIX.encode()
-"""Precedes what the stand-in and the keeper tell the reader.  They use the terminal, which keeps the order."""
+"""The prefix of messages from the stand-in and the keeper to the reader. Sharing the terminal keeps them in order."""
 TICK_S = 0.02
-"""Maximum seconds between two reads.  A window may be this much too wide."""
+"""Maximum seconds between two reads. The time window of a line may be too wide by this much."""
 LINE_MAX = 64 << 10
-"""Maximum number of bytes in a line.  A longer one is split."""
+"""Maximum number of bytes in a line. A longer one is split."""
 READS_MAX = 64
-"""Maximum number of reads of one file before the others get their turn."""
+"""Maximum number of consecutive reads of one file, before the other files get their turn."""
 BACKLOG_MAX = 72 << 10
-"""More bytes than a terminal holds before its writer blocks.  Measured on Linux: 15 to 22 KB."""
+"""An upper limit on the bytes that a terminal holds before its writer blocks. Measured on Linux: 15 to 22 KB."""
 RECORDS_MAX = common.LOG_MAX + (64 << 20)
+"""The size of the log in bytes above which even our own records are dropped."""
 UNREADABLE_MAX = 100
 """Maximum number of malformed lines that are recorded."""
 END_S = 4.0
@@ -85,40 +87,46 @@ ENVIRONMENT = {"TERM": "dumb", "NO_COLOR": "1", "PAGER": "cat"}
 # ---- processes -------------------------------------------------------------------------------------------------------
 
 
-class Process(NamedTuple):
+class DescendantProcess(NamedTuple):
+    """A process below this one in the process tree, with its parent's pid and its session ID."""
+
     pid: int
     parent: int
     session: int
 
 
-def descendants() -> list[Process]:
-    """The living processes that descend from this one."""
-    children: dict[int, list[Process]] = {}
+def descendants() -> list[DescendantProcess]:
+    """Returns all living descendants of this process."""
+    children: dict[int, list[DescendantProcess]] = {}
     for pid, parent, session in common.living_processes():
-        children.setdefault(parent, []).append(Process(pid, parent, session))
+        children.setdefault(parent, []).append(DescendantProcess(pid, parent, session))
     family = children.pop(os.getpid(), [])
-    for process in family:
+    for process in family:  # the list grows during the loop, which makes this a breadth-first search
         family += children.pop(process.pid, [])
     return family
 
 
-def signal_all(processes: list[Process], *signums: int) -> None:
+def signal_all(processes: list[DescendantProcess], *signums: int) -> None:
+    """Sends each of the signals to each process, and ignores processes that have exited."""
     for process in processes:
         for signum in signums:
             with contextlib.suppress(OSError):
                 os.kill(process.pid, signum)
 
 
-def rounds(seconds: float) -> Iterator[None]:
-    """Repeats a loop for about this long.  It reads no clock, because a fault may have frozen the candidate's."""
+def ticks_for(seconds: float) -> Iterator[None]:
+    """Yields every TICK_S for about `seconds`, to drive a polling loop.
+
+    It counts iterations instead of reading a clock, because a fault may have frozen the candidate's clock.
+    """
     for _ in range(round(seconds / TICK_S)):
         yield
         select.select([], [], [], TICK_S)
 
 
-def kill_all(find: Callable[[], list[Process]]) -> None:
-    """Kill until none is left, since they may fork meanwhile."""
-    for _ in rounds(1):
+def kill_all(find: Callable[[], list[DescendantProcess]]) -> None:
+    """Kills the processes that `find` returns until none is left, for up to a second, because they may fork."""
+    for _ in ticks_for(1):
         processes = find()
         if not processes:
             return
@@ -126,6 +134,10 @@ def kill_all(find: Callable[[], list[Process]]) -> None:
 
 
 def fork(task: Callable[[], object]) -> int:
+    """Runs `task` in a forked child, and returns the child's pid.
+
+    If `task` returns or raises, the child exits with 127.
+    """
     pid = os.fork()
     if pid == 0:
         try:
@@ -138,15 +150,19 @@ def fork(task: Callable[[], object]) -> int:
 
 
 def tell_reader(**fields: Any) -> None:
+    """Sends the fields to the reader as a JSON message, through the terminal. Errors are ignored."""
     with contextlib.suppress(OSError):
         os.write(1, MARK + json.dumps(fields).encode() + b"\n")
 
 
-# ---- one life of the candidate ---------------------------------------------------------------------------------------
+# ---- one run of the candidate ----------------------------------------------------------------------------------------
 
 
 class CandidateLauncher:
-    """The stand-in, the keeper and the candidate's process before its `exec`.  Each is a fork of the one before."""
+    """Starts the candidate once, through three processes: the stand-in, the keeper, and the candidate itself.
+
+    Each is a fork of the one before. They run `run`, `_keep` and `_execute`, and coordinate through two pipes.
+    """
 
     def __init__(self, commands: common.Commands) -> None:
         self._commands = commands
@@ -155,21 +171,30 @@ class CandidateLauncher:
         self._from_keeper, self._to_stand_in = os.pipe()
 
     def run(self) -> int:
-        """The stand-in.  It lets the candidate go only from inside the group, so no signal can miss it."""
+        """Runs as the stand-in: forks the keeper, waits for the candidate to exit, and returns its exit code.
+
+        The candidate may start only after it has joined the stand-in's process group, so that no fault's signal can
+        miss it.
+        """
         at_ns = int(os.environ.pop("ONETHRONE_STARTED_NS"))
         tell_reader(started=os.getpid(), at_ns=at_ns)
         common.mark_as_helper()
         keeper = fork(self._keep)
         os.close(self._to_stand_in)
         os.setpgid(keeper, keeper)
-        os.kill(keeper, signal.SIGCONT)  # a pause may have caught it on its way out
+        os.kill(keeper, signal.SIGCONT)  # a pause may have stopped the keeper before it left our group
         os.write(self._to_keeper, b"1")
         if os.read(self._from_keeper, 1):
             os.write(self._to_keeper, b"2")
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # see `_is_stopping`
-        return (os.read(self._from_keeper, 1) or b"\1")[0]
+        exit_code = os.read(self._from_keeper, 1)
+        return exit_code[0] if exit_code else 1  # the pipe is empty if the keeper has died
 
     def _keep(self) -> NoReturn:
+        """Runs as the keeper: forks the candidate, adopts its daemons, and reaps them all as they exit.
+
+        It exits when no child is left. If the terminal closes first, it stops the remaining processes.
+        """
         os.close(self._to_keeper)
         if not os.read(self._from_stand_in, 1):
             os._exit(0)
@@ -181,31 +206,39 @@ class CandidateLauncher:
         candidate = fork(self._execute)
         events = select.poll()
         events.register(wakeup, select.POLLIN)
-        events.register(1, 0)  # only its hangup
-        with contextlib.suppress(ChildProcessError):  # nothing is left to keep
+        events.register(1, 0)  # stdout is the terminal; an empty mask reports only its hangup
+        with contextlib.suppress(ChildProcessError):  # the candidate and all its daemons have exited
             while all(descriptor == wakeup for descriptor, _ in events.poll()):
                 os.read(wakeup, 4096)
                 self._reap(candidate)
             signal_all(descendants(), signal.SIGTERM, signal.SIGCONT)
-            for _ in rounds(common.LINGER_S):
+            for _ in ticks_for(common.LINGER_S):
                 self._reap(0)
             kill_all(descendants)
             self._reap(0)
         os._exit(0)
 
     def _reap(self, candidate: int) -> None:
-        """Raises ChildProcessError when we have no children."""
+        """Reaps all children that have exited, and calls `_on_exit` if the pid `candidate` is among them.
+
+        Raises ChildProcessError if no children are left.
+        """
         for pid, status in iter(lambda: os.waitpid(-1, os.WNOHANG), (0, 0)):
             if pid == candidate:
                 code = os.waitstatus_to_exitcode(status)
                 self._on_exit(code if code >= 0 else 128 - code)
 
     def _on_exit(self, code: int) -> None:
-        def session() -> list[Process]:
+        """Kills the rest of the candidate's session, and reports the exit code to the reader and the stand-in.
+
+        During a graceful stop, the remaining processes first get `stop_s` seconds to release the lease and exit.
+        """
+
+        def session() -> list[DescendantProcess]:
             return [process for process in descendants() if process.session == self._group]
 
         if code == 128 + signal.SIGTERM and self._is_stopping():
-            for _ in rounds(self._commands.config["stop_s"]):
+            for _ in ticks_for(self._commands.config["stop_s"]):
                 if not session():
                     break
         kill_all(session)
@@ -214,13 +247,21 @@ class CandidateLauncher:
             os.write(self._to_stand_in, bytes([code]))
 
     def _is_stopping(self) -> bool:
-        """Whether the whole group got SIGTERM, which then is pending in the stand-in."""
+        """Returns True if the whole process group got SIGTERM.
+
+        The stand-in blocks that signal, so it shows as pending.
+        """
         with contextlib.suppress(OSError), open(f"/proc/{self._group}/status", "rb") as status:
             pending = (int(line.split()[1], 16) for line in status if line.startswith(b"ShdPnd:"))
-            return bool(next(pending, 0) >> (signal.SIGTERM - 1) & 1)
+            sigterm_bit = 1 << (signal.SIGTERM - 1)
+            return bool(next(pending, 0) & sigterm_bit)
         return False
 
     def _execute(self) -> None:
+        """Runs in the candidate's process: joins the stand-in's group, drops privileges, and executes `start`.
+
+        It returns only if a fault has already killed the stand-in.
+        """
         commands = self._commands
         signal.set_wakeup_fd(-1)
         common.mark_as_helper(False)
@@ -246,18 +287,25 @@ class CandidateLauncher:
 
 
 def open_lock(commands: common.Commands) -> int:
-    """Each keeper holds this lock, so the reader can wait for all of them."""
+    """Opens the keepers' lock file, and returns its descriptor.
+
+    Each keeper locks it, so the reader can wait for all.
+    """
     return os.open(os.path.join(commands.base, KEEPERS_LOCK), os.O_RDWR | os.O_CREAT, 0o600)
 
 
 def open_heartbeats(commands: common.Commands) -> int:
+    """Opens the HEARTBEATS file for appending, creating it if necessary, and returns its descriptor."""
     return os.open(os.path.join(commands.base, HEARTBEATS), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
 
 
 def await_reader(commands: common.Commands) -> bool:
-    """Rule 5.  False if the reader has not started in time."""
+    """Waits until the reader has locked the HEARTBEATS file. Returns False if it has not started in time.
+
+    The reader skips what a log file already contains when it starts, so the candidate must not log before then.
+    """
     with open(open_heartbeats(commands), "ab") as heartbeats:
-        for _ in rounds(READER_START_S):
+        for _ in ticks_for(READER_START_S):
             try:
                 os.lockf(heartbeats.fileno(), os.F_TEST, 0)
             except (BlockingIOError, PermissionError):
@@ -266,6 +314,7 @@ def await_reader(commands: common.Commands) -> bool:
 
 
 def run(commands: common.Commands) -> int:
+    """Runs the candidate once, and returns its exit code. Before the first run, creates the working directory."""
     if commands.config["log_files"] and not await_reader(commands):
         print(f"error: Onethrone's reader for log_files did not start within {READER_START_S:g} s", flush=True)
         return 1
@@ -279,16 +328,20 @@ def run(commands: common.Commands) -> int:
 # ---- the reader ------------------------------------------------------------------------------------------------------
 
 
-class Source:
-    """Gives each line of a descriptor with the times between which it appeared."""
+class LineSource:
+    """Reads lines from a non-blocking file descriptor, each with the time window in which it appeared."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self.empty_ns = 0
-        """When it was last seen empty.  Whatever is still unread appeared later."""
+        """The monotonic time at which the source was last seen empty. Anything still unread appeared later."""
         self._partial, self._partial_ns = b"", 0
 
     def lines(self) -> Iterator[tuple[bytes, int, int]]:
+        """Yields (line, since_ns, until_ns) for each complete line that can be read now.
+
+        It appeared between those times.
+        """
         for _ in range(READS_MAX):
             before_ns = time.monotonic_ns()
             data = self._read()
@@ -306,14 +359,19 @@ class Source:
             self._partial_ns = since_ns
 
     def _read(self) -> bytes:
+        """Returns the bytes that are available now, or b"" if there are none or the read fails."""
         try:
             return os.read(self._descriptor, LINE_MAX)
         except OSError:
             return b""
 
 
-class TerminalSource(Source):
-    """The terminal.  A loop without a pause never lets it run empty, but cannot be far ahead of us either."""
+class TerminalSource(LineSource):
+    """Reads the candidate's terminal, which is our stdin.
+
+    A candidate that prints without a pause never lets the terminal run empty. But the terminal's buffer is small, so
+    the number of bytes read still shows how old an unread line can be.
+    """
 
     def __init__(self) -> None:
         super().__init__(0)
@@ -322,6 +380,7 @@ class TerminalSource(Source):
         """Since it was last empty: the time of each read, and the number of bytes that were read before it."""
 
     def _read(self) -> bytes:
+        """Returns the available bytes, and advances `empty_ns` to any read that is more than BACKLOG_MAX bytes back."""
         while self._reads and self._count - self._reads[0][1] > BACKLOG_MAX:
             self.empty_ns = self._reads.popleft()[0]
         self._reads.append((time.monotonic_ns(), self._count))
@@ -332,8 +391,11 @@ class TerminalSource(Source):
         return data
 
 
-class FileSource(Source):
-    """A log file of the candidate's own.  It may appear late, and be replaced or truncated."""
+class FileSource(LineSource):
+    """Reads the new lines of a candidate's log file, which may appear late, and may be replaced or truncated.
+
+    `user` is the candidate's uid, or None if it is ours. The file's real path must begin with `within`.
+    """
 
     def __init__(self, path: str, user: int | None, within: str = "") -> None:
         super().__init__(-1)
@@ -344,10 +406,15 @@ class FileSource(Source):
             os.lseek(self._descriptor, 0, os.SEEK_END)
 
     def _read(self) -> bytes:
+        """Returns the available bytes. At the end of a file that was replaced or truncated, opens the path again."""
         is_replaced = self._is_replaced()  # first, so that we read the old file's last line
-        return super()._read() or (super()._read() if is_replaced and self._open() else b"")
+        data = super()._read()
+        if not data and is_replaced and self._open():
+            return super()._read()
+        return data
 
     def _is_replaced(self) -> bool:
+        """Returns True if the open file is no longer the one at the path, was truncated, or if no file is open."""
         try:
             named, opened = os.stat(self._path), os.fstat(self._descriptor)
             return not os.path.samestat(named, opened) or opened.st_size < os.lseek(self._descriptor, 0, os.SEEK_CUR)
@@ -355,32 +422,35 @@ class FileSource(Source):
             return True
 
     def _open(self) -> bool:
-        """We may be root, so we open only what the candidate's user could read, and what lies `within`."""
+        """Opens the path in place of the current file, and returns True on success.
+
+        We may be root, so we accept only a regular file that the candidate's user could read, and that is inside
+        `within`.
+        """
         try:
             descriptor = os.open(self._path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
         except OSError:
             return False
         status = os.fstat(descriptor)
-        usable = stat.S_ISREG(status.st_mode) and bool(
-            self._user in (None, 0, status.st_uid) or status.st_mode & stat.S_IROTH
-        )
+        user_may_read = self._user in (None, 0, status.st_uid) or bool(status.st_mode & stat.S_IROTH)
+        usable = stat.S_ISREG(status.st_mode) and user_may_read
         usable = usable and os.readlink(f"/proc/self/fd/{descriptor}").startswith(self._within)
         if usable:
             descriptor, self._descriptor = self._descriptor, descriptor
-        if descriptor >= 0:
+        if descriptor >= 0:  # this is now the previous file, or the rejected one
             os.close(descriptor)
         return usable
 
 
-class Reader:
-    """Turns what the candidate prints, and what its probe finds, into `server.log`."""
+class CandidateReader:
+    """Writes `server.log` from the candidate's output and the results of its probe, across the candidate's restarts."""
 
     def __init__(self, commands: common.Commands) -> None:
         config = commands.config
         self._commands = commands
-        self._contract = work_reports.Contract(config["patterns"])
-        self._folder = work_reports.Folder(self._record, config["lease_s"])
-        self._dater = work_reports.Dater(self._folder, self._record, self._heartbeat)
+        self._matcher = work_reports.MarkerMatcher(config["patterns"])
+        self._collapser = work_reports.WorkReportCollapser(self._record, config["lease_s"])
+        self._timestamper = work_reports.EventTimestamper(self._collapser, self._record, self._heartbeat)
         paths = [os.path.join(commands.folder, name) for name in config["log_files"]]
         user, within = commands.credentials.get("user"), commands.folder_of_container
         self._sources = [*(FileSource(path, user, within) for path in paths), TerminalSource()]
@@ -392,11 +462,15 @@ class Reader:
         self._size = os.fstat(1).st_size
         self._unreadable = 0
         self._lock = threading.Lock()
-        """Held by whichever of the threads uses any of the above."""
+        """Protects all attributes above, which the threads for the probe and for `ready` also use."""
         self._started = threading.Event()
         self._ending = False
 
     def run(self) -> None:
+        """Reads the candidate's output until SIGTERM arrives or the injector dies, and then cleans up.
+
+        It also starts the threads that run the probe and the `ready` command.
+        """
         injector = int(os.environ.pop("ONETHRONE_INJECTOR"))
         signal.signal(signal.SIGTERM, lambda *_: setattr(self, "_ending", True))
         os.set_blocking(0, False)
@@ -410,60 +484,68 @@ class Reader:
                     self._read()
             self._lock.acquire()  # never released: the probe records and starts nothing more
             self._read()
-            self._dater.flush()
-            self._folder.interrupt()
+            self._timestamper.flush()
+            self._collapser.interrupt()
             self._write()
         finally:
             self._clean_up()
 
     def _read(self) -> None:
+        """Processes all lines that are available now, writes the results to the log, and handles a FLUSH request."""
         for source in self._sources:
             for line, since_ns, until_ns in source.lines():
                 text, mark, message = line.partition(MARK)
                 if not mark:
                     self._on_line(line, since_ns, until_ns)
                     continue
-                if text:  # it has no end, so its token may be cut short
+                if text:  # an unfinished line is not matched, because its token may be truncated
                     self._copy(text)
                 self._on_message(message)
         quiet_ns = min(source.empty_ns for source in self._sources)
-        self._dater.tick(quiet_ns)
-        self._folder.tick(quiet_ns)
+        self._timestamper.tick(quiet_ns)
+        self._collapser.tick(quiet_ns)
         self._write()
         if os.path.exists(self._flush_path):
-            self._folder.release()
+            self._collapser.release()
             self._write()
             os.unlink(self._flush_path)
 
     def _on_message(self, text: bytes) -> None:
+        """Records a JSON message from the stand-in or the keeper that the candidate has started or exited."""
         try:
             message = json.loads(text)
         except ValueError:
             return
         if "exited" in message:
+            # Read the log files first, so that their last lines are attributed to the process that has exited.
             for source in self._sources[:-1]:
                 for line in source.lines():
                     self._on_line(*line)
-        self._dater.flush()
-        self._folder.interrupt()
+        self._timestamper.flush()
+        self._collapser.interrupt()
         self._record(**message)
         if "started" in message:
-            self._dater.start(message["at_ns"])
+            self._timestamper.start(message["at_ns"])
             self._started.set()
 
     def _on_line(self, line: bytes, since_ns: int, until_ns: int) -> None:
-        text = work_reports.plain(line.decode("utf-8", "replace"))
+        """Handles a line that the candidate printed between two times: passes on its markers, and copies it to the log.
+
+        A line that is only an `ACT` is not copied, because `ACT` lines are collapsed.
+        """
+        text = work_reports.strip_escapes(line.decode("utf-8", "replace"))
         try:
-            tokens = self._contract.match(text)
+            tokens = self._matcher.match(text)
         except ValueError as error:
             self._on_unreadable(text, error)
             return
         if list(tokens) != ["act"]:
             self._copy(line)
         for kind, token in tokens.items():
-            self._dater.add(work_reports.Event(kind, since_ns, until_ns, token, text))
+            self._timestamper.add(work_reports.CandidateEvent(kind, since_ns, until_ns, token, text))
 
     def _on_unreadable(self, text: str, error: ValueError) -> None:
+        """Records a line with a malformed marker or token, unless UNREADABLE_MAX such lines are already recorded."""
         self._unreadable += 1
         if self._unreadable <= UNREADABLE_MAX:
             self._record(unreadable=str(error), line=text[: work_reports.QUOTED_MAX])
@@ -471,6 +553,10 @@ class Reader:
     # ---- the probe ---------------------------------------------------------------------------------------------------
 
     def _probe_forever(self) -> None:
+        """Runs the probe periodically until the run ends.
+
+        Records each success as work, and each change of exit code.
+        """
         config, last_code = self._commands.config, None
         self._started.wait()
         while not self._ending:
@@ -488,6 +574,7 @@ class Reader:
             time.sleep(max(0.01, config["probe_every_s"] - (time.monotonic_ns() - since_ns) / 1e9))
 
     def _check_ready_forever(self) -> None:
+        """Runs the `ready` command periodically until the run ends, and records each change of its outcome."""
         was_ready = None
         self._started.wait()
         while not self._ending:
@@ -499,20 +586,26 @@ class Reader:
             time.sleep(common.READY_AGAIN_S)
 
     def _on_probed_work(self, output: str, since_ns: int) -> None:
-        """Output that is not a number is no token: commands print all sorts of things."""
+        """Records that a probe, which began at `since_ns`, found this host working as leader.
+
+        If the probe's output is an integer, it is the fencing token. Any other output is ignored.
+        """
         try:
             token = work_reports.parse_token(output) if work_reports.is_integer(output) else None
         except ValueError as error:
             self._on_unreadable(output, error)
             return
         until_ns = time.monotonic_ns()
-        self._folder.add(work_reports.Event("act", since_ns, until_ns, token))
+        self._collapser.add(work_reports.CandidateEvent("act", since_ns, until_ns, token))
         self._heartbeat(until_ns)
 
     # ---- output ------------------------------------------------------------------------------------------------------
 
     def _copy(self, line: bytes) -> None:
-        """Log a line of the candidate, in a form that cannot pass for a record."""
+        """Queues a line of the candidate for the log, unless the log is full.
+
+        A line that looks like a record is indented.
+        """
         if self._size <= common.LOG_MAX:
             text = line.rstrip(b"\r").decode("utf-8", "replace")
             self._append(f" {text}" if text.startswith(common.PREFIX) else text)
@@ -520,6 +613,7 @@ class Reader:
                 self._record(error=f"the log exceeds {common.LOG_MAX >> 20} MB, so further output is discarded")
 
     def _record(self, **fields: Any) -> None:
+        """Queues the fields for the log as one of our own JSON records, unless the log exceeds RECORDS_MAX."""
         if self._size <= RECORDS_MAX:
             self._append(common.PREFIX + json.dumps(fields))
             if self._size > RECORDS_MAX:
@@ -527,26 +621,29 @@ class Reader:
                 self._append(common.PREFIX + json.dumps({"unreadable": why}))
 
     def _append(self, text: str) -> None:
+        """Queues one line for the next `_write`, and adds its length to the size of the log."""
         self._output.append(f"{text}\n".encode())
         self._size += len(self._output[-1])
 
     def _write(self) -> None:
+        """Writes all queued lines to the log, which is our stdout."""
         data, self._output = b"".join(self._output), []
         while data:
             data = data[os.write(1, data) :]
 
     def _heartbeat(self, worked_ns: int) -> None:
+        """Tells the controller that the candidate worked as leader at `worked_ns`, at most once per HEARTBEAT_NS."""
         if worked_ns - self._heartbeat_ns >= work_reports.HEARTBEAT_NS:
             self._heartbeat_ns = worked_ns
-            self._write()  # first the acts themselves
+            self._write()  # the records must be in the log before the heartbeat announces them
             os.write(self._heartbeats, b"\n")
 
     def _clean_up(self) -> None:
-        """Close the terminal, so that each keeper ends its daemons (rule 3)."""
+        """Closes the terminal, which makes each keeper stop its daemons, waits for the keepers, and runs `cleanup`."""
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         kill_all(descendants)
         lock = open_lock(self._commands)
-        for _ in rounds(END_S):
+        for _ in ticks_for(END_S):
             with contextlib.suppress(BlockingIOError):
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
@@ -559,6 +656,7 @@ class Reader:
 
 
 def main(config_path: str, role: str, *wrappers: str) -> int:
+    """Runs the candidate if `role` is "run", and otherwise the reader. Returns the exit code."""
     try:
         commands = common.Commands(config_path)
     except KeyError as error:
@@ -568,7 +666,7 @@ def main(config_path: str, role: str, *wrappers: str) -> int:
     commands.config["wrappers"] = wrappers
     if role == "run":
         return run(commands)
-    Reader(commands).run()
+    CandidateReader(commands).run()
     return 0
 
 

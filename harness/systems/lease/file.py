@@ -1,4 +1,4 @@
-"""The file of an election through a lease: a TOML system with the key `store`.  docs/leases.md describes every key.
+"""Reads and copies lease files, which are system files with the key `store`. docs/leases.md describes every key.
 
     store = "zookeeper"                    # or etcd@3.5.9/election_ms=500, or ./my-store.toml
     start = "python3 candidate.py"         # the candidate, which prints ACT while it leads
@@ -9,9 +9,9 @@
 The rules:
 
 1.  Settings and their timeouts, `[files]`, `[programs]`, `[events]` and placeholders work as in any TOML system.
-2.  All mistakes are reported together, each with its line.  A key for servers is one: a candidate is no server.
-3.  A store is an installed system or a file, never MODULE:CLASS.  So reading the file runs nobody's code.
-4.  A store's file travels with the copies of this file, as `thing.files/@store/NAME.toml`.
+2.  All mistakes are reported together, each with its line. A key that only applies to servers is a mistake.
+3.  A lock service is an installed system or a file, never MODULE:CLASS. So reading the file runs no untrusted code.
+4.  The system file of a lock service is copied along with this file, as `thing.files/@store/NAME.toml`.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from msgspec import Meta
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.schema import LookupTimes
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import Document, Problem, out_of_range
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Document, Problem, out_of_range
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.interface import Ensemble, Port
@@ -42,9 +42,9 @@ CANDIDATES = 3
 """The number of candidates in a run that names no hosts."""
 CANDIDATES_MIN = 2
 STORE_COPY = "@store"
-"""No copy of a file has this name, since their names are percent-encoded."""
+"""The subfolder for the copy of a lock service's file. It cannot clash, since copied names are percent-encoded."""
 _SPECIAL_VALUES = {"mutual-exclusion": ("always", "strict", "reported"), "failover": ("reported",)}
-"""The promises that are claimed with other words than "always" and "reported".  `failover` also takes a bound."""
+"""The allowed values of guarantees that differ from "always" and "reported". `failover` also takes a deadline."""
 
 _OF_THE_STORE = (
     "only applies to servers, but this file describes candidates; move it to the lock service's own system file"
@@ -78,7 +78,7 @@ class LinePatterns(msgspec.Struct, frozen=True):
     error: Patterns = ()
 
     def by_key(self) -> dict[str, Patterns]:
-        """The keys that have patterns."""
+        """Returns the patterns of each key that has any."""
         return {key: sources for key, sources in msgspec.structs.asdict(self).items() if sources}
 
 
@@ -125,16 +125,22 @@ class LeaseFile(msgspec.Struct, frozen=True):
 
     @property
     def store_count(self) -> int:
-        return 0 if self.store == NO_STORE else self.stores or 1
+        """The number of hosts that run the lock service: 1 by default, and 0 if there is no lock service."""
+        if self.store == NO_STORE:
+            return 0
+        return self.stores or 1
 
     @property
     def failover_deadline_s(self) -> float | None:
-        """The claimed bound of `failover`, or None."""
+        """The failover deadline that the file declares, in seconds, or None if it declares none."""
         return declared_s(self.guarantees.get("failover"))
 
 
 def parse(document: Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> LeaseFile:
-    """Validate the document of the file `path`, with these settings.  Raises UsageError, with every mistake."""
+    """Validates the document of the file `path` with these settings, and returns it as a `LeaseFile`.
+
+    Raises one UsageError that lists every mistake.
+    """
     problems = [Problem("", key, why) for key, why in _FOR_SERVERS.items() if key in document]
     document = placeholders.with_settings(document, settings, problems)
     document = {key: value for key, value in document.items() if key not in _FOR_SERVERS}
@@ -150,15 +156,16 @@ def parse(document: Document, path: Path, settings: Mapping[str, placeholders.Va
         events=schema.decode_events(file.events, problems),
     )
     if images.image_of(file.programs) and "user" not in document:
-        file = msgspec.structs.replace(file, user="")
-    problems += [*_problems(file, document), *_contract_problems(file, document), *_guarantee_problems(file)]
+        file = msgspec.structs.replace(file, user="")  # the default is the image's own user
+    problems += [*_problems(file, document), *_probe_and_pattern_problems(file, document), *_guarantee_problems(file)]
     if isinstance(document.get("store"), str) and (problem := store_problem(file.store)):
         problems.append(Problem("", "store", problem))
-    toml.refuse(path, problems)
+    toml.raise_problems(path, problems)
     return file
 
 
 def _problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
+    """Yields the general mistakes in a lease file, such as an invalid name, `start` command or number of servers."""
     yield from out_of_range(file)
     yield from schema.file_clashes(file.files)
     yield from schema.null_characters({"": file, "probe": file.probe})
@@ -171,7 +178,8 @@ def _problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
         yield Problem("", "stores", problem)
 
 
-def _contract_problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
+def _probe_and_pattern_problems(file: LeaseFile, document: Document) -> Iterator[Problem]:
+    """Yields the mistakes in `[probe]` and `[patterns]`, which say how to tell that a candidate works as leader."""
     if isinstance(table := document.get("probe"), dict) and not str(table.get("command", "")).strip():
         yield Problem(
             "probe", "command", "is missing; set it to a command that exits with 0 while its host is working as leader"
@@ -188,6 +196,7 @@ def _contract_problems(file: LeaseFile, document: Document) -> Iterator[Problem]
 
 
 def _guarantee_problems(file: LeaseFile) -> Iterator[Problem]:
+    """Yields the mistakes in `[guarantees]`, such as unknown names and invalid values."""
     guarantees = catalog.guarantees_of(THROUGH_LEASE)
     for guarantee, value in file.guarantees.items():
         allowed = _SPECIAL_VALUES.get(guarantee, ("always", "reported"))
@@ -198,9 +207,9 @@ def _guarantee_problems(file: LeaseFile) -> Iterator[Problem]:
                 f"unknown guarantee for lease candidates{toml.did_you_mean(guarantee, guarantees)}",
             )
         elif value not in allowed and not (guarantee == "failover" and 0 < (file.failover_deadline_s or 0) <= 86_400):
-            words = (['a deadline such as "20s"'] if guarantee == "failover" else []) + [
-                f'"{word}"' for word in allowed
-            ]
+            words = [f'"{word}"' for word in allowed]
+            if guarantee == "failover":
+                words.insert(0, 'a deadline such as "20s"')
             yield Problem("guarantees", guarantee, f"must be {' or '.join(words)}, not {toml.describe_value(value)}")
     if file.store == NO_STORE and file.guarantees.get("lease-expiry") == "always":
         yield Problem(
@@ -210,26 +219,26 @@ def _guarantee_problems(file: LeaseFile) -> Iterator[Problem]:
         )
 
 
-def count_problem(store: str, count: int | None) -> str:
-    """What is wrong with the number of a store's hosts, or ""."""
+def count_problem(store: str, count: int | None) -> str | None:
+    """Returns why `count` is not a valid number of hosts for the lock service `store`, or None if it is valid."""
     if store == NO_STORE:
-        return "has no effect without a lock service; leave it out" if count else ""
-    return (
-        f"must be 1, or at least 3 for a lock service that survives a failure, not {count}" if count in (0, 2) else ""
-    )
+        return "has no effect without a lock service; leave it out" if count else None
+    if count in (0, 2):
+        return f"must be 1, or at least 3 for a lock service that survives a failure, not {count}"
+    return None
 
 
-def store_problem(text: str) -> str:
-    """What is wrong with the name of a store, or ""."""
+def store_problem(text: str) -> str | None:
+    """Returns why `text` does not name a usable lock service, or None if it does."""
     name = notation.name_in(text)
     if notation.is_file(name):
         if not os.path.isfile(name):
             return f"the file {name} does not exist"
-        return f"{name} describes candidates, not a lock service" if registry.is_lease(name) else ""
+        return f"{name} describes candidates, not a lock service" if registry.is_lease(name) else None
     if name == NO_STORE and text != name:
         return f'"{NO_STORE}" takes no version and no settings'
     if name in (*stores.names(), *registry.names()):
-        return ""
+        return None
     known = ", ".join(stores.names())
     return (
         f"unknown lock service {name!r} (available: {known}; you can also name any other system, or a file such as "
@@ -241,16 +250,20 @@ def store_problem(text: str) -> str:
 
 
 def _find_store(path: Path, name: str) -> Path:
+    """Returns the absolute path of the lock service's file `name` for the lease file `path`, preferring its copy."""
     copied = _store_copy(path, name)
-    return (copied if sources.has_copies(path) and os.path.isfile(copied) else path.parent / name).absolute()
+    if sources.has_copies(path) and os.path.isfile(copied):
+        return copied.absolute()
+    return (path.parent / name).absolute()
 
 
 def _store_copy(path: Path, name: str) -> Path:
+    """Returns the path at which a copied lease file `path` keeps its copy of the lock service's file `name`."""
     return sources.folder_of(path) / STORE_COPY / Path(name).name
 
 
 def store_of(document: Document, settings: Mapping[str, placeholders.Value] | None = None) -> str:
-    """The key `store` of a document that may be invalid, with these settings.  Empty if it has none."""
+    """Returns the value of `store` in a document that may be invalid, with these settings, or "" if it has none."""
     text = placeholders.with_settings(document, settings).get("store")
     return text if isinstance(text, str) else ""
 
@@ -258,7 +271,10 @@ def store_of(document: Document, settings: Mapping[str, placeholders.Value] | No
 def store_file(
     document: Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None
 ) -> notation.SystemSpec | None:
-    """The store of a document that may be invalid, with an absolute path, if that store is a file."""
+    """Returns the lock service of a document, with an absolute path, if it is a system file. Otherwise returns None.
+
+    `path` is the file that the document came from. The document may be invalid.
+    """
     text = store_of(document, settings)
     if not notation.is_file(notation.name_in(text)):
         return None
@@ -267,7 +283,7 @@ def store_file(
 
 
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
-    """Copy any TOML system, with the files that it names and the file of its store.  Raises OSError."""
+    """Copies any system file to `target`, with the files that it names and its lock service's file. Raises OSError."""
     _copy_with_compose_file(source, target, settings)
     if store := store_file(schema.document_of(source), source, settings):
         copied = _store_copy(target, store.name)
@@ -277,7 +293,10 @@ def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] 
 
 
 def _copy_with_compose_file(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None) -> None:
-    """The copy of a Compose file has no secrets (`compose.copies`).  Raises OSError and UsageError."""
+    """Copies a system file or a Compose file to `target`, together with any Compose file that it names.
+
+    Secrets are removed from the copy of a Compose file. Raises OSError and UsageError.
+    """
     if not notation.is_compose_file(source):
         schema.copy(source, target, settings)
     if compose := schema.compose_file_of(source, settings):
@@ -291,15 +310,15 @@ def _copy_with_compose_file(source: Path, target: Path, settings: Mapping[str, p
 
 
 def setting_in(value: object) -> str:
-    """The name of the setting if a value of the file is nothing but its placeholder, or else ""."""
+    """Returns the name of the setting if a value is only its placeholder, such as "{lease_s}", and "" otherwise."""
     match = re.fullmatch(r"\{([a-z][a-z0-9_]*)\}s?", value) if isinstance(value, str) else None
     return match[1] if match else ""
 
 
 def default_hosts(system: str, changes: Iterable[str] = ()) -> str:
-    """The hosts of a system for which none are given, such as "lab:4".  Empty if any number will do.
+    """Returns the default `--hosts` value of a Compose or lease system, such as "lab:4", and "" for other systems.
 
-    `changes` are settings, each KEY=VALUE.  Raises UsageError for an invalid file.
+    `changes` are settings, each as KEY=VALUE. Raises UsageError for an invalid file.
     """
     if registry.is_compose(path := notation.file_in(system)):
         return f"lab:{registry.create(os.path.abspath(path), None, Ensemble({})).profile().fixed_hosts}"

@@ -1,9 +1,9 @@
-"""Writes the file that `--store`, `--candidate` and their companions stand for.
+"""Generates a lease file from `--store`, `--candidate` and the related command-line options.
 
-Small scripts go under `[files]`, so that a run's folder and its pack carry them.  Builds, folders and whatever may be
-a secret are uploads, which no pack carries; `start` links them into the working directory.  The first package of
-`--pypi` gets the setting `version`, for `bisect`.  `--lease-time` is a timeout that `--speedup` may divide only if the
-command or one of its scripts names `ONETHRONE_LEASE_S`.  Any other candidate may have a lease time of its own.
+Small scripts go in `[files]`, so that a run's folder and its pack include them. Binaries, large folders and possible
+secrets become uploads, which no pack includes; `start` links them into the working directory. The first package of
+`--pypi` gets the setting `version`, for `bisect`. `--lease-time` is a timeout that `--speedup` may divide only if the
+command or one of its scripts names `ONETHRONE_LEASE_S`. Any other candidate may have a lease time of its own.
 
 >>> from pathlib import Path
 >>> options = CandidateOptions("etcd", "python3 -m patroni", pypi=("patroni==4.1.5",))
@@ -27,28 +27,28 @@ from typing import TypeVar
 import tomli_w
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.common.toml import Document
+from onethrone.harness.formats.toml import Document
 from onethrone.harness.systems import notation, programs, registry
 from onethrone.harness.systems.images import reference
 from onethrone.harness.systems.interface import Ensemble, Node, Program
 from onethrone.harness.systems.lease import file, stores
-from onethrone.harness.systems.lease.needs import Needs, is_script
+from onethrone.harness.systems.lease.required_files import RequiredFiles, is_script
 from onethrone.harness.systems.packages.uploads import IGNORED
 from onethrone.harness.systems.toml_system.sources import may_be_secret
 
 Result = TypeVar("Result")
 
 IMAGE = "image"
-"""The key of an image under `[programs]`.  In `start`, it stands for the image's entrypoint."""
+"""The key of an image under `[programs]`. In `start`, it stands for the image's entrypoint."""
 SCRIPTS_MAX = 20
-"""Maximum number of scripts in a folder that goes under `[files]`.  A larger one is an upload."""
+"""Maximum number of scripts in a folder that goes in `[files]`. A larger folder becomes an upload."""
 _SIMPLE_COMMAND = re.compile(r"(?!(?:exec|cd|while|until|for|if|\.) )[\w./-]+(?: [^;&|\n]*)?")
 _MAIN_CLASS = re.compile(r" (?:-cp|-classpath|--class-path) \S+ (?:-\S+ )*(?:\w+\.)*([A-Z][A-Za-z0-9]*)(?!\S)")
 
 
 @dataclasses.dataclass(frozen=True)
 class CandidateOptions:
-    """The options that describe an election through a lease.  Empty or None for one that was not given."""
+    """The command-line options that describe lease candidates. An option that was not given is empty or None."""
 
     store: str = ""
     candidate: str = ""
@@ -60,17 +60,21 @@ class CandidateOptions:
 
 
 def document(options: CandidateOptions, folder: Path) -> Document:
-    """The file for a user whose current directory is `folder`.  Its paths are absolute.  Raises UsageError."""
-    needs = Needs(folder)
+    """Returns the lease file that the options describe, as a TOML document with absolute paths. Raises UsageError.
+
+    `folder` is the user's current directory, in which the files that the commands need are looked up.
+    """
+    needs = RequiredFiles(folder)
     image, command = _split_image(options.candidate.strip(), folder)
-    start = _in_option(Option("candidate"), needs.add_command, f"true {command}".strip() if image else command)
-    start = start.replace("true", IMAGE, 1) if image else start
-    probe = _in_option(Option("probe"), needs.add_command, options.probe)
+    start = _add_for_option(Option("candidate"), needs.add_command, f"true {command}".strip() if image else command)
+    if image:
+        start = start.replace("true", IMAGE, 1)  # `true` took the image's place while the arguments were scanned
+    probe = _add_for_option(Option("probe"), needs.add_command, options.probe)
     for path in options.uploads:
-        _in_option(Option("upload"), needs.add_path, path)
-    scripts, builds = _sorted_out(needs.paths)
-    uploads = {_label(name, number): (name, path) for number, (name, path) in enumerate(builds.items(), 1)}
-    links = [_link(label, name) for label, (name, _) in uploads.items()]
+        _add_for_option(Option("upload"), needs.add_path, path)
+    scripts, builds = _split_scripts_and_uploads(needs.paths)
+    uploads = {_upload_key(name, number): (name, path) for number, (name, path) in enumerate(builds.items(), 1)}
+    links = [_link_command(label, name) for label, (name, _) in uploads.items()]
     packages, version = _packages(options.pypi)
     if image and packages:
         raise UsageError(
@@ -80,7 +84,9 @@ def document(options: CandidateOptions, folder: Path) -> Document:
     store = checked_store(options, folder)
     is_timeout = options.lease_s and _reads_lease_time(start, scripts.values())
     keys = {
-        "name": _name({}, re.sub(r"[:@].*", "", image.rpartition("/")[2])) if image else _name(needs.paths, start),
+        "name": _system_name({}, re.sub(r"[:@].*", "", image.rpartition("/")[2]))
+        if image
+        else _system_name(needs.paths, start),
         "store": store,
         "stores": options.stores,
         "start": "\n".join([*links, f"exec {start}" if _SIMPLE_COMMAND.fullmatch(start) else start]),
@@ -97,7 +103,9 @@ def document(options: CandidateOptions, folder: Path) -> Document:
 
 
 def _split_image(candidate: str, folder: Path) -> tuple[str, str]:
-    """The image with which `--candidate` begins, or "", and the rest.  Its tag or its registry tells it from a program.
+    """Splits `--candidate` into a container image and its arguments, or returns ("", candidate) if it has no image.
+
+    The first word is an image if it is an archive, or if it has a tag or a registry and is not an existing path.
 
     >>> [_split_image(text, Path("/"))[0] for text in ("op:1.2 -v", "ghcr.io/me/op", "docker://op", "bin/op", "op")]
     ['op:1.2', 'ghcr.io/me/op', 'op', '', '']
@@ -106,19 +114,25 @@ def _split_image(candidate: str, folder: Path) -> tuple[str, str]:
     path, name = os.path.normpath(folder / os.path.expanduser(first)), first.removeprefix("docker://")
     if first.endswith((".tar", ".tar.gz", ".tgz")):
         return path, rest
-    has_marks = ":" in first or ("/" in first and re.search(r"\w\.\w|^localhost$", first.partition("/")[0]))
-    return (name, rest) if has_marks and reference.parse(name) and not os.path.exists(path) else ("", candidate)
+    has_tag_or_registry = ":" in first or ("/" in first and re.search(r"\w\.\w|^localhost$", first.partition("/")[0]))
+    if has_tag_or_registry and reference.parse(name) and not os.path.exists(path):
+        return name, rest
+    return "", candidate
 
 
 def _reads_lease_time(start: str, scripts: Iterable[Path]) -> bool:
+    """Returns True if the command has `{lease_s}`, or if it or one of its scripts mentions ONETHRONE_LEASE_S."""
     name = "ONETHRONE_LEASE_S"
-    with contextlib.suppress(OSError):  # the file's check names a script that cannot be read
+    with contextlib.suppress(OSError):  # validating the generated file reports an unreadable script
         return name in start or "{lease_s}" in start or any(name.encode() in path.read_bytes() for path in scripts)
     return False
 
 
 def checked_store(options: CandidateOptions, folder: Path) -> str:
-    """The store, with the absolute path if it is a file.  Raises UsageError."""
+    """Validates `--store` and `--stores`, and returns the former with any file path made absolute.
+
+    Raises UsageError.
+    """
     if options.store not in stores.names():
         registry.refuse_kubernetes(options.store, folder)
     store = notation.with_files(options.store, lambda name: os.path.normpath(folder / name))
@@ -126,12 +140,13 @@ def checked_store(options: CandidateOptions, folder: Path) -> str:
         raise UsageError(problem, where=Option("store"))
     if problem := file.count_problem(store, options.stores):
         raise UsageError(problem, where=Option("stores"))
+    # Creating the lock service validates its settings and its number of servers.
     stores.create(store, Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, (options.stores or 1) + 1)}))
     return store
 
 
 def relative_to(folder: Path, written: Document) -> Document:
-    """The same file for this folder, with relative paths, so that it can go into a repository."""
+    """Returns a generated document with its paths relative to `folder`, so that it can be checked into a repository."""
 
     def relative(path: str) -> str:
         return os.path.relpath(path, folder.resolve())
@@ -146,7 +161,7 @@ def relative_to(folder: Path, written: Document) -> Document:
 
 
 def to_toml(written: Document) -> bytes:
-    """The text of the file.  Raises UsageError."""
+    """Returns a generated document as UTF-8 TOML, with a heading comment. Raises UsageError if it cannot be encoded."""
     heading = "# Candidates that compete for a lease. docs/leases.md describes every key.\n"
     try:
         return (heading + tomli_w.dumps(written, multiline_strings=True)).encode()
@@ -154,7 +169,8 @@ def to_toml(written: Document) -> bytes:
         raise UsageError("the candidate's command and its paths must be valid UTF-8") from None
 
 
-def _in_option(option: Option, add: Callable[[str], Result], text: str) -> Result:
+def _add_for_option(option: Option, add: Callable[[str], Result], text: str) -> Result:
+    """Returns `add(text)` for an option's value. Raises UsageError for `option` if that fails or `text` has a NUL."""
     try:
         if "\0" in text:
             raise UsageError("cannot contain a null character")
@@ -163,12 +179,20 @@ def _in_option(option: Option, add: Callable[[str], Result], text: str) -> Resul
         raise UsageError(error.texts["message"], where=option, remedy=error.texts["remedy"]) from None
 
 
-def _sorted_out(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
-    """The scripts and the uploads, by their paths on the hosts.  What lies in an upload is left out."""
+def _split_scripts_and_uploads(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
+    """Splits the required paths into (scripts for `[files]`, uploads), each keyed by its path on the hosts.
+
+    Possible secrets always become uploads. A path inside an uploaded folder is left out.
+    """
     scripts: dict[str, Path] = {}
     builds: dict[str, Path] = {}
     for name, path in paths.items():
-        inside = _small_folder(path) if path.is_dir() else ([path] if is_script(path) else [])
+        if path.is_dir():
+            inside = _scripts_in_folder(path)
+        elif is_script(path):
+            inside = [path]
+        else:
+            inside = []
         is_private = path.parent.name.startswith(".") or any(map(may_be_secret, [path, *inside]))  # ~/.kube/config
         if inside and not is_private:
             scripts |= {str(PurePosixPath(name, script.relative_to(path))): script for script in inside}
@@ -182,28 +206,32 @@ def _sorted_out(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, P
     return outside_uploads(scripts), outside_uploads(builds)
 
 
-def _small_folder(folder: Path) -> list[Path]:
-    """The files of a folder if they are a few scripts.  Otherwise none."""
+def _scripts_in_folder(folder: Path) -> list[Path]:
+    """Returns the files in a folder if it holds only a few scripts, without links or dotfiles. Otherwise returns []."""
     paths = list(itertools.islice(_files_below(folder), SCRIPTS_MAX + 1))
     are_plain = not any(path.is_symlink() or "/." in f"/{path.relative_to(folder)}" for path in paths)
     return paths if len(paths) <= SCRIPTS_MAX and are_plain and all(map(is_script, paths)) else []
 
 
 def _files_below(folder: Path) -> Iterator[Path]:
+    """Yields the files and symbolic links below a folder in sorted order, without the folders that uploads ignore."""
     for parent, folders, names in os.walk(folder):
         folders[:] = sorted(name for name in folders if name not in IGNORED)
         links = [name for name in folders if os.path.islink(os.path.join(parent, name))]
         yield from (Path(parent, name) for name in sorted([*names, *links]))
 
 
-def _label(name: str, number: int) -> str:
-    """An upload's key under `[programs]`.  It keeps a plain name, since Node.js looks for `node_modules` by name."""
+def _upload_key(name: str, number: int) -> str:
+    """Returns the key in `[programs]` for the upload at the path `name`. `number` keeps generated keys unique.
+
+    A simple name is kept as it is, because Node.js looks for `node_modules` by name.
+    """
     plain = re.sub(r"[^\w.+-]", "_", PurePosixPath(name).name, flags=re.ASCII)[:80]
     return plain if plain == name and not plain.startswith((".", "-", "+")) else f"upload{number}-{plain}".rstrip("-")
 
 
-def _link(label: str, name: str) -> str:
-    """The shell command that puts an upload at its path in the working directory."""
+def _link_command(label: str, name: str) -> str:
+    """Returns the shell command that links the upload `label` to the path `name` in the working directory."""
     if name == ".":
         return f"ln -sfn {{programs}}/{label}/* ."
     folder = os.path.dirname(name)
@@ -212,7 +240,10 @@ def _link(label: str, name: str) -> str:
 
 
 def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], dict[str, str | float]]:
-    """The entries of `[programs]` for `--pypi`, and the setting `version`.  Raises UsageError."""
+    """Converts `--pypi` requirements to (entries of `[programs]`, settings). Raises UsageError for an invalid one.
+
+    The version of the first package becomes the setting `version`.
+    """
     entries: dict[str, dict[str, str]] = {}
     settings: dict[str, str | float] = {}
     for requirement in requirements:
@@ -227,13 +258,15 @@ def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], d
         if name in entries:
             raise UsageError(f"{name} is given twice", where=Option("pypi"))
         if not entries:
-            settings["version"], version = version, "{version}"
+            # The first package takes its version from the setting `version`, so that `bisect` can vary it.
+            settings["version"] = version
+            version = "{version}"
         entries[name] = {"pypi": package} | ({"version": version} if version else {})
     return entries, settings
 
 
-def _name(paths: Mapping[str, Path], start: str) -> str:
-    """The name of the runs: that of a JVM's main class, of the first file that the command names, or of its program."""
+def _system_name(paths: Mapping[str, Path], start: str) -> str:
+    """Returns a name for the system: the command's Java main class, the first of its `paths`, or its program."""
     if main := _MAIN_CLASS.search(start):
         return main[1][:24]
     first = next(iter(paths.values()), Path(start.partition(" ")[0] if _SIMPLE_COMMAND.fullmatch(start) else ""))

@@ -1,19 +1,19 @@
-"""The stores in which candidates keep a lease.  docs/leases.md lists them.
+"""The lock services (*stores*) in which candidates keep a lease. docs/leases.md lists them.
 
-The model.  A store is an ordinary system, with a description of how candidates use it: `AsStoreTable`.  A TOML system
-has that in its table `[as_store]`, and a system in Python in the file `as_store.toml` of its folder.  Every key has a
-default, so any system can be a store.  The files in `store_files` describe systems that we run only as stores.
+A store is an ordinary system, with a description of how candidates use it: `AsStoreTable`. A TOML system
+has that in its table `[as_store]`, and a system in Python in the file `as_store.toml` of its folder. Every key has a
+default, so any system can be a store. The files in `store_files` describe systems that we run only as stores.
 
 The rules:
 
-1.  A store is named like any system: NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml.  "none" has no servers.
-2.  A candidate uses all servers.  With `spread` it uses one, and the candidates take turns.
+1.  A store is named like any system: NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml. "none" has no servers.
+2.  A candidate uses all servers. With `spread` it uses one, and the candidates take turns.
 3.  Variables and files for candidates may contain these placeholders: `{endpoints}` and `{urls}` list the servers that
     the candidate uses, `{endpoint}`, `{dns_name}` and `{address}` name the first of them, and `{directory}` is the
-    candidate's working directory.  Endpoints have names if the store's servers do.
-4.  The default bound of `failover` is generous, because it must not accuse a correct candidate.  One lease passes until
-    the lock expires.  The others are for a client's exponential back-off after an outage, and the margin is for a
-    candidate that restarts on a busy host.
+    candidate's working directory. Endpoints use DNS names if the store's servers do.
+4.  The default failover deadline is generous, because it must not fail a correct candidate. It allows one lease
+    duration for the lock to expire, further ones for a client's exponential backoff after an outage, and a margin for
+    a candidate that restarts on a busy host.
 
 >>> from onethrone.harness.systems.interface import Ensemble, Node
 >>> store = create("etcd", Ensemble({"n1": Node("n1", 1, "10.0.0.1")}))
@@ -33,7 +33,7 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.common import toml
+from onethrone.harness.formats import toml
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble, Node, ServerPort, System, SystemSettings
 from onethrone.harness.systems.toml_system import schema
@@ -45,19 +45,19 @@ NONE = "none"
 FILES = Path(__file__).with_name("store_files")
 
 _TABLE_FILES = {file.parent.name: file for file in Path(__file__).parents[1].glob("*/as_store.toml")}
-"""By the name of a system in Python.  The first line of each is a comment that describes the store."""
+"""The `as_store.toml` of each Python system that has one, by name. Its first line is a comment that describes it."""
 _WITHOUT_STORE = AsStoreTable(lease_s=4.0, failover_leases=2.0)
-"""VRRP takes over after four advertisements, which are a second apart."""
+"""The defaults without a lock service. VRRP fails over after four advertisements, which are a second apart."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Store:
-    """A store for one ensemble.  Candidates are numbered from 0, in the order of their hosts.
+    """The lock service of one run. Its methods identify a candidate by its index, counted from 0 in host order.
 
     Attributes:
         name: The name of its system, or "none".
-        system: The system that its servers run.  None without a store.
-        table: How candidates use it.  `port` is None only if the system names no port at all.
+        system: The system that its servers run. None without a store.
+        table: How candidates use it. `port` is None only if the system names no port at all.
         nodes: Its servers.
     """
 
@@ -68,40 +68,46 @@ class Store:
 
     @property
     def default_lease_s(self) -> float:
-        """The duration to assume if the user states none."""
+        """The lease duration in seconds to assume if the user gives none."""
         return self.table.lease_s
 
     @property
     def ports(self) -> tuple[ServerPort, ...]:
-        """The ports of its servers.  Other hosts must be able to reach the one for candidates."""
+        """The ports of the lock service's servers. The port for candidates is marked as reachable from other hosts."""
         port = self.table.port
-        others = [own for own in (self.system.profile().ports if self.system else ()) if own.number != port]
+        system_ports = self.system.profile().ports if self.system else ()
+        others = [other for other in system_ports if other.number != port]
         return (*others, ServerPort(port)) if port else tuple(others)
 
     def failover_deadline_s(self, lease_s: float) -> tuple[float, str]:
-        """The default bound of `failover`, and its formula."""
+        """Returns the default failover deadline in seconds for this lease duration, and its formula as text."""
         leases, margin_s = self.table.failover_leases, self.table.failover_margin_s
         return leases * lease_s + margin_s, f"{leases:g} leases + {margin_s:g} s"
 
     def uses(self, index: int) -> list[str]:
-        """The hosts of the servers whose addresses a candidate gets."""
+        """Returns the hosts of the servers whose addresses the candidate with this index gets."""
         return [node.host for node in self._used(index)]
 
     def environment(self, candidate: Node, index: int) -> dict[str, str]:
-        """`ONETHRONE_STORE`, and the variables that the store's own clients expect."""
+        """Returns a candidate's environment variables: `ONETHRONE_STORE`, and any that the service's clients expect."""
         return self._filled({"ONETHRONE_STORE": "{endpoints}", **self.table.env}, candidate, index)
 
     def files(self, candidate: Node, index: int) -> dict[str, str]:
-        """The text of each file that a candidate needs, by its path in the candidate's working directory."""
+        """Returns the content of each file that a candidate needs to connect, by its path in the working directory."""
         return self._filled(self.table.files, candidate, index)
 
     def _used(self, index: int) -> Sequence[Node]:
-        return [self.nodes[index % len(self.nodes)]] if self.table.spread and self.nodes else self.nodes
+        """Returns the servers that the candidate with this index connects to: all, or only one with `spread`."""
+        if self.table.spread and self.nodes:
+            return [self.nodes[index % len(self.nodes)]]
+        return self.nodes
 
     def _is_named(self, node: Node) -> bool:
+        """Returns True if a server of the lock service is addressed by its DNS name, and not by its IP address."""
         return self.system is not None and bool(node.name and self.system.server(node.host).hostname)
 
     def _filled(self, texts: Mapping[str, str], candidate: Node, index: int) -> dict[str, str]:
+        """Returns `texts` with placeholders such as `{endpoints}` filled in for one candidate."""
         used, port = self._used(index), self.table.port
         used = [node if self._is_named(node) else dataclasses.replace(node, name="") for node in used]
         endpoints = [f"{node.peer_name}:{port}" if port else node.name or node.address for node in used]
@@ -109,7 +115,7 @@ class Store:
             "endpoints": ",".join(endpoints),
             "urls": ",".join(f"http://{endpoint}" for endpoint in endpoints),
             "address": used[0].address if used else "",
-            "dns_name": used[0].name or used[0].address if used else "",
+            "dns_name": (used[0].name or used[0].address) if used else "",
             "endpoint": endpoints[0] if used else "",
             "directory": f"{candidate.directory}/{WORKING_DIRECTORY}",
         }
@@ -117,12 +123,12 @@ class Store:
 
 
 def names() -> tuple[str, ...]:
-    """The built-in stores.  Any other system can be a store, too."""
+    """Returns the names of the built-in lock services, followed by "none". Any other system can be one, too."""
     return (*sorted({*_TABLE_FILES, *_own_files()}), NONE)
 
 
 def describe(name: str) -> str:
-    """One line about a built-in store."""
+    """Returns a one-line description of a built-in lock service."""
     if name == NONE:
         return "No lock service: the candidates talk to each other directly, as in VRRP."
     if name in _TABLE_FILES:
@@ -131,13 +137,15 @@ def describe(name: str) -> str:
 
 
 def _own_files() -> dict[str, Path]:
+    """Returns the system files of the systems that only run as lock services, by name."""
     return {file.stem: file for file in FILES.glob(f"*{notation.FILE}")}
 
 
 def create(text: str, ensemble: Ensemble) -> Store:
-    """The store that `text` names, on the servers of `ensemble`.  A relative path starts at the working directory.
+    """Creates the lock service that `text` names, such as `etcd@3.5.9`, on the servers of `ensemble`.
 
-    Raises UsageError.
+    A relative path is resolved against the current directory. Raises UsageError if the system is unknown, has invalid
+    settings, or cannot be a lock service on these servers.
     """
     if text == NONE:
         return Store(NONE, None, _WITHOUT_STORE)
@@ -169,7 +177,7 @@ def create(text: str, ensemble: Ensemble) -> Store:
 
 
 def _system_name(store: str) -> str:
-    """What the registry calls a store's system.  Raises UsageError."""
+    """Returns the name or path under which the registry loads a lock service. Raises UsageError if it is unknown."""
     if file := _own_files().get(store):
         return str(file)
     if store in registry.names() or store.endswith(notation.FILE) or ":" in store:
@@ -182,7 +190,10 @@ def _system_name(store: str) -> str:
 
 
 def _settings(name: str, spec: notation.SystemSpec, defaults: Mapping[str, Any]) -> SystemSettings:
-    """The settings of a store's system: the user's, and else those for stores.  Raises UsageError."""
+    """Returns the validated settings of a lock service: the user's in `spec`, on top of `defaults`.
+
+    Raises UsageError.
+    """
     kind: type[SystemSettings] = registry.load(name).Settings
     chosen = notation.settings_table(spec.settings, toml.string_keys(kind))
     if "program" in chosen:  # a release would take precedence over the user's build
@@ -192,6 +203,8 @@ def _settings(name: str, spec: notation.SystemSpec, defaults: Mapping[str, Any])
     if spec.version:
         settings = registry.with_version(settings, spec.name, spec.version)
     messages = [str(problem) for problem in problems or toml.out_of_range(settings)]
-    if messages := messages or list(settings.problems()):
+    if not messages:
+        messages = list(settings.problems())
+    if messages:
         raise UsageError("\n".join(messages), where=f"the lock service {spec}")
     return settings

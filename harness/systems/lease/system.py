@@ -1,11 +1,11 @@
-"""The plug-in behind an election through a lease: `onethrone run --store etcd --candidate ./my-operator`.
+"""The system plug-in for lease candidates, as in `onethrone run --store etcd --candidate ./my-operator`.
 
-The model.  The first hosts run the store, which is a system of its own.  Each other host runs a candidate.  This system
-takes each host's `ServerSpec` from one of the two, and adds the terms of the lease to the store's profile.
+The first hosts run the lock service (the *store*), which is a system of its own. Each other host runs a candidate. This
+system takes each host's `ServerSpec` from one of the two, and adds the terms of the lease to the store's profile.
 
 The rules:
 
-1.  Only the candidates' promises are judged.  The store's bounds remain, because they say when the store must serve.
+1.  Only the candidates' guarantees are enforced. The store's deadlines are kept, since they say when it must serve.
 2.  There are no clients: the candidates are the store's clients.
 3.  The placeholders count candidates, not hosts: `{index}` is 0 for the first, and `{peers}` lists no store.
 4.  The setting `version` selects a release of one of the candidate's programs, so `bisect` can search a library.
@@ -60,11 +60,11 @@ from onethrone.nemesis import lease_generator
 from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 
 FIRST_WORK_S, FIRST_PROBED_WORK_S = 30.0, 90.0
-"""The defaults of `boot_s`.  What needs a probe is usually a database, which initializes its data first."""
+"""The defaults of `boot_s`. A candidate with a probe is usually a database, which first initializes its data."""
 
 
 def load_class(path: Path) -> type[System]:
-    """Build the plug-in class for a file with a store.  Its docstring is the first comment.  Raises UsageError."""
+    """Builds the plug-in class for a lease file. Its docstring is the file's first comment. Raises UsageError."""
     document = read_document(path)
     file = parse(document, path)
     description = first_comment(path) or file.title
@@ -81,20 +81,23 @@ def load_class(path: Path) -> type[System]:
         __doc__ = description
 
         def releases(self) -> tuple[str, ...]:
-            """Implements `Versioned`."""
-            program = programs.versioned(document, path, self.file.settings)
+            """Returns the releases that the setting `version` can select. Implements `Versioned`."""
+            program = programs.versioned_program(document, path, self.file.settings)
             return releases_of(program) if program else ()
 
-    return WithReleases if programs.versioned(document, path, file.settings) else FromFile
+    return WithReleases if programs.versioned_program(document, path, file.settings) else FromFile
 
 
 class LeaseSystem:
-    """A store and its candidates."""
+    """A system under test that consists of a lock service and the candidates that compete for a lease in it."""
 
     Settings: Any = None
 
     def __init__(self, file: LeaseFile, ensemble: Ensemble) -> None:
-        """Raises UsageError if there are too few hosts, or if the store cannot be one."""
+        """Assigns the first hosts to the lock service, and the rest to candidates.
+
+        Raises UsageError if there are too few hosts, or if the named system cannot be used as a lock service.
+        """
         self.file = file
         self._uses_names = uses_names(file)
         nodes, count = list(ensemble.nodes.values()), file.store_count
@@ -114,7 +117,10 @@ class LeaseSystem:
         self._candidates = {host: self._spec(host, index) for index, host in enumerate(self._nodes)}
 
     def other_settings(self) -> Iterator[NumericSetting]:
-        """Implements `HasOtherSettings`: those that the user has given the store, as in `etcd/election_ms=500`."""
+        """Yields the lock service's numeric settings that the user gave, as in `etcd/election_ms=500`.
+
+        Implements `HasOtherSettings`.
+        """
         values = notation.settings_table(notation.parse(self.file.store).settings)
 
         def system_with(key: str, value: float) -> System:
@@ -126,9 +132,14 @@ class LeaseSystem:
     # ---- the profile -------------------------------------------------------------------------------------------------
 
     def profile(self) -> Profile:
-        file, (terms, formula) = self.file, self._terms()
+        """Returns the run's profile: the candidates' guarantees and lease, with the lock service's timing and ports."""
+        file = self.file
+        terms, formula = self._terms()
         store = self.store.system.profile() if self.store.system else Profile("", (), Timing(detect_s=terms.duration_s))
         boot_s = file.boot_s or BOOT_DEADLINE_S
+        lookups = [file.lookups]
+        if self.store.system:
+            lookups.append(store.timing.lookups)
         return Profile(
             file.name,
             (*self._guarantees(terms, formula), *_store_deadlines(store, terms.failover_deadline_s, boot_s)),
@@ -137,7 +148,7 @@ class LeaseSystem:
                 detection_s=store.timing.silence_s,
                 typical_boot_s=store.timing.typical_boot_s,
                 boot_deadline_s=boot_s,
-                lookups=longest_lookups([file.lookups, *([store.timing.lookups] if self.store.system else [])]),
+                lookups=longest_lookups(lookups),
                 run_s=lease_generator.default_s(terms.duration_s, file.store_count),
             ),
             words=Vocabulary.of(epoch=store.words.epoch),
@@ -153,10 +164,11 @@ class LeaseSystem:
         )
 
     def _traits(self, terms: LeaseTerms) -> CandidateTraits:
+        """Returns facts about the candidates, such as their libraries and how soon one must first work as leader."""
         file = self.file
+        default_first_work_s = FIRST_PROBED_WORK_S if terms.probed else FIRST_WORK_S
         return CandidateTraits(
-            first_work_s=file.boot_s
-            or max(FIRST_PROBED_WORK_S if terms.probed else FIRST_WORK_S, 2 * terms.duration_s),
+            first_work_s=file.boot_s or max(default_first_work_s, 2 * terms.duration_s),
             prints_act_lines=not (terms.probed or file.patterns.act),
             libraries={
                 program.pypi.partition("[")[0].lower() or program.name: program.version
@@ -166,12 +178,13 @@ class LeaseSystem:
         )
 
     def _terms(self) -> tuple[LeaseTerms, str]:
-        """The lease, and how its bound of `failover` comes about."""
+        """Returns the terms of the lease, and a text that says where its failover deadline comes from."""
         file, lease = self.file, self.file.lease
         declared_s = file.failover_deadline_s
-        failover_deadline_s, formula = (
-            (declared_s, "declared in the system file") if declared_s else self.store.failover_deadline_s(self._lease_s)
-        )
+        if declared_s:
+            failover_deadline_s, formula = declared_s, "declared in the system file"
+        else:
+            failover_deadline_s, formula = self.store.failover_deadline_s(self._lease_s)
         terms = LeaseTerms(
             self.store.name,
             self._lease_s,
@@ -187,6 +200,10 @@ class LeaseSystem:
         return terms, formula
 
     def _guarantees(self, terms: LeaseTerms, formula: str) -> Iterable[GuaranteeSpec]:
+        """Yields a `GuaranteeSpec` for each lease guarantee, enforced or not.
+
+        `formula` explains the failover deadline.
+        """
         guarantees = self.file.guarantees
         for guarantee in catalog.guarantees_of(THROUGH_LEASE):
             if guarantees.get(guarantee, "reported" if catalog.is_opt_in(guarantee) else "") == "reported":
@@ -201,7 +218,11 @@ class LeaseSystem:
     # ---- the servers -------------------------------------------------------------------------------------------------
 
     def server(self, host: str) -> ServerSpec:
-        """The store is not under test, so its files are neither judged nor inspected.  Events are the candidates'."""
+        """Returns how to run a host's process, which is either a server of the lock service or a candidate.
+
+        The lock service is not under test, so its files are neither checked nor inspected. Only the candidates' events
+        can trigger faults.
+        """
         file = self.file
         if self.store.system and host not in self._candidates:
             spec = replace(self.store.system.server(host), events=file.events, state_files=None, inspection=None)
@@ -224,6 +245,10 @@ class LeaseSystem:
         )
 
     def _spec(self, host: str, index: int) -> CandidateSpec:
+        """Returns what the candidate on a host runs, with all placeholders filled in.
+
+        `index` counts candidates from 0.
+        """
         file, node, values = self.file, self._nodes[host], self._values(host)
         others = [other for other in self._nodes.values() if other is not node]
         environment = {
@@ -240,7 +265,9 @@ class LeaseSystem:
             files=self.store.files(node, index)
             | {name: file_content(entry, values) for name, entry in file.files.items()},
             patterns={
-                key: tuple(fill(one, values, patterns.escape) if isinstance(one, str) else one for one in sources)
+                key: tuple(
+                    fill(source, values, patterns.escape) if isinstance(source, str) else source for source in sources
+                )
                 for key, sources in file.patterns.by_key().items()
             },
             probe=fill(file.probe.command, values),
@@ -253,10 +280,11 @@ class LeaseSystem:
         )
 
     def _values(self, host: str) -> dict[str, str]:
-        """The values of the placeholders for this candidate."""
+        """Returns the values of all placeholders for the candidate on a host, including `{peers}` and `{others}`."""
         return self.file.peers.values_on(host, {name: self._own_values(name) for name in self._nodes})
 
     def _own_values(self, host: str) -> dict[str, str]:
+        """Returns the values of a candidate's basic placeholders, such as `{host}`. An unknown address is `<n1>`."""
         node, index = self._nodes[host], list(self._nodes).index(host)
         return {
             "host": host,
@@ -271,7 +299,7 @@ class LeaseSystem:
         }
 
     def _shell_commands(self, host: str) -> dict[str, str]:
-        """The shell commands of a candidate, by their keys."""
+        """Returns the shell commands of the candidate on a host for display, by their keys in the file."""
         file = self.file
         commands = {key: getattr(file, key) for key in ("start", "ready", "cleanup")}
         commands["[probe] command"] = file.probe.command
@@ -279,16 +307,17 @@ class LeaseSystem:
 
 
 def _store_deadlines(store: Profile, default_s: float, boot_s: float) -> Iterable[GuaranteeSpec]:
-    """The store's promises about time.  Every history needs their bounds, but they are not judged here.
+    """Yields the lock service's guarantees that have deadlines, as unenforced specs. Every history needs the deadlines.
 
-    A run has one bound for booting, `boot_s`, which is the candidates'.  A slower store gets the rest to converge in.
+    A guarantee that the lock service does not declare gets `default_s`. A run has only one boot deadline, the
+    candidates' `boot_s`. If the lock service needs longer to boot, the difference is added to its `convergence`
+    deadline.
     """
     guarantees = {spec.guarantee: spec for spec in store.guarantees if spec.deadline_s}
     for guarantee in (name for name, declared in catalog.guarantees().items() if declared.deadline):
         spec = guarantees.get(guarantee, GuaranteeSpec(guarantee, deadline_s=default_s))
-        deadline_s = spec.deadline_s + (
-            max(0.0, store.timing.boot_deadline_s - boot_s) if guarantee == "convergence" else 0.0
-        )
+        extra_boot_s = max(0.0, store.timing.boot_deadline_s - boot_s) if guarantee == "convergence" else 0.0
+        deadline_s = spec.deadline_s + extra_boot_s
         yield GuaranteeSpec(
             guarantee, "reported", deadline_s, why="the candidates are under test, not the lock service"
         )

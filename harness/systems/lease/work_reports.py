@@ -1,10 +1,12 @@
-"""The controller's side of a candidate's acts: the patterns that its host matches, and the parser of its log.
+"""The controller's side of a candidate's work reports (`ACT` lines): validates their patterns, and parses the log.
 
-The model.  The host matches, dates and folds (`work_reports_on_host`), so a candidate that acts 100 times a second
-costs the controller nothing, and its log stays small.  Hosts have no RE2, so `for_host` translates a pattern for
-Python's `re`. Only `error` is matched here, and exceptions are found without it: one may end the work or the renewals,
-and not both. A line with the level of a warning or an error is only a symptom, for stories to quote: faults make such
-lines normal.
+The host matches, timestamps and collapses the lines (`work_reports_on_host`). So a candidate that prints `ACT` 100
+times a second costs the controller nothing, and its log stays small. Hosts have no RE2, so `for_host` translates a
+pattern for Python's `re`.
+
+Only the `error` patterns are matched on the controller. Uncaught exceptions are found even without a pattern, because
+an exception may stop the candidate's work but not its lease renewals, or the other way around. A line that is logged at
+the warning or error level is only a symptom for "What happened" to quote, because faults make such lines normal.
 
 >>> for_host(r"term (?<token>[[:digit:]]+) of \\Qa.b\\E\\z")
 'term (?P<token>[0-9]+) of a\\\\.b\\\\Z'
@@ -21,7 +23,7 @@ import msgspec
 import re2  # type: ignore[import-untyped]
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.lease.work_reports_on_host import NOT_ALONE, plain
+from onethrone.harness.systems.lease.work_reports_on_host import NOT_ALONE, strip_escapes
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, signature_of
 from onethrone.harness.systems.reports import CandidateReport, HostTime, ProcessStarted, ServerReport, UnreadableLine
 from onethrone.harness.systems.toml_system import patterns
@@ -45,11 +47,11 @@ NOT_RUN = (126, 127)
 
 _TRACEBACK = "Traceback (most recent call last):"
 _UNCAUGHT = re.compile(r"""panic: .|Exception in thread ".*" .|thread '.*' panicked """)
-"""How Go, Java and Rust begin to report an exception.  Python names it after its traceback."""
+"""How Go, Java and Rust begin to report an exception. Python names it after its traceback."""
 _WARNING = re.compile(
     r"""(?:\b(?:WARN|WARNING|ERROR|FATAL|CRITICAL)\b|level["=: ]+(?:warn|error|fatal)\w*|^[WEF]\d{4} .*?\])\W*(\w.*)"""
 )
-"""The message after a level, in plain logs, logfmt, JSON and klog."""
+"""Captures the message after a warning or error level, in plain logs, logfmt, JSON and klog."""
 _FIELDS = [re.compile(rf'\b{key}"?[=:] ?"((?:[^"\\]|\\.)+)"') for key in ("err(?:or)?", "(?:msg|message)")]
 """The fields of a structured line that are worth quoting, the best first."""
 
@@ -71,18 +73,20 @@ _RE2_SYNTAX = re.compile(r"\\Q(?P<quoted>.*?)(?:\\E|$)|\\.|\(\?<|\[:(?P<posix>[a
 
 
 def for_host(pattern: str) -> str:
-    """An RE2 pattern in the syntax of Python's `re`, as far as there is one."""
+    """Translates an RE2 pattern to the syntax of Python's `re`. Syntax without an equivalent is left unchanged."""
 
     def translate(match: re.Match[str]) -> str:
         if match["quoted"] is not None:
             return re.escape(match["quoted"])
-        return _POSIX_CLASSES.get(match["posix"]) or {r"\z": r"\Z", "(?<": "(?P<"}.get(match[0], match[0])
+        if match["posix"] in _POSIX_CLASSES:
+            return _POSIX_CLASSES[match["posix"]]
+        return {r"\z": r"\Z", "(?<": "(?P<"}.get(match[0], match[0])
 
     return _RE2_SYNTAX.sub(translate, pattern)
 
 
 def pattern_problems(key: str, pattern: object) -> Iterator[str]:
-    """What is wrong with a pattern for `act`, `lead`, `want` or `error`, as phrases to follow its key."""
+    """Yields the mistakes in a pattern for `act`, `lead`, `want` or `error`, worded to follow the key's name."""
     if key == "error":
         yield from patterns.problems(key, pattern)
     elif not isinstance(pattern, str) or not pattern.strip() or "\n" in pattern.strip("\n"):
@@ -92,6 +96,7 @@ def pattern_problems(key: str, pattern: object) -> Iterator[str]:
 
 
 def _regex_problems(key: str, pattern: str) -> Iterator[str]:
+    """Yields the mistakes in a marker's regular expression: invalid in RE2 or in `re`, or with unknown groups."""
     try:
         groups = patterns.RegexPattern(pattern).fields
         with warnings.catch_warnings(action="error"):
@@ -112,7 +117,7 @@ _Time = Annotated[int, msgspec.Meta(ge=0, le=1 << 60)]
 
 
 class _Record(msgspec.Struct):
-    """A record of `candidate_on_host`."""
+    """One of the JSON records that `candidate_on_host` writes to the log. Its module docstring has examples."""
 
     f: Literal["act", "lead", "want", "ready"] | None = None
     ready: bool = False
@@ -134,16 +139,16 @@ class _Record(msgspec.Struct):
 
 
 def unwrap(line: str) -> str:
-    """What the candidate itself printed in a line of its log."""
-    return "" if line.startswith(PREFIX) else plain(line)
+    """Returns the candidate's own output in a log line, without escape sequences, or "" for one of our records."""
+    return "" if line.startswith(PREFIX) else strip_escapes(line)
 
 
 class CandidateLogParser:
-    """Parses a candidate's log, across its restarts.  Implements `LogParser`.
+    """Parses a candidate's log, across its restarts. Implements `LogParser`.
 
     Args:
         errors: The patterns of `error`.
-        probed: Whether its acts come from a probe.
+        probed: Whether the work reports come from a probe, and not from `ACT` lines.
     """
 
     path = LOG
@@ -154,13 +159,14 @@ class CandidateLogParser:
         self._errors, self._warnings = ErrorLimiter(), ErrorLimiter()
         self._in_traceback = False
         self._process_ns: int | None = None
-        """When the process started that prints now.  None after its exit."""
+        """When the candidate's current process started. None after it has exited."""
 
     def parse(self, line: str) -> Iterator[ServerReport]:
+        """Yields the reports in one log line: an error or warning of the candidate, or the content of a record."""
         if not line.startswith(PREFIX):
-            if message := self._error_in(plain(line)):
-                yield from self._errors.report(WHEN_READ, signature_of(message), plain(line))
-            elif not self._in_traceback and (warning := _WARNING.search(plain(line), 0, LINE_MAX)):
+            if message := self._error_in(strip_escapes(line)):
+                yield from self._errors.report(WHEN_READ, signature_of(message), strip_escapes(line))
+            elif not self._in_traceback and (warning := _WARNING.search(strip_escapes(line), 0, LINE_MAX)):
                 text = next((field[1] for key in _FIELDS if (field := key.search(warning[1]))), warning[1])
                 for report in self._warnings.report(WHEN_READ, signature_of(text), text):
                     yield CandidateReport(WHEN_READ, "symptom", {"kind": "warning", "line": report.line})
@@ -182,15 +188,21 @@ class CandidateLogParser:
         else:
             yield from self._problems(record)
 
-    def _error_in(self, text: str) -> str:
-        """The message of the error in a line of the candidate's own; "" if it has none."""
+    def _error_in(self, text: str) -> str | None:
+        """Returns the error message in a line of the candidate's output, or None if it has none.
+
+        It finds the `error` patterns and uncaught exceptions. Lines must be passed in order, because it tracks Python
+        tracebacks.
+        """
+        # The first line of a Python traceback that is not indented names the exception.
         ends_traceback = self._in_traceback and text[:1].strip() != "" and text != _TRACEBACK
         self._in_traceback = text == _TRACEBACK or (self._in_traceback and not ends_traceback)
         if self._patterns and (error := self._patterns.match_line(text).get("error")):
             return str(error["message"])
-        return text if ends_traceback or _UNCAUGHT.match(text, 0, LINE_MAX) else ""
+        return text if ends_traceback or _UNCAUGHT.match(text, 0, LINE_MAX) else None
 
     def _report(self, f: Literal["act", "lead", "want"], record: _Record) -> CandidateReport:
+        """Converts an `act`, `lead` or `want` record to a report, with its time window, token and collapsed count."""
         fields: dict[str, int] = {} if f == "lead" else {"window_ns": max(0, record.until_ns - record.since_ns)}
         if record.token is not None:
             fields["token"] = record.token
@@ -202,6 +214,7 @@ class CandidateLogParser:
         return CandidateReport(HostTime(record.until_ns), f, fields, process_ns)
 
     def _problems(self, record: _Record) -> Iterator[ServerReport]:
+        """Yields the report for a record about buffered output, a malformed line, a broken probe or an error."""
         if record.buffered:
             why = f"its output is buffered: {record.buffered} ACT lines arrived at once, so their timing is unknown"
             yield UnreadableLine(record.line, why, HOW_TO_FLUSH)

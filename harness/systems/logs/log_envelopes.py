@@ -1,6 +1,6 @@
 r"""What collectors put around a server's lines: the journal, syslog, Docker, Compose, the CRI, kubectl and the like.
 
-The model.  An envelope is a prefix, a JSON object, or a line of any layout whose message is a line itself.  It may give
+An envelope is a prefix, a JSON object, or a line of any layout whose message is a line itself.  It may give
 a time and the writer's name, and it may hold another envelope.  We take envelopes off from the outside until a layout
 remains.  The innermost time and name count, because they were taken nearest to the server.
 
@@ -26,7 +26,7 @@ DOCKER_CHUNK_BYTES = 16_384
 
 
 class Envelope(NamedTuple):
-    """One envelope, and the `text` in it.  If it `is_partial`, the writer's next envelope continues that text.
+    """One layer that a log collector added, and the `text` inside. If `is_partial`, the next envelope continues it.
 
     Only an envelope that can split lines has a `stream`.
     """
@@ -55,7 +55,7 @@ _SYSLOG_LEAD = re.compile(r"(<\d{1,3}>)(1 )?|[\w.]{2,6} +\d\d? (?=\d\d:)")
 _LAYOUT_AHEAD = re.compile(
     r'.{1,300}?(?:[\s}](?=\{"(?:level|@level|t|log)":)|(?=(?:[IWEF]\d{4}|\[\d{1,9}\] [\d/]{10}) [\d:]{8}\.\d{6} ))'
 )
-"""What stands before a layout that cannot be mistaken: JSON, klog or that of NATS."""
+"""Matches any prefix before an unmistakable layout: JSON, klog or that of NATS."""
 _RFC_5424 = re.compile(r" (\S+) (\S+) \S+ \S+ (?:-|(?:\[[^\]]*\])+) ?\ufeff?")
 _CRI = re.compile(r" (stdout|stderr) ([FP])(?: |$)")
 _WORDS = re.compile(
@@ -74,12 +74,12 @@ _HOST_FIELDS = ("CONTAINER_NAME", "container_name", "_HOSTNAME", "host.name", "h
 
 
 def parse_record(line: str) -> Record:
-    """Take one line apart, whatever its envelopes and its layout.  Any text gives a record."""
+    """Parses one log line, whatever its envelopes and its layout. This never fails: any text gives a record."""
     return unwrap(line.rstrip("\r\n"))[0]
 
 
 def unwrap(line: str) -> tuple[Record, list[Envelope]]:
-    """A line's record, and its envelopes from the outside in."""
+    """Parses one log line, and returns its record together with its envelopes, outermost first."""
     envelopes: list[Envelope] = []
     while True:
         if "\x1b" in line:
@@ -99,7 +99,10 @@ def unwrap(line: str) -> tuple[Record, list[Envelope]]:
 
 
 def _relayed(record: Envelope | Record) -> Envelope | Record:
-    """A supervisor, such as k0s, logs each line of its children as a message.  Its layout is then an envelope."""
+    """Returns the record as an envelope if its message is itself a log line, and otherwise unchanged.
+
+    A supervisor such as k0s logs each line of its child processes as a message.
+    """
     if isinstance(record, Envelope) or not record.layout:
         return record
     text, child = record.message or text_field(record.fields, _TEXT_FIELDS), text_field(record.fields, ("component",))
@@ -112,6 +115,7 @@ def _relayed(record: Envelope | Record) -> Envelope | Record:
 
 
 def _outermost(line: str) -> Envelope | Record:
+    """Returns the line's outermost envelope, or its parsed record if it has no envelope."""
     if line.startswith("{"):
         return _json(line)
     time = read_time(line)
@@ -128,6 +132,7 @@ def _outermost(line: str) -> Envelope | Record:
 
 
 def _after_time(line: str, time: Timestamp, end: int) -> Envelope | None:
+    """Returns the envelope of a line whose leading timestamp ends at `end`, or None if the server wrote the time."""
     following = line[end + 1 : end + 2]
     if following == "s" and (cri := _CRI.match(line, end)):
         return Envelope("CRI", line[cri.end() :], time, is_partial=cri[2] == "P", stream=cri[1])
@@ -143,7 +148,7 @@ def _after_time(line: str, time: Timestamp, end: int) -> Envelope | None:
 
 
 def _has_time(text: str) -> bool:
-    """Whether this is a line of a log by itself, in any envelopes, and not a sentence that ends in a date."""
+    """Returns True if the text is a timestamped log line, in any envelopes, and not a sentence that ends in a date."""
     for _ in range(DEPTH_MAX):
         if text.startswith('{"'):
             fields = json_fields(text)[0]
@@ -162,6 +167,7 @@ def _has_time(text: str) -> bool:
 
 
 def _named(line: str) -> Envelope | None:
+    """Returns the envelope if the line has the prefix of kubectl, Compose, grep or early klog output, or else None."""
     if line.startswith(_EARLY_KLOG):
         return Envelope("prefix", line.removeprefix(_EARLY_KLOG))
     if match := _KUBECTL.match(line):
@@ -174,12 +180,12 @@ def _named(line: str) -> Envelope | None:
 
 
 def source_of_path(path: str) -> str:
-    """The name of the server whose lines `grep` or `tail` took from this file."""
+    """Returns the server name for lines that `grep` or `tail` took from this file: its path without "./" and ".log"."""
     return path.removeprefix("./").removesuffix(".log")
 
 
 def _syslog(line: str) -> Envelope | None:
-    """The forms of syslog and the journal that do not begin with a date that we know."""
+    """Returns the envelope of a syslog or journal line that does not start with a known date format, or else None."""
     if uptime := _MONOTONIC.match(line):
         ns = 730 * DAY_NS + int(uptime[1]) * SECOND_NS + int(uptime[2]) * 1000  # from the start of NO_YEAR
         name, pattern, time = "journal", _JOURNAL, (Timestamp(ns, 1000, False, False, False), uptime.end())
@@ -192,7 +198,10 @@ def _syslog(line: str) -> Envelope | None:
 
 
 def _quoted(line: str) -> Envelope | Record | None:
-    """A line that was pasted into a ticket.  A layout's own indentation stays."""
+    """Parses a line that was indented or quoted, as in a ticket. Returns None unless a log line is inside.
+
+    Indentation that belongs to the line's own layout also gives None.
+    """
     text = line.lstrip(" \t>*`").removesuffix("`" if line.startswith("`") else "")
     result = _outermost(text)
     if isinstance(result, Envelope) or (result.time and (result.fields or parse_layout(line).time is None)):
@@ -201,19 +210,20 @@ def _quoted(line: str) -> Envelope | Record | None:
 
 
 def _numbered(line: str) -> Envelope | None:
-    """What `grep -n`, `cat -n` and an editor's search put first."""
+    """Returns the envelope if a line number, as from `grep -n` or `cat -n`, precedes a log line, or else None."""
     match = _LINE_NUMBER.match(line)
     return Envelope("line numbers", line[match.end() :]) if match and _has_time(line[match.end() :]) else None
 
 
 def _host(line: str) -> Envelope | None:
+    """Returns the envelope if a bare hostname with a digit precedes a log line, or else None."""
     match = _HOST.match(line)
     text = line[match.end() :] if match else ""
     return Envelope("host prefix", text, None, match[1]) if match and _has_time(text) else None
 
 
 def _bare_names(line: str) -> Envelope | None:
-    """stern's `[namespace] pod container`, `host:` or `[pod]`.  They count only before a line with a time."""
+    """Returns the envelope if `host:`, `[pod]` or stern's `[namespace] pod container` precedes a log line, or None."""
     match = _WORDS.match(line)
     if match is None:
         return None
@@ -228,12 +238,13 @@ def _bare_names(line: str) -> Envelope | None:
 
 
 def _any_prefix(line: str) -> Envelope | None:
-    """Any other prefix.  We do not know which part of it names a server, so none does."""
+    """Returns an envelope for any other prefix before an unmistakable layout, or None. It names no server."""
     match = _LAYOUT_AHEAD.match(line)
     return Envelope("prefix", line[match.end() :]) if match and _has_time(line[match.end() :]) else None
 
 
 def _json(line: str) -> Envelope | Record:
+    """Returns a JSON line as an envelope if a collector such as Docker wrote it, and otherwise as a record."""
     fields, is_whole = json_fields(line)
     if "msg" in fields or "@message" in fields:
         return json_record(line, fields, is_whole)
@@ -254,6 +265,7 @@ def _json(line: str) -> Envelope | Record:
 
 
 def _journal_entry(fields: Mapping[str, Any]) -> Envelope:
+    """Returns the envelope for the fields of one line of `journalctl -o json`."""
     text = fields["MESSAGE"]
     if isinstance(text, list):  # a message with control characters is a list of bytes
         text = bytes(byte for byte in text if isinstance(byte, int) and 0 <= byte < 256).decode(errors="replace")

@@ -1,6 +1,6 @@
-"""How a system's log is read when no run wrote it: what `onethrone import` needs to know about a system.
+"""The interface through which `onethrone import` reads a system's logs from outside a run.
 
-The model.  A line of a log has three layers, and each is read by code that knows nothing of the others:
+A log line has three layers, and each is read by code that knows nothing of the others:
 
     [pod/zk-1/zookeeper] 2031-03-04 10:00:00,400 [myid:2] - INFO  [main:QuorumPeer@100] - LOOKING
     `---- envelope ----' `------------------------- layout -----------------------------' `message'
@@ -125,21 +125,24 @@ SymptomKind = Literal[
 
 
 NAMING_KINDS = ("primary", "primary-set", "primary-seen")
-"""The symptoms that only name a primary, and are no trouble."""
+"""The symptoms that only say which server is the primary, and do not indicate a problem."""
 PRIMARY_KINDS = (*NAMING_KINDS, "primary-down", "primary-confirmed", "primary-back", "failover", "failover-failed")
-"""The symptoms of a server that watches a primary.  Their `peer` is its address, and their order tells its story."""
+"""The symptoms of a server that monitors a primary. Their `peer` is the primary's address, and their order matters."""
 STORES = {"client-go": "kubernetes"}
-"""By log format, the store with which a guess is run.  The user has to give the candidate, so there is no plan."""
+"""The lock service for reproducing an incident, by log format. The user must supply the candidate, so there is no plan.
+"""
 STORE_KINDS = ("store-denied", "store-slow", "store-error", "store-lost")
-"""The symptoms of a request to the store that failed.  With `lock-lost`, the store worked."""
+"""The symptoms of a failed request to the lock service. `lock-lost` is not one, because the request worked."""
 HINT_KINDS = ("peer-suspected", "pre-vote-failed", "warning")
-"""The symptoms that are shown beside a gap, but decide neither its cause nor a guess."""
+"""The symptoms that are shown next to a leaderless gap, but do not affect its cause or the guessed faults."""
 CLOSED_KINDS = ("peer-closed", "peer-refused")
 """The symptoms of a peer whose process is gone while its host still answers."""
 SEEN_AT_WORK = "seen_at_work"
-"""The key in a report's `extra` which says that the server has just seen its leader at work."""
+"""The key in a report's `extra` which says that the server has just seen its leader working."""
 SEEN_S = 5
-"""Such a sighting overrules a loss of that leader within this time: both are from one round of the server's loop."""
+"""Within this many seconds, seeing the leader work overrides its loss, as both come from one round of the server's
+loop.
+"""
 QUIET_NS = 70_000_000_000
 """A server that campaigns logs something at least this often.  ZooKeeper is the quietest, with 60 s."""
 

@@ -1,6 +1,6 @@
 """The layout of a line of any system's log: its time, its level, its thread and logger, and its message.
 
-The model.  A line is a JSON object, pairs of `key=value`, or text.  Text has a time near its start, and what follows
+A line is a JSON object, pairs of `key=value`, or text.  Text has a time near its start, and what follows
 the time has one of a few shapes (`_SHAPES`).  A logging library's pattern is free, so the shapes accept its parts in
 any usual order.  A part that could also be the first word of a message stays in the message.
 
@@ -58,7 +58,7 @@ _TIME_OF_DAY = re.compile(rb"(?<![\d:])([01]\d|2[0-3]):([0-5]\d):([0-5]\d)(?:[.,
 _SECONDS = re.compile(rb"\[? *(\d{1,10})\.(\d{3,9})[\] ]")
 _JSON_TIME = re.compile(rb'"(ts|time|@?timestamp|\$date|at|host_time)": ?(?:"([^"]{8,40})"|(\d{1,19})(?:\.(\d{1,9}))?)')
 _MONOTONIC_FIELDS = (b"at", b"host_time")
-"""The fields in which the servers that we bring report nanoseconds of their host's clock."""
+"""The fields in which Onethrone's own test servers report their host's monotonic time, in nanoseconds."""
 
 _AFTER_PREFIX = re.compile(rb"(?:Z|[+-]\d\d:?\d\d)?[\]:|\"]* *(?:\[.{0,200}?\] - |- )?")
 _MESSAGE_FIELDS = ("msg", "message", "@message")
@@ -132,7 +132,7 @@ _decode_value = json.JSONDecoder().raw_decode
 
 
 def parse_layout(line: str, time: tuple[Timestamp, int] | None = None) -> Record:
-    """Take apart a line that has no envelope.  If it has no known layout, its message is the whole line.
+    """Parses a line that has no envelope. If it has no known layout, the record's message is the whole line.
 
     `time` is the result of `read_time(line)`, if the caller already has it.
     """
@@ -152,10 +152,12 @@ def parse_layout(line: str, time: tuple[Timestamp, int] | None = None) -> Record
 
 
 def _unescaped(text: str) -> str:
+    """Decodes the backslash escapes in a quoted logfmt value."""
     return _ESCAPE.sub(lambda match: {"t": "\t", "n": "\n"}.get(match[1], match[1]), text)
 
 
 def _after_time(line: str, time: Timestamp, end: int) -> Record:
+    """Returns the record for a line whose timestamp has been parsed, and ends at index `end`."""
     if line[0] in "IWEF" and (klog := _KLOG.match(line, end)):
         return Record(line, line[klog.end() :], time, _LEVEL_BY_WORD[line[0]], klog[1], layout="klog")
     start = end + 1 if line[end : end + 1] == " " else _end_of(_AFTER_TIME, line, end)
@@ -165,8 +167,10 @@ def _after_time(line: str, time: Timestamp, end: int) -> Record:
 
 
 def _after_lead(line: str, lead: re.Match[str], time: Timestamp, end: int) -> Record:
+    """Returns the record for a line with a level, a process ID or the like (`lead`) before its timestamp."""
     if lead["level"]:
-        start = _end_of(_LEVEL_FIRST, line, end + line.startswith("]", end))
+        after_bracket = end + 1 if line.startswith("]", end) else end
+        start = _end_of(_LEVEL_FIRST, line, after_bracket)
         context = line[lead.end("level") : lead.end()] + line[end:start]
         return Record(line, line[start:], time, _LEVEL_BY_WORD[lead["level"]], context.strip(), layout="log4j")
     process = (lead["redis"] or lead["pid"] or "").rstrip()
@@ -181,15 +185,18 @@ def _after_lead(line: str, lead: re.Match[str], time: Timestamp, end: int) -> Re
 
 
 def _end_of(pattern: re.Pattern[str], line: str, start: int) -> int:
+    """Returns where the pattern's match at index `start` ends, or `start` if it does not match there."""
     match = pattern.match(line, start)
     return match.end() if match else start
 
 
 def _shaped(line: str, time: Timestamp | None, start: int) -> Record | None:
-    start += time is not None and line.startswith(" ", start)  # a level that is padded on the left
+    """Returns the record if the line has one of the known `_SHAPES` from index `start`, or else None."""
+    if time is not None and line.startswith(" ", start):  # a level that is padded on the left
+        start += 1
     if match := _ANY_SHAPE.match(line, start):
         last = match.lastindex or 0
-        name = _SHAPE_NAMES[last // 3 - 1]
+        name = _SHAPE_NAMES[last // 3 - 1]  # each shape has three groups
         before, word, after = match.group(last - 2, last - 1, last)
         record = Record(line, line[match.end() :], time, _LEVEL_BY_WORD.get(word), (before + after.lstrip()).rstrip())
         record.layout = name
@@ -202,20 +209,24 @@ def _shaped(line: str, time: Timestamp | None, start: int) -> Record | None:
 
 
 def _take_trailing_logger(record: Record, start: int) -> None:
-    """Kafka's pattern has the logger after the message, and Strimzi's the thread after that."""
+    """Moves a logger name at the end of the message into the record's context. The message begins at `start`.
+
+    Kafka's pattern puts the logger after the message, and Strimzi's adds the thread after that.
+    """
     line = record.line
     if match := _KAFKA_END.fullmatch(line, max(start, line.rfind(" ("))):
         record.message, record.context, record.layout = line[start : match.start()].lstrip(), match[1], "kafka"
 
 
 def _take_trailing_fields(record: Record) -> None:
+    """Moves the JSON object at the end of a zap message into the record's fields."""
     text, separator, rest = record.message.partition("\t{" if record.layout == "zap" else ' {"')
     if separator:
         record.message, record.fields = text, json_fields(separator[1:] + rest)[0]
 
 
 def json_fields(line: str) -> tuple[dict[str, Any], bool]:
-    """The fields of a JSON object, and whether it is whole.  Of a damaged object, the fields before the damage.
+    """Returns the fields of a JSON object, and whether it is intact. If not, parsing stops at the first error.
 
     >>> json_fields('{"msg":"became leader","term":1')
     ({'msg': 'became leader'}, False)
@@ -237,7 +248,7 @@ def json_fields(line: str) -> tuple[dict[str, Any], bool]:
 
 
 def json_record(line: str, fields: dict[str, Any], is_whole: bool) -> Record:
-    """The record of a line of JSON, from the result of `json_fields`."""
+    """Returns the record for a JSON line, given the result of `json_fields`."""
     if not is_whole:
         return _fields_record(line, fields, "damaged JSON") if line.startswith('{"') else Record(line, line)
     for key, name in _JSON_NAMES.items():
@@ -247,6 +258,7 @@ def json_record(line: str, fields: dict[str, Any], is_whole: bool) -> Record:
 
 
 def _fields_record(line: str, fields: dict[str, Any], layout: str) -> Record:
+    """Returns the record for a JSON or logfmt line, with its message, time and level from the usual field names."""
     thread, logger = text_field(fields, _THREAD_FIELDS), text_field(fields, _LOGGER_FIELDS)
     return Record(
         line,
@@ -260,7 +272,7 @@ def _fields_record(line: str, fields: dict[str, Any], layout: str) -> Record:
 
 
 def time_field(fields: Mapping[str, Any]) -> Timestamp | None:
-    """The time of a JSON object, under any of its usual names."""
+    """Returns the timestamp in a JSON object under any of the usual field names, or None."""
     for name in TIME_FIELDS:
         if name in fields and (time := time_of_value(fields[name])):
             return time
@@ -268,7 +280,7 @@ def time_field(fields: Mapping[str, Any]) -> Timestamp | None:
 
 
 def text_field(fields: Mapping[str, Any], names: tuple[str, ...]) -> str:
-    """The first of these fields that is a text, or "".  A name with dots also stands for nested objects."""
+    """Returns the first of the named fields that is a nonempty string, or "". Dotted names can be nested."""
     for name in names:
         value = fields.get(name)
         if value is None and "." in name:
@@ -280,7 +292,7 @@ def text_field(fields: Mapping[str, Any], names: tuple[str, ...]) -> str:
 
 
 def timestamp(line: bytes) -> tuple[int, int] | None:
-    """A line's time on its server's clock, modulo a day, and its resolution, in nanoseconds.  None if absent."""
+    """Returns a line's time of day on its server's clock and its resolution, both in nanoseconds, or None."""
     if line.startswith(b"{"):
         field = _JSON_TIME.search(line)
         if field is None:
@@ -296,19 +308,23 @@ def timestamp(line: bytes) -> tuple[int, int] | None:
 
 
 def _number(whole: bytes, fraction: bytes | None, *, nanoseconds: bool) -> tuple[int, int]:
-    """Since 1970, seconds have 10 digits, milliseconds 13, and so on."""
+    """Returns the time of day and the resolution of a numeric timestamp, both in nanoseconds.
+
+    Unless `nanoseconds` is set, the length gives the unit: Unix seconds have 10 digits, milliseconds 13, and so on.
+    """
     if nanoseconds and not fraction:
         return int(whole) % DAY_NS, 1
     return _with_fraction(int(whole[:10]), (whole[10:] + (fraction or b""))[:9])
 
 
 def _with_fraction(seconds: int, fraction: bytes | None) -> tuple[int, int]:
+    """Returns the time of day and the resolution, in nanoseconds, for whole seconds and their decimal digits."""
     resolution_ns: int = 10 ** (9 - len(fraction or b""))
     return (seconds * SECOND_NS + int(fraction or 0) * resolution_ns) % DAY_NS, resolution_ns
 
 
 def level(line: bytes) -> Level | None:
-    """The level that a line states.  The first line of a crash is an error."""
+    """Returns the log level that a line states, or None. The first line of a crash counts as an error."""
     match = _JSON_LEVEL.search(line) if line.startswith(b"{") else _LEVEL.search(line, 0, HEAD_BYTES)
     if match:
         return _LEVEL_OF.get(match[match.lastindex or 0].lower())
@@ -316,12 +332,12 @@ def level(line: bytes) -> Level | None:
 
 
 def is_continuation(line: bytes) -> bool:
-    """Whether a line without a timestamp continues the one before it, as a stack trace does."""
+    """Returns True if a line without a timestamp continues the previous line, as in a stack trace."""
     return _CONTINUATION.match(line) is not None
 
 
 def message(line: str) -> str:
-    """A line without its timestamp, level and thread.  Of a JSON object, its message and then its other fields."""
+    """Returns a line without its timestamp, level and thread. For JSON, it returns the message and the other fields."""
     if line.startswith("{"):
         try:
             return _json_message(msgspec.json.decode(line))
@@ -338,15 +354,17 @@ def message(line: str) -> str:
 
 
 def _has_words(text: bytes) -> bool:
-    """Whether this is part of a sentence, which must not be cut off.  A prefix has a day, a month or a zone at most."""
+    """Returns True if the text has a lowercase word, which makes it part of a sentence and not a log prefix."""
     return any(word.islower() and word.isalpha() for word in text.split())
 
 
 def _json_message(fields: dict[str, Any]) -> str:
+    """Returns the message, followed by the other fields as name=value. It removes the message from `fields`."""
     texts = [fields.pop(name) for name in _MESSAGE_FIELDS if isinstance(fields.get(name), str)]
     others = (f"{name}={_compact(value)}" for name, value in fields.items() if name not in _PREFIX_FIELDS)
     return " ".join([*texts, *others])
 
 
 def _compact(value: Any) -> str:
+    """Returns a string unchanged, and any other value as compact JSON."""
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()

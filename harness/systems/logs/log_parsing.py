@@ -24,12 +24,12 @@ PER_SIGNATURE_MAX = 1000
 """Maximum number of errors with the same signature that are reported for one server."""
 SIGNATURES_MAX = 100
 """Maximum number of different signatures for one server."""
-SUBJECTS_MAX = 1000
+TRACKED_PEERS_MAX = 1000
 """Maximum number of peers or groups about which a reader remembers something."""
 LENGTH_MAX = 300
 """Maximum number of characters in a signature, or in a sample of a log."""
 SIGNATURE_CHARS = 100
-"""Number of characters to which `signature_of` cuts a message."""
+"""Number of characters to which `signature_of` truncates a message."""
 LINE_MAX = 500
 """Maximum number of characters of a log line that go into the history."""
 ERRORS_QUOTED = 3
@@ -63,13 +63,13 @@ _TROUBLES: dict[SymptomKind, str] = {
     "bad-certificate": _CERTIFICATE,
     "peer-unresolved": _UNRESOLVED,
 }
-"""The words of kernels, runtimes and libraries, which are the same in every system.  The first that fits counts."""
+"""Error messages of kernels, runtimes and libraries, which are the same in every system. The first match counts."""
 _ANY_TROUBLE = re2.compile("|".join(_TROUBLES.values()))
 _OF_THE_CLUSTER = re.compile(
     r"(?i)raft|peer|route|rid:|quorum|heartbeat|leader|lease|\block|etcd|dcs|\brepl|sentinel|:X |rejected conn|\brpc"
     r"|join|memberlist|list of machines|^(?:Caused by: )?javax?\."
 )
-"""Servers also check the names and the certificates of clients and of other datacenters, which move no leader."""
+"""Matches lines about the cluster itself. DNS and TLS errors for clients or other datacenters cause no election."""
 _OF_OTHERS = re.compile(
     r"[Cc]heck (?:is now|socket)|\bcheck=|Slow query|on client endpoint| - cid:\d|client\.(?:alloc|driver)"
     r"|Reconciler error"
@@ -93,7 +93,7 @@ _FAILURES: dict[SymptomKind, re.Pattern[str]] = {
 }
 _GO_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|[µu]s|ns)")
 _UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3, "µs": 1e-6, "us": 1e-6, "ns": 1e-9}
-_COMPLAINT = re.compile(r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE)
+_ERROR_WORDS = re.compile(r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE)
 _FATAL = re.compile(
     r"""\b(?:FATAL|PANIC|CRITICAL|FTL)\b|(?i:(?:^|level"?[=:] ?"?|\[)(?:fatal|panic|crit)\b)|"s": ?"F\""""
 )
@@ -135,15 +135,17 @@ def without_numbers(message: str) -> str:
 
 
 def signature_of(message: str) -> str:
-    """A short signature for a message of any system: without numbers, UUIDs, addresses, hashes and numbered keys.
+    """Returns a short signature that groups similar messages, with N in place of numbers, UUIDs, addresses and hashes.
 
     >>> signature_of("10.0.0.2:4647 lost  k17 of 5f3a81c2-7d10-4c55-abcd-2b1f6a7c8d90 (server e3f1) after 30ms")
     'N lost kN of N (server N) after N'
     """
 
     def generalize(word: re.Match[str]) -> str:
+        if word[0].isalpha():
+            return word[0]
         numbered = _NUMBERED.fullmatch(word[0])
-        return word[0] if word[0].isalpha() else f"{numbered[1]}N" if numbered else "N"
+        return f"{numbered[1]}N" if numbered else "N"
 
     text = _WORD.sub(generalize, _UUID.sub("N", " ".join(message[:LINE_MAX].split())))
     text = _NUMBERS.sub("N", text)
@@ -178,7 +180,7 @@ class ErrorLimiter:
 
 
 def failure_kind(error: str) -> SymptomKind:
-    """How a connection to a peer failed, from the words of Go's or Java's error.
+    """Classifies a failed connection to a peer by the text of Go's or Java's error. The fallback is `peer-lost`.
 
     >>> failure_kind("dial tcp 10.0.0.3:2380: i/o timeout"), failure_kind("java.io.EOFException"), failure_kind("")
     ('peer-timeout', 'peer-closed', 'peer-lost')
@@ -187,7 +189,7 @@ def failure_kind(error: str) -> SymptomKind:
 
 
 def trouble_in(record: Record, at: HostTime) -> Symptom | None:
-    """The full disk, the panic or the like in a line of any system.
+    """Returns a symptom if a line of any system shows a full disk, a panic, a DNS error or the like, or else None.
 
     >>> trouble_in(Record(*["raft: dial tcp: lookup n3.test on 10.0.0.1:53: no such host"] * 2), HostTime()).peer
     'n3.test'
@@ -207,7 +209,7 @@ def trouble_in(record: Record, at: HostTime) -> Symptom | None:
 
 
 def shorten(line: str, length_max: int) -> str:
-    """A line without its middle, if it is too long.  The reason for an error usually stands at its end.
+    """Shortens a line to `length_max` by removing its middle, because an error's reason is usually at the end.
 
     >>> shorten("cannot write /a/long/path: disk full", 28)
     'cannot write...th: disk full'
@@ -217,7 +219,7 @@ def shorten(line: str, length_max: int) -> str:
 
 
 def go_duration_s(text: str) -> float | None:
-    """The seconds in a duration as Go prints it, or None if there is none.
+    """Converts a duration as Go prints it to seconds. Returns None if the text has no duration.
 
     >>> go_duration_s("1m2.5s"), go_duration_s("250ms")
     (62.5, 0.25)
@@ -236,23 +238,23 @@ class SymptomLimiter:
         self._last: dict[tuple[str | None, str | None], tuple[SymptomKind, int]] = {}
 
     def report(self, symptom: Symptom | None) -> list[Symptom]:
-        """The symptom with its line truncated, in a list for `yield from`, or an empty list."""
+        """Returns a list with the symptom, its line truncated, or an empty list if it is None or a repeat."""
         if symptom is None:
             return []
-        subject, now_ns = (symptom.peer, symptom.group), symptom.at.wall_ns or symptom.at.host_ns or 0
-        kind, then_ns = self._last.get(subject, (None, 0))
+        peer_and_group, now_ns = (symptom.peer, symptom.group), symptom.at.wall_ns or symptom.at.host_ns or 0
+        kind, then_ns = self._last.get(peer_and_group, (None, 0))
         if kind == symptom.kind and symptom.duration_s is None and 0 <= now_ns - then_ns < 10**9:
             return []
         if symptom.kind == "peer-lost" and kind in _FAILURES and 0 <= now_ns - then_ns < 60 * 10**9:
             return []
-        if len(self._last) >= SUBJECTS_MAX:
+        if len(self._last) >= TRACKED_PEERS_MAX:
             self._last.clear()
-        self._last[subject] = symptom.kind, now_ns
+        self._last[peer_and_group] = symptom.kind, now_ns
         return [replace(symptom, line=symptom.line[:LINE_MAX])]
 
 
 class UnreadableLog(UsageError):
-    """No state could be parsed from the logs of some servers.  A run would blame them for our parser's failure.
+    """No state could be parsed from some servers' logs. A run would wrongly blame them for the parser's failure.
 
     Args:
         samples: One line from each such log, by host.  Empty for an empty log.
@@ -265,7 +267,7 @@ class UnreadableLog(UsageError):
 
 
 class IncompleteLog(UsageError):
-    """Some servers have reported nothing, and `problems` says by host why we could not read all of their logs."""
+    """Some servers have reported nothing. `problems` says, by host, why their logs could not be read in full."""
 
     def __init__(self, problems: Mapping[str, str], logs: str) -> None:
         super().__init__(
@@ -274,7 +276,7 @@ class IncompleteLog(UsageError):
 
 
 def by_hosts(problems: Mapping[str, str]) -> str:
-    """One line for each problem, with the hosts that have it.
+    """Returns one line for each distinct problem, prefixed with the hosts that have it. `problems` is by host.
 
     >>> by_hosts({"n1": "no log", "n2": "no log"})
     'n1 and n2: no log'
@@ -284,26 +286,27 @@ def by_hosts(problems: Mapping[str, str]) -> str:
 
 
 def sample_line(lines: Iterable[str]) -> str:
-    """The line that best shows what the parser missed: the last one about an election, or else the last one."""
+    """Returns the line that best shows what the parser missed: the last about an election, or else the last line."""
     texts = [line.strip() for line in lines if line.strip()]
     return next(filter(_ABOUT_ELECTIONS.search, reversed(texts)), texts[-1] if texts else "")
 
 
 def exit_reason(lines: Iterable[str]) -> str:
-    """The line that most likely says why a server exited.
+    """Returns the log line that most likely says why a server exited, or "" if none does.
 
-    That is its last fatal error, or its last error, or else its first complaint, which a long usage text may follow.
+    That is its last fatal error, or its last error. Otherwise it is the first line with a word such as "invalid",
+    because a long usage text may follow.
 
     >>> exit_reason(["starting", "flag provided but not defined: -x", "Usage:", "  --log-level  error, or warn"])
     'flag provided but not defined: -x'
     """
     texts = list(lines)
-    errors = last_errors(texts, 1) or list(filter(_COMPLAINT.search, texts))
+    errors = last_errors(texts, 1) or list(filter(_ERROR_WORDS.search, texts))
     return printable(errors[0].strip()) if errors else ""
 
 
 def last_errors(lines: Sequence[str], count: int = ERRORS_QUOTED) -> list[str]:
-    """The last different errors in a log of any system, in their order.
+    """Returns up to `count` of the last distinct errors in a log of any system, in the order of the log.
 
     Fatal errors take precedence, since a supervisor often logs further errors after its server has died.
 
@@ -320,11 +323,12 @@ def last_errors(lines: Sequence[str], count: int = ERRORS_QUOTED) -> list[str]:
 
 
 def printable(line: str) -> str:
-    """The beginning of a log's line, without characters that a terminal would obey."""
+    """Returns the start of a log line, with spaces in place of control characters that a terminal would act on."""
     return "".join(char if char.isprintable() else " " for char in line[:LENGTH_MAX])
 
 
 def _problem(host: str, line: str) -> str:
+    """Returns the message for a host whose state could not be parsed. `line` is a sample, or "" for an empty log."""
     if not line:
         return f"{host}: the server has not reported its state"
     return f"{host}: cannot parse the server's state from its output, for example: {printable(line)}"

@@ -1,4 +1,4 @@
-"""The times that logs write.  Nothing is guessed: a `Timestamp` says whether the log gave a zone, a year and a date.
+"""Parses timestamps in logs. Nothing is guessed: a `Timestamp` says whether the log gave a zone, a year and a date.
 
 >>> read_time("1970-01-01T01:00:02.50+01:00 started")
 (Timestamp(ns=2500000000, resolution_ns=10000000, has_zone=True, has_year=True, has_date=True), 28)
@@ -54,7 +54,7 @@ _UNIX = re.compile(r"(\d{10})(\d{3}|\d{6}|\d{9})?(?:\.(\d{1,9})\d*)?\b|(\d)\.(\d
 
 
 def read_time(text: str, start: int = 0) -> tuple[Timestamp, int] | None:
-    """The time that begins at `start`, and where it ends.  None if there is none, or if no such day exists."""
+    """Parses the timestamp at index `start`, and returns it with its end index. None if there is no valid timestamp."""
     match = _TIME.match(text, start)
     if match is None:
         return _unix_time(text, start)
@@ -69,7 +69,7 @@ def read_time(text: str, start: int = 0) -> tuple[Timestamp, int] | None:
 
 
 def _unix_time(text: str, start: int) -> tuple[Timestamp, int] | None:
-    """Seconds since 1970 have 10 digits, milliseconds 13, and so on."""
+    """Parses a Unix time at index `start`, like `read_time`. Seconds have 10 digits, milliseconds 13, and so on."""
     if (match := _UNIX.match(text, start)) is None:
         return None
     digits = "".join(match.groups(""))[:19]
@@ -80,7 +80,11 @@ def _unix_time(text: str, start: int) -> tuple[Timestamp, int] | None:
 
 @lru_cache(maxsize=1024)
 def _minute(text: str, zone: str) -> tuple[int, bool, bool] | None:
-    """When a minute begins, whether it has a year, and whether it has a date."""
+    """Parses a timestamp up to its minutes, or returns None if it is invalid.
+
+    The result is the start of that minute in nanoseconds since 1970, whether the text has a year, and whether it has a
+    date.
+    """
     day = text[:-5]
     parts = next((match.groupdict() for pattern in _DATE_PATTERNS if (match := pattern.fullmatch(day))), {})
     year, month = parts.get("year"), parts.get("month", "1")
@@ -97,12 +101,13 @@ def _minute(text: str, zone: str) -> tuple[int, bool, bool] | None:
 
 
 def _offset_minutes(zone: str) -> int:
+    """Returns the offset from UTC in minutes for a zone such as "+01:00". It is 0 for "Z", "UTC" and ""."""
     digits = "".join(filter(str.isdigit, zone)).ljust(4, "0")
     return (int(digits[:2]) * 60 + int(digits[2:])) * (-1 if "-" in zone else 1)
 
 
 def time_of_value(value: object) -> Timestamp | None:
-    """The time in a field of JSON: a text, a number, or an object such as `{"$date": ...}`."""
+    """Returns the timestamp in a JSON string, a number, or an object like `{"$date": ...}`, or None."""
     if isinstance(value, dict):
         seconds, nanoseconds = value.get("epochSecond"), value.get("nanoOfSecond")
         if isinstance(seconds, int) and isinstance(nanoseconds, int):
@@ -117,12 +122,12 @@ def time_of_value(value: object) -> Timestamp | None:
 
 
 def to_datetime(ns: int) -> datetime:
-    """A time in nanoseconds since 1970, in UTC."""
+    """Converts nanoseconds since 1970 to a datetime in UTC."""
     return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=ns // 1000)
 
 
 def with_year(stamp: Timestamp, year: int) -> Timestamp:
-    """The same day and time in another year.  February 29 of a year that has none becomes March 1."""
+    """Returns the same day and time in another year. February 29 becomes March 1 if that is not a leap year."""
     days, rest_ns = divmod(stamp.ns, DAY_NS)
     day = _EPOCH + timedelta(days)
     moved = date(year if stamp.has_year else year + day.year - NO_YEAR, day.month, 1) + timedelta(day.day - 1)
@@ -130,9 +135,10 @@ def with_year(stamp: Timestamp, year: int) -> Timestamp:
 
 
 def combined(inner: Timestamp | None, outer: Timestamp | None) -> Timestamp | None:
-    """A server's own time, with the date, the year and the zone of its envelope's where it has none.
+    """Returns the server's timestamp (`inner`), with a missing date, year or zone taken from the envelope's (`outer`).
 
-    The envelope's time is when the line was collected.  That may be seconds later, so the digits stay the server's.
+    The envelope's time is when the line was collected, which may be seconds later, so the server's time of day is kept.
+    If either timestamp is None, the other is returned.
     """
     if inner is None or outer is None or not outer.has_date:
         return inner or outer
@@ -149,6 +155,10 @@ def combined(inner: Timestamp | None, outer: Timestamp | None) -> Timestamp | No
 
 
 def _zone_ns(lag_ns: int) -> int:
-    """The zone in a lag.  A few zones have quarters of an hour, but a line that sat in a buffer is more likely."""
+    """Estimates a time zone's offset from `lag_ns`, the collector's UTC time minus the server's local time.
+
+    A few zones are offset by quarters of an hour, but a line that sat in a buffer is more likely. So the lag is rounded
+    to whole hours, unless it is within seconds of a quarter.
+    """
     quarters_ns = (lag_ns + ZONE_STEP_NS // 2) // ZONE_STEP_NS * ZONE_STEP_NS
     return quarters_ns if abs(lag_ns - quarters_ns) < _PROMPT_NS else (lag_ns + _HOUR_NS // 4) // _HOUR_NS * _HOUR_NS

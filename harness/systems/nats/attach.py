@@ -1,7 +1,7 @@
 """Reads the members, groups and terms of NATS servers that are already running, from their monitoring ports.
 
-A run judges the meta group and the replicated streams that exist when it begins.  Consumers have groups, too, but they
-come and go with their clients.  No request here needs an account, and none changes anything.
+A run checks the meta group and the replicated streams that exist when it starts. Consumers have Raft groups too, but
+they come and go with their clients. None of these requests needs an account or changes anything.
 """
 
 from __future__ import annotations
@@ -23,19 +23,23 @@ from onethrone.harness.systems.reports import GroupCreated, HostTime, StateRepor
 
 MONITORING_PORT = 8222
 STREAMS_MAX = 500
-"""Maximum number of streams that a run judges."""
+"""The maximum number of streams that a run checks."""
 RECENT_LINES = 200
-"""Number of last lines of a log among which one must be at the debug level."""
+"""How many of a log's last lines are searched for a debug line."""
 
 Query = Callable[[str], str]
 """Sends a request to a server's monitoring port, and returns the response."""
 
 
 class _Routes(msgspec.Struct):
+    """The `cluster` field of the response to /varz."""
+
     cluster_port: int = 0
 
 
 class _Varz(msgspec.Struct):
+    """The response to /varz: a server's version and configuration."""
+
     version: Annotated[str, Meta(pattern=r"^[\w.+-]{1,40}\Z")]
     port: int
     ping_interval: Annotated[int, Meta(gt=0)]
@@ -45,21 +49,27 @@ class _Varz(msgspec.Struct):
 
 
 class _Stream(msgspec.Struct):
+    """One stream in the response to /jsz."""
+
     name: str
     stream_raft_group: str = ""
 
 
 class _Account(msgspec.Struct):
+    """One account in the response to /jsz."""
+
     id: str
     stream_detail: list[_Stream] = []
 
 
 class _Jsz(msgspec.Struct):
+    """The response to /jsz: a server's JetStream accounts and streams."""
+
     account_details: list[_Account] = []
 
 
 class RaftNode(msgspec.Struct):
-    """A server's state in one group, at one instant."""
+    """A server's current state in one Raft group, from the response to /raftz."""
 
     id: str
     size: int
@@ -67,49 +77,56 @@ class RaftNode(msgspec.Struct):
     leader: str = ""
 
     def report(self, group: str) -> StateReport:
+        """Returns this state as a report for `group`. Only a leader's report includes the term."""
         if self.leader == self.id:
             return StateReport(HostTime(), "LEADING", self.id, self.term, established=True, group=group)
         return StateReport(HostTime(), "FOLLOWING" if self.leader else "LOOKING", self.leader or None, group=group)
 
 
-class Member(NamedTuple):
-    """A running server, as it was found."""
+class NatsMember(NamedTuple):
+    """A running NATS server, in the state that it had when Onethrone attached to it."""
 
     port: int
-    """Of its monitoring."""
+    """The server's monitoring port."""
     varz: _Varz
     accounts: tuple[str, ...]
-    """Those that have replicated streams here."""
+    """The accounts that have replicated streams on this server."""
     labels: Mapping[str, str]
-    """What people call each of its groups."""
+    """A readable label for each of the server's groups, such as "stream ORDERS"."""
     nodes: Mapping[str, RaftNode]
-    """By group."""
+    """The server's state in each group."""
 
     @property
     def identity(self) -> str:
+        """The server's Raft ID."""
         return self.nodes[META].id
 
     @property
     def states(self) -> list[StateReport]:
+        """The server's state in each group at the time of attaching, as reports."""
         return [node.report(group) for group, node in self.nodes.items()]
 
     def status(self, query: Query) -> list[StateReport]:
-        """Its states now."""
+        """Queries the server, and returns its current state in each group that the run checks."""
         return [node.report(group) for group, node in _raft_nodes(query, self.accounts) if group in self.nodes]
 
-    def within(self, groups: Collection[str]) -> Member:
+    def within(self, groups: Collection[str]) -> NatsMember:
+        """Returns a copy of this member that only has these groups."""
         return self._replace(nodes={group: node for group, node in self.nodes.items() if group in groups})
 
 
 class RunningSettings(NatsSettings, frozen=True):
     """The settings of a cluster that is already running."""
 
-    members: dict[str, Member] = {}  # noqa: RUF012 - msgspec copies it
+    members: dict[str, NatsMember] = {}  # noqa: RUF012 - msgspec copies it
     """By host."""
 
 
-def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-    """Implements `SupportsAttach`."""
+def read_cluster(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+    """Reads the cluster's settings, groups and current states from its running servers. Raises UsageError.
+
+    If the servers' ping settings differ, those that take longest to reconnect are used.
+    """
     members = {host: _member(server) for host, server in servers.items()}
     for host, server in servers.items():
         _check_log(server, members[host].varz.port)
@@ -133,14 +150,15 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
 
 
 def _raft_nodes(query: Query, accounts: Iterable[str]) -> Iterator[tuple[str, RaftNode]]:
-    """A server's state in the meta group and in each group of these accounts, with the group's name."""
+    """Yields (group name, state) for the meta group and for each group of these accounts, from one server."""
     for path in ("/raftz", *(f"/raftz?acc={quote(account, safe='')}" for account in accounts)):
         by_account = queries.json_body(query(queries.http_get(path)), dict[str, dict[str, RaftNode]])
         for nodes in (by_account or {}).values():
             yield from nodes.items()
 
 
-def _member(server: RunningServer) -> Member:
+def _member(server: RunningServer) -> NatsMember:
+    """Reads a server's configuration and groups. Raises UsageError without a monitoring port or clustered JetStream."""
     answer = server.find_port(queries.http_get("/varz"), _Varz, MONITORING_PORT)
     if answer is None:
         raise UsageError(
@@ -164,11 +182,13 @@ def _member(server: RunningServer) -> Member:
         )
     labels = {stream.stream_raft_group: f"stream {stream.name}" for _, stream in streams}
     replicated_labels = {group: label for group, label in labels.items() if group in nodes and nodes[group].size > 1}
-    return Member(port, varz, replicated, {META: "the meta group", **replicated_labels}, nodes)
+    return NatsMember(port, varz, replicated, {META: "the meta group", **replicated_labels}, nodes)
 
 
-def _group(name: str, label: str, members: Iterable[Member]) -> GroupCreated:
-    """Raises UsageError unless all members of the group were found, and follow one leader."""
+def _group(name: str, label: str, members: Iterable[NatsMember]) -> GroupCreated:
+    """Returns the report that declares a group. Raises UsageError if a member is missing, or they disagree on the
+    leader.
+    """
     nodes = [member.nodes[name] for member in members if name in member.nodes]
     identities, size = {node.id for node in nodes}, max(node.size for node in nodes)
     if not len(identities) == len(nodes) == size:
@@ -192,7 +212,11 @@ def _group(name: str, label: str, members: Iterable[Member]) -> GroupCreated:
 
 
 def _check_log(server: RunningServer, client_port: int) -> None:
-    """NATS logs elections only at the debug level.  There it also logs each client, so we connect as one."""
+    """Raises UnreadableLog unless the server logs at the debug level, the only level that shows elections.
+
+    At that level, NATS also logs every client connection, so this connects once to make sure that there is a recent
+    line.
+    """
     server.query(client_port, "?\r\n")  # not a command, so the server hangs up at once
     lines = server.backlog()[-RECENT_LINES:]
     if not any(map(is_debug_line, lines)):

@@ -1,4 +1,4 @@
-"""NATS in a Compose file."""
+"""Reads the settings, logins and status of NATS servers that run in a Compose file."""
 
 import json
 import re
@@ -27,7 +27,11 @@ _VALUE = r"""["']?[ \t]*[:= ][ \t]*["']?([^\s"',}]+)["']?"""
 
 
 def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
-    """Its Raft timeouts are compiled in.  Pings that are not the default count as the slowest that there can be."""
+    """Reads the ports, the ping settings and a working login from running NATS servers.
+
+    The Raft timeouts are compiled in. If the ping settings may not be the defaults, the slowest possible ones are
+    assumed.
+    """
     ports = {
         kind: {name: int(port) for name, port in logged_by_each(servers, pattern, f"its {kind} port").items()}
         for kind in ("client", "route")
@@ -48,28 +52,33 @@ def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
         if all(_accepts(servers[name], port, login) for name, port in ports["client"].items())
     )
     login = 0 if is_open else next(accepted, 0)
+    no_clients = ""
+    if not (is_open or login):
+        no_clients = LOCKED
+    elif len(servers) > 5:
+        no_clients = "the cluster has more than 5 servers, but a stream can have at most 5 replicas"
     return AssumedTable(
         login=login,
         settings={"streams": 1, "replicas": min(5, len(servers)), **({} if is_usual else {"ping_max": 1000})},
         ports=tuple(sorted(set(ports["route"].values()))),
         client_ports=ports["client"],
         status_ports={name: int(match[1]) for name, match in monitors.items() if match},
-        no_clients=LOCKED
-        if not (is_open or login)
-        else (
-            "the cluster has more than 5 servers, but a stream can have at most 5 replicas" if len(servers) > 5 else ""
-        ),
+        no_clients=no_clients,
     )
 
 
 def _accepts(server: RunningServer, port: int, login: Login) -> bool:
-    """The last line is an error, so that the server closes the connection."""
+    """Returns True if the server accepts this login on its client port."""
+    # The final "?" is not a valid command, so the server closes the connection.
     response = server.query(port, f"CONNECT {json.dumps({**login, 'verbose': False})}\r\nPING\r\n?\r\n")
     return "PONG" in response
 
 
 def _logins(one: Service) -> Iterator[Login]:
-    """Those in flags, in configuration files and in URLs.  The system account cannot have streams."""
+    """Yields the logins in a service's flags, configuration files and URLs.
+
+    Users of the system account are skipped, because that account cannot have streams.
+    """
     text = re.sub(r"(?m)^\s*(#|//).*", "", text_of(one))
     system = re.search(r"system_account" + _VALUE, text)
     name = re.escape(system[1]) if system else r"\$SYS"
@@ -84,15 +93,21 @@ def _logins(one: Service) -> Iterator[Login]:
 
 
 def _status(port: int, connect: Connect, deadline_s: float) -> list[StateReport]:
-    """The built-in system asks through an account that your servers lack.  Their monitoring needs none."""
+    """Returns the server's role in the meta group, from its monitoring `port`.
+
+    The built-in system asks through an account that the user's servers do not have. Monitoring needs no account.
+    """
     jsz = queries.json_body(queries.request(connect(port), queries.http_get("/jsz"), deadline_s))
     varz = queries.json_body(queries.request(connect(port), queries.http_get("/varz"), deadline_s))
     leader = jsz["meta_cluster"].get("leader")
-    role: Role = "LOOKING" if not leader else "LEADING" if leader == varz["server_name"] else "FOLLOWING"
+    role: Role = "LOOKING"
+    if leader:
+        role = "LEADING" if leader == varz["server_name"] else "FOLLOWING"
     return [StateReport(HostTime(), role, leader, group=META)]
 
 
 def _config(server: RunningServer) -> str:
+    """Returns the content of the configuration file on the server's command line, or "" if there is none."""
     path = re.search(r"(?:^|\0)--?(?:c|config)[=\0]([^\0]+)", "\0".join(server.argv))
     return server.read(path[1]).decode(errors="replace") if path else ""
 

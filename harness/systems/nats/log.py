@@ -2,8 +2,8 @@
 
     [512] 2026/12/01 00:48:39.391497 [DBG] RAFT [fjFyEjc1 - S-R3F-a21hSQ05] Switching to leader
 
-The model.  Each stream is a group of three servers with a leader of its own, and `_meta_` is that of the whole cluster.
-A line is one instant, and names the server (by a hash) and the group.  These lines matter:
+Each stream is a Raft group with its own leader, and `_meta_` is the group of the whole cluster. Each line names the
+server (by a hash) and the group. The parser uses these lines:
 
 =================================================  ====================================================================
 message                                            meaning
@@ -14,13 +14,13 @@ message                                            meaning
                                                    with `granted:true` the server has voted for C in T
 `Received a voteResponse &{term:T peer:P granted`  P has voted for the server in T
 `Switching to leader`                              it leads in the term of its last request
-`Switching to follower`                            it follows whom the line before names, or nobody yet
+`Switching to follower`                            it follows the server in the previous line, or nobody yet
 `AppendEntry updating leader to "P"`               it follows P
 =================================================  ====================================================================
 
 What the log does not show:
 
-*   **The term that a server follows in.**  So it is unknown.
+*   **A follower's term.** It is reported as unknown.
 *   **That a vote was forgotten.**  Only the disk shows it (`harness.systems.nats.vote_files`).
 *   **A term that the server only saw in a message.**  Some of these are never stored.  So `accepted_epoch` comes
     from votes alone, which are on the disk before the server logs them.
@@ -66,7 +66,7 @@ _VOTE_RECEIVED = re.compile(r"Received a voteResponse &\{term:(\d+) peer:(\w+) g
 _STEPS_DOWN_TO = re.compile(r'(?:stepping down to|Received append entry in candidate state from) "(\w*)"')
 _FOLLOWS = re.compile(r'AppendEntry updating leader to "(\w+)"$')
 _CONNECTION_ERROR = re.compile(r"Error trying to connect to route |\S+:\d+ - \w+:\d+ - ")
-"""An error that a server reports when another one is down or cut off.  It is expected, so we skip it."""
+"""An error that a server logs when a peer is down or isolated. It is expected, so it is not reported."""
 _DIED = re.compile(r"panic: |fatal error: ")
 
 
@@ -84,7 +84,7 @@ class _Group:
     votes: set[str] = field(default_factory=set)
     """Who has voted for the server in the term of its last request."""
     next_leader: str | None = None
-    """Whom it follows when it has stepped down: 2.9.10 may log that several times in a row."""
+    """The leader to follow after stepping down. It is kept, because 2.9.10 may log one step-down repeatedly."""
 
 
 class NatsLog:
@@ -98,7 +98,10 @@ class NatsLog:
         self._reader = NatsReader(sids, states)
 
     def parse(self, line: str) -> Iterator[ServerReport]:
-        """Implements `LogParser`.  We start servers in UTC.  One that somebody else started may log no time."""
+        """Yields the reports for one log line.
+
+        Timestamps are read as UTC, in which Onethrone starts its servers. An attached server may log no timestamps.
+        """
         record = parse_record(line)
         if record.level is not None and _WITHOUT_TIME.match(record.line):
             self._at = HostTime()
@@ -111,12 +114,13 @@ class NatsLog:
 
 
 class NatsReader:
-    """Reads one server's messages, across its restarts."""
+    """Turns one server's log records into reports about its Raft groups, across restarts."""
 
     def __init__(self, sids: Mapping[str, int], states: Sequence[StateReport] | None = None) -> None:
-        """`sids`: of all servers, by the hashes of their names.
+        """Creates a reader. `sids` maps the Raft ID of every server (a hash of its name) to its server number.
 
-        `states`: those of a server that is already running.  Its other groups are ignored.
+        `states` are the initial states of a server that is already running. If they are given, all other groups are
+        ignored.
         """
         self._checked_groups = None if states is None else {state.group for state in states}
         self._sids = sids
@@ -125,7 +129,7 @@ class NatsReader:
         self._errors = ErrorLimiter()
 
     def read(self, record: Record, at: HostTime) -> Iterator[ServerReport]:
-        """Implements `MessageReader`."""
+        """Yields the errors, process starts, new groups and state changes in one log record."""
         text = record.message
         if _DIED.match(record.line):
             yield from self._errors.report(at, without_numbers(record.line.strip()), record.line)
@@ -141,6 +145,7 @@ class NatsReader:
             yield from self._new_groups(text)
 
     def _new_groups(self, text: str) -> Iterator[GroupCreated]:
+        """Yields a report if the message creates a Raft group, or says which stream a known group belongs to."""
         if created := _GROUP_CREATED.match(text):
             self._members[created[1]] = created[2].split()
             yield GroupCreated(created[1], created[2].split())
@@ -148,6 +153,7 @@ class NatsReader:
             yield GroupCreated(stream[2], self._members[stream[2]], f"stream {stream[1]}")
 
     def _raft(self, at: HostTime, server: str, name: str, text: str) -> Iterator[ServerReport]:
+        """Applies a Raft message about the group `name`, and yields the resulting reports. `server` is our Raft ID."""
         if text == "Started" or text.startswith("Started ("):  # newer releases add the size of the group
             if name == META:
                 yield GroupCreated(name, tuple(self._sids), "the meta group")
@@ -161,12 +167,13 @@ class NatsReader:
             yield self._state(at, name, text)
 
     def _state(self, at: HostTime, name: str, text: str) -> StateReport:
+        """Returns a report of the server's current state in the group `name`, with `text` as the reason."""
         group = self._groups[name]
         leads = group.role == "LEADING"
         extra: dict[str, Any] = {"reason": text}
         if group.granted is not None:
             extra["accepted_epoch"] = group.granted.epoch
-        if leads:  # a vote is both: it elects, and it accepts the term
+        if leads:  # in Raft, a vote both elects the leader and acknowledges its term
             votes = sorted(self._sids[peer] for peer in group.votes if peer in self._sids)
             extra["evidence"] = {"votes": votes, "epoch_acks": votes}
         established = leads and group.term is not None
@@ -174,18 +181,18 @@ class NatsReader:
 
 
 def node_id(name: str) -> str:
-    """The id of a server in its cluster: a hash of its name."""
+    """Returns the Raft ID that NATS gives to a server with this name, which is a hash of the name."""
     return "".join(_DIGITS[byte % 62] for byte in hashlib.sha256(name.encode(errors="replace")).digest()[:8])
 
 
 def is_debug_line(line: str) -> bool:
-    """Whether a line is from the debug log of NATS."""
+    """Returns True if NATS logged this line at the debug level."""
     record = parse_record(line)
     return record.level == "debug" and "[DBG] " in record.line
 
 
 def _update_role(group: _Group, server: str, text: str) -> bool:
-    """Apply a line about the server's role.  Returns whether there is a new state to report."""
+    """Updates `group` from a line about the server's role. Returns True if there is a new state to report."""
     if text == "Switching to leader":
         own = group.granted is not None and group.granted.leader == server
         group.role, group.leader, group.next_leader = "LEADING", server, None
@@ -203,7 +210,7 @@ def _update_role(group: _Group, server: str, text: str) -> bool:
 
 
 def _update_votes(group: _Group, server: str, text: str) -> bool:
-    """Apply a line about a vote.  Returns whether there is a new state to report."""
+    """Updates `group` from a line about a vote. Returns True if there is a new state to report."""
     if request := _REQUEST_SENT.match(text):
         group.granted = GrantedEpoch(int(request[1]), server)
         group.votes = {server}

@@ -1,4 +1,4 @@
-"""Reads a NATS log that no run wrote.  At the default level it has only notices about leaders, and no terms.
+"""Reads NATS logs from outside a run. At the default level, they only have notices about leaders, and no terms.
 
 ==========================================================  ===========================================================
 message                                                     meaning
@@ -24,7 +24,7 @@ from onethrone.checker.vocabulary import RAFT as RAFT_WORDS
 from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom
 from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
-    SUBJECTS_MAX,
+    TRACKED_PEERS_MAX,
     SymptomLimiter,
     failure_kind,
     go_duration_s,
@@ -41,7 +41,7 @@ from onethrone.harness.systems.reports import (
 )
 
 HANDSHAKE_NS = 10**9
-"""Two servers that dial each other close one of the two routes.  One that closes this soon is such a duplicate."""
+"""A route that closes within this time is ignored: when two servers dial each other, they close the duplicate."""
 
 _OWN_MESSAGE = re.compile(
     r"Starting nats-server|(?:Self is new |Healthcheck failed: .)?JetStream |RAFT \[\w+ - |\S+ - [rcgl]id:\d+ - "
@@ -65,7 +65,7 @@ _UNSPECIFIC_HOST = re.compile(r"0\.0\.0\.0|\[::\]|localhost")
 
 
 class NatsFormat:
-    """Implements `LogFormat`."""
+    """The `LogFormat` for NATS logs at the default level."""
 
     name = run_as = "nats"
     title = "NATS"
@@ -74,18 +74,21 @@ class NatsFormat:
     standing_leader = True
 
     def recognizes(self, record: Record) -> bool:
+        """Returns True if the record has a message that is typical of NATS."""
         return bool(_OWN_MESSAGE.match(record.message))
 
     def writer(self, record: Record) -> str | None:
+        """Returns the server's name if this record is the startup line that gives it, or else None."""
         banner = _BANNER.match(record.message)
         return banner[2] if banner and banner[1] == "Name" else None
 
     def reader(self, identity: str) -> _Reader:
+        """Returns a new reader for the log of the server with this ID."""
         return _Reader(identity)
 
 
 class _Reader:
-    """Implements `MessageReader`."""
+    """The `MessageReader` that tracks one NATS server's roles from its notices."""
 
     def __init__(self, identity: str) -> None:
         self._identity = self._name = identity
@@ -100,6 +103,10 @@ class _Reader:
         self._stopping = False
 
     def read(self, record: Record, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
+        """Yields the reports, symptoms and server names in a record. Debug records are skipped.
+
+        During a shutdown, role changes and symptoms are ignored.
+        """
         if record.level == "debug":
             return
         message = record.message
@@ -118,6 +125,7 @@ class _Reader:
             yield from self._notice(message, at)
 
     def _names(self, message: str) -> Iterator[ServerNames]:
+        """Yields the names, IDs and addresses of this server or a peer that a message reveals."""
         if banner := _BANNER.match(message):
             if banner[1] == "Name":
                 self._name = banner[2]
@@ -134,6 +142,7 @@ class _Reader:
             yield ServerNames((self._name, self._node), is_self=True)
 
     def _notice(self, message: str, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
+        """Yields the state changes, peer names and lost quorums that a JetStream notice implies."""
         if message == "Self is new JetStream cluster metadata leader":
             yield from self._state(at, META, "the meta group", ("LEADING", self._identity), message)
         elif follows := _META_LEADER.match(message):
@@ -156,9 +165,12 @@ class _Reader:
     def _state(
         self, at: HostTime, group: str, label: str, state: tuple[Role, str | None], message: str
     ) -> Iterator[ServerReport]:
-        """A leader is reported again and again, because others may have led in between."""
+        """Records a (role, leader) state in a group, and yields a report if it changed. A new group is declared first.
+
+        Leadership is reported even if it seems unchanged, because another server may have been leader in between.
+        """
         if group not in self._states:
-            if len(self._states) >= SUBJECTS_MAX:
+            if len(self._states) >= TRACKED_PEERS_MAX:
                 self._states.clear()
             yield GroupCreated(group, (self._identity,), label)
         leads = state[0] == "LEADING"
@@ -167,6 +179,7 @@ class _Reader:
             yield StateReport(at, *state, established=leads, extra={"reason": message[:LINE_MAX]}, group=group)
 
     def _symptom(self, message: str, at: HostTime) -> Symptom | None:
+        """Returns the symptom in a message, such as a stall or a failed connection, or None."""
         if (stall := _STALL.search(message)) and " - cid:" not in message:  # that would be one client's connection
             return Symptom(at, "stall", message, duration_s=go_duration_s(stall[1]))
         if route := _ROUTE.match(message):
@@ -178,10 +191,14 @@ class _Reader:
         return Symptom(at, "transfer", message, group=META) if message.startswith(_TRANSFER) else None
 
     def _route_symptom(self, route: re.Match[str], at: HostTime) -> Symptom | None:
-        """A route that the peer opened comes from any port, and shows that it runs.  A paused peer accepts ours."""
+        """Returns the symptom in a message about a route (a connection to a peer), or None.
+
+        Only a route that the peer opened, from an arbitrary port, shows that the peer is back. Even a paused peer
+        accepts our connections.
+        """
         peer, now_ns = route["name"] or f"{route['host']}:{self._route_port}", at.wall_ns or 0
         if route["text"] == "Route connection created":
-            if len(self._created_ns) >= SUBJECTS_MAX:
+            if len(self._created_ns) >= TRACKED_PEERS_MAX:
                 self._created_ns.clear()
             self._created_ns[route["id"]] = now_ns
             return None if route["port"] == self._route_port else Symptom(at, "peer-back", route[0], peer)

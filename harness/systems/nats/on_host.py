@@ -21,17 +21,20 @@ from typing import Any
 from onethrone.harness.workloads.nats_session import SYSTEM_USER, USER, NatsError, NatsSession, NoResponders
 
 DEADLINE_S = 60.0
-"""For all streams."""
+"""The time allowed for creating all streams."""
 RESPONSE_S = 3.0
 PAUSE_S = 0.2
 LOGIN_FILE = "login.json"
-"""In the run's folder, from which this module is loaded.  It exists if the servers do not have our users."""
+"""A file in the run's folder with the login to use. It only exists if the servers do not have Onethrone's users."""
 
 Address = tuple[str, int]
 
 
 def create_streams(address: Address, count: int, replicas: int) -> str:
-    """Create the streams.  Servers that have just started may refuse, so each request is repeated."""
+    """Creates the streams S1 to S`count`, and returns a summary. Raises NatsError after DEADLINE_S.
+
+    Each request is retried, because servers that have just started may refuse it.
+    """
     session, deadline = _session(address, USER), time.monotonic() + DEADLINE_S
     for number in range(1, count + 1):
         while problem := _try_create(session, f"S{number}", replicas):
@@ -41,18 +44,18 @@ def create_streams(address: Address, count: int, replicas: int) -> str:
     return f"{count} streams"
 
 
-def _try_create(session: NatsSession, name: str, replicas: int) -> str:
-    """Try to create a stream.  Returns why that failed, or "" if it exists now."""
+def _try_create(session: NatsSession, name: str, replicas: int) -> str | None:
+    """Tries once to create a stream. Returns why that failed, or None if the stream now exists."""
     config = {"name": name, "subjects": [f"{name}.>"], "num_replicas": replicas, "storage": "file"}
     try:
         error = session.request_json(f"$JS.API.STREAM.CREATE.{name}", config, RESPONSE_S).get("error")
     except (NoResponders, TimeoutError) as failure:
         return str(failure) or "no answer"
-    return str(error.get("description")) if error else ""
+    return str(error.get("description")) if error else None
 
 
 def step_down(address: Address) -> str:
-    """Ask this server to step down in each stream that it leads, and in the cluster."""
+    """Asks this server to step down in every group that it leads. Returns a sentence that lists those groups."""
     system, session = _session(address, SYSTEM_USER), _session(address, USER)
     led = list(_led_streams(system))
     for group in led:
@@ -63,7 +66,7 @@ def step_down(address: Address) -> str:
 
 
 def jetstream_status(system: NatsSession, deadline_s: float) -> dict[str, Any]:
-    """The cluster and the streams, as this server sees them itself."""
+    """Returns this server's own view of the cluster and its streams. `system` must use the system account."""
     subject = f"$SYS.REQ.SERVER.{system.server['server_id']}.JSZ"
     status: dict[str, Any] = system.request_json(
         subject, {"accounts": True, "streams": True, "raft": True}, deadline_s
@@ -72,7 +75,7 @@ def jetstream_status(system: NatsSession, deadline_s: float) -> dict[str, Any]:
 
 
 def _led_streams(system: NatsSession) -> Iterator[str]:
-    """The streams that this server leads, as it sees it itself; "" is the cluster."""
+    """Yields the streams that this server believes it leads, and then "" if it leads the meta group."""
     status = jetstream_status(system, RESPONSE_S)
     own = system.server["server_name"]
     for account in status.get("account_details", ()):
@@ -84,12 +87,14 @@ def _led_streams(system: NatsSession) -> Iterator[str]:
 
 
 def _session(address: Address, user: str) -> NatsSession:
+    """Connects to the server with the login in LOGIN_FILE if that exists, or else as `user`."""
     path = Path(os.environ.get("PYTHONPATH", "").partition(":")[0], LOGIN_FILE)
     login = json.loads(path.read_bytes()) if path.is_file() else user
     return NatsSession(socket.create_connection(address, RESPONSE_S), login, RESPONSE_S)
 
 
 def main(argv: list[str]) -> int:
+    """Runs the command in `argv`, prints its result or error, and returns the exit code."""
     host, _, port = argv[0].rpartition(":")
     address = host, int(port)
     try:

@@ -1,4 +1,4 @@
-"""Which NATS server runs: a release that PyPI has, or Debian's, if this machine has it installed.
+"""Finds the NATS server binary for a version: a release from PyPI, or Debian's if it is installed locally.
 
 Hosts get the program from the controller and need nothing but Python.
 """
@@ -42,11 +42,12 @@ _VERSION = re.compile(r"v(\d+(?:\.\d+)*)")
 
 
 def at_least(version: str, *numbers: int) -> bool:
+    """Returns True if a version is at least the given one, as in `at_least("2.12.4", 2, 10)`."""
     return tuple(int(number) for number in version.split(".")[: len(numbers)] if number.isdigit()) >= numbers
 
 
 def sha256(version: str) -> str:
-    """The hash of the release's archive, or of the installed program.  Raises UsageError if it is not available."""
+    """Returns the hash of the release's archive, or of the installed binary. Raises UsageError if it is unavailable."""
     if _installed(version):
         return hashlib.sha256(program(version)).hexdigest()
     return _pinned().get(version) or _archive(version).sha256
@@ -54,7 +55,7 @@ def sha256(version: str) -> str:
 
 @cache
 def program(version: str) -> bytes:
-    """The server, a program for Linux.  Raises UsageError."""
+    """Returns the content of the Linux server binary, downloading it if necessary. Raises UsageError."""
     try:
         if installed := _installed(version):
             return Path(installed).read_bytes()
@@ -66,6 +67,7 @@ def program(version: str) -> bytes:
 
 
 def _archive(version: str) -> pypi.PyPIArchive:
+    """Fetches a release from PyPI. Raises UsageError for Debian's version, which PyPI does not have."""
     if version == DEBIAN_VERSION:
         raise UsageError(
             f"{PROGRAM} {version} is not installed on this machine", remedy=f"Install the Debian package {PROGRAM}."
@@ -74,18 +76,20 @@ def _archive(version: str) -> pypi.PyPIArchive:
 
 
 def _pinned() -> Mapping[str, str]:
+    """Returns the known archive hashes by version. There are only hashes for x86-64."""
     return PINNED if platform.machine() == "x86_64" else {}
 
 
 def _installed(version: str) -> str | None:
-    """The path of this version on this machine, if it is installed.  A pinned version always comes from PyPI."""
-    path = os.pathsep.join([os.environ.get("PATH", ""), "/usr/sbin"])  # which is in the PATH of root alone
+    """Returns the path of this version on this machine, or None. A pinned version always comes from PyPI instead."""
+    path = os.pathsep.join([os.environ.get("PATH", ""), "/usr/sbin"])  # only root has /usr/sbin in its PATH
     executable = None if version in _pinned() else shutil.which(PROGRAM, path=path)
     return executable if executable and _version_of(executable) == version else None
 
 
 @cache
 def _version_of(path: str) -> str:
+    """Runs a server binary with --version, and returns its version, or "" if that fails."""
     try:
         output = subprocess.run([path, "--version"], capture_output=True, text=True, timeout=20, check=False).stdout
     except (OSError, subprocess.TimeoutExpired):

@@ -75,33 +75,35 @@ class NatsSettings(SystemSettings, frozen=True):
     """More lines for its configuration file.  The blocks `jetstream` and `cluster` add to ours."""
 
     def problems(self) -> Sequence[str]:
-        return [
-            *(["client_port must be different from peer_port"] if self.peer_port == self.client_port else []),
-            *flag_problems(self.flags, _RESERVED_FLAGS),
-            *option_problems("config", config_keys(self.config), _RESERVED_KEYS),
-        ]
+        """Returns a message for each invalid setting: clashing ports, or reserved flags and configuration keys."""
+        problems = []
+        if self.peer_port == self.client_port:
+            problems.append("client_port must be different from peer_port")
+        problems += flag_problems(self.flags, _RESERVED_FLAGS)
+        problems += option_problems("config", config_keys(self.config), _RESERVED_KEYS)
+        return problems
 
     @property
     def syncs_always(self) -> bool:
-        """Whether `config` has a server sync each write before it acknowledges it.  By default it waits 2 minutes."""
+        """True if `config` makes servers sync each write before acknowledging it. The default is every 2 minutes."""
         tokens = [token.strip("\"'").lower() for token in _TOKEN.findall(self.config)]
         values = [value for key, value in itertools.pairwise(tokens) if key in ("sync", "sync_interval")]
         return values[-1:] == ["always"]
 
     @property
     def reconnect_s(self) -> float:
-        """Maximum seconds from the end of a partition until the servers' connections work again.
+        """The maximum time in seconds from the end of a partition until the servers' connections work again.
 
-        TCP doubles its pause between retries, so a connection that was cut for T seconds stays silent for up to T more,
-        and at most 120.  The servers replace it once `ping_max` pings have gone unanswered, which limits the sum of
-        both times.  Since 2.10 they ping each other at least every 30 s.
+        TCP doubles its delay between retries, so after a partition of T seconds, a connection stays silent for up to T
+        more seconds (at most 120). The servers replace the connection once `ping_max` pings go unanswered, which limits
+        the sum of both times. Since 2.10, they ping each other at least every 30 s.
         """
         interval_s = min(self.ping_interval_s, 30.0) if release.at_least(self.version, 2, 10) else self.ping_interval_s
         return min(120.0, (self.ping_max + 1) * interval_s / 2)
 
 
 def config_keys(text: str) -> Iterator[str]:
-    """The keys in a piece of configuration, in lowercase as NATS reads them, and with the blocks that they are in.
+    """Yields the keys in a NATS configuration, in lowercase and prefixed with their enclosing blocks.
 
     >>> list(config_keys('max_payload: 8MB  # port: 1\\nJetStream { domain = "a", limits { max_ha_assets 9 } }'))
     ['max_payload', 'jetstream', 'jetstream.domain', 'jetstream.limits', 'jetstream.limits.max_ha_assets']
@@ -120,7 +122,7 @@ def config_keys(text: str) -> Iterator[str]:
 
 
 def nats_conf(settings: NatsSettings, nodes: Mapping[str, Node], host: str) -> bytes:
-    """A server's configuration file.
+    """Returns the content of a server's configuration file.
 
     A key that is repeated replaces the first one, but only if its case is the same.  So we write our blocks in
     capitals, and NATS applies both them and the user's.

@@ -1,24 +1,24 @@
-"""NATS JetStream as the system under test: any release that PyPI has, or Debian's 2.9.10.
+"""NATS JetStream as the system under test: any release on PyPI, or Debian's 2.9.10.
 
-The model.  JetStream elects with Raft.  The servers of a cluster are one group (`_meta_`), and each stream is another.
-An election takes 4 to 9 s, which no setting changes, so a run creates many streams to see many elections.
+JetStream elects leaders with Raft. The servers of a cluster form one group (`_meta_`), and each stream is another. An
+election takes 4 to 9 s, and no setting changes that, so a run creates many streams in order to see many elections.
 
-What it claims.  A follower misses its leader after at most 9 s.  Two that campaign together may split the vote, which
-costs as much again.  With many groups it happens twice in a row now and then, so the bound of `convergence` is three
-elections, after the servers' connections have recovered (`NatsSettings.reconnect_s`).
+A follower notices a missing leader within 9 s. Two candidates may split the vote, which costs the same time again.
+With many groups, this sometimes happens twice in a row. So the failover deadline allows for three elections, after the
+servers' connections have recovered (`NatsSettings.reconnect_s`).
 
-What must not count as a violation:
+This behavior is expected, and must not be reported as a violation:
 
-*   **A leader that is cut off reports that it leads for 12 to 17 s more.**  It checks every 10 s whether it has reached
-    a quorum in the last 10 s, so the bound of `stepping-down` is twice that.  Another server leads a later term
-    meanwhile, which does not make two leaders of one term.
-*   **A server that was cut off deposes a healthy leader when it is back**, since its term is higher.  That is one more
-    election.
-*   **Up to 2.12.5 the old vote is carried into the new term** for a moment.  `harness.systems.nats.vote_files`
+*   **An isolated leader keeps claiming to be leader for 12 to 17 s.** Every 10 s, it checks whether it has reached a
+    quorum in the last 10 s, so the step-down deadline is twice that. Another server leads a later term in the meantime,
+    so no term has two leaders.
+*   **A server that returns from a partition deposes a healthy leader**, because its term is higher. This costs one
+    more election.
+*   **Up to 2.12.5, the old vote is briefly carried into the new term.** `harness.systems.nats.vote_files`
     distinguishes such a vote from a real one.
 
-Each server has a witness beside its log, which taps what leaders send (`harness.systems.nats.tap`).  What only that
-witness saw is counted and shown, but not judged, because it has no timestamp.
+As a cross-check on the logs, a tap on each server records what leaders send (`harness.systems.nats.tap`). Anything
+that only the tap saw is counted and shown, but cannot fail the run, because it has no timestamp.
 """
 
 from __future__ import annotations
@@ -63,12 +63,13 @@ from onethrone.harness.workloads.nats import NatsClients
 from onethrone.harness.workloads.nats_session import SYSTEM_USER, NatsSession
 
 ELECTION_S = 9.0
-"""Maximum time for which a follower waits for its leader."""
+"""The maximum time that a follower waits for its leader before it starts an election."""
 ELECTION_MIN_S = 4.0
-"""Minimum of that time."""
+"""The minimum time that a follower waits for its leader."""
 BOOT_DEADLINE_S = 120.0
-"""A server reports on its streams only once it has reached the cluster's leader.  That may take the longest fault of
-a storm, which is a minute, and then three elections."""
+"""A server only reports on its streams once it has reached the meta group's leader. That may take as long as the
+longest generated fault, which is a minute, plus three elections.
+"""
 QUORUM_S = 10.0
 """Seconds between a leader's checks of its quorum, and also the silence after which a follower counts as lost."""
 
@@ -103,10 +104,11 @@ class Nats:
         self._vote_files = {host: vote_files.VoteFiles(self._identity(host)) for host in ensemble.nodes}
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-        """Implements `SupportsAttach`."""
-        return attach.configured(servers)
+        """Reads the settings and groups of servers that are already running (`SupportsAttach`)."""
+        return attach.read_cluster(servers)
 
     def profile(self) -> Profile:
+        """Returns the guarantees, timing, clients and ports of NATS with these settings."""
         settings = self._settings
         guarantees = [
             GuaranteeSpec(
@@ -153,6 +155,7 @@ class Nats:
         )
 
     def server(self, host: str) -> ServerSpec:
+        """Returns how to install, start and observe the NATS server on this host, along with its tap."""
         settings, directory, votes = self._settings, self._nodes[host].directory, self._vote_files[host]
         argv = (f"{directory}/nats-server", "-D", "-c", f"{directory}/nats.conf", *shlex.split(settings.flags))
         with_tap = _START.format(tap=shlex.join([*self._module(host, tap), tap.FOLDER]))
@@ -182,21 +185,21 @@ class Nats:
 
     @staticmethod
     def log_format() -> NatsFormat:
-        """Implements `SupportsImport`."""
+        """Returns the format for reading NATS logs from outside a run (`SupportsImport`)."""
         return NatsFormat()
 
     def releases(self) -> tuple[str, ...]:
-        """Implements `Versioned`."""
+        """Returns the versions that can be tested: Debian's, and those on PyPI (`Versioned`)."""
         return (release.DEBIAN_VERSION, *pypi.list_releases(release.PROJECT))
 
     def _identity(self, host: str) -> str:
-        """The id of a server in its cluster: a hash of its name."""
+        """Returns the Raft ID of the server on this host, which is a hash of the server's name."""
         if host in self._members:
             return self._members[host].identity
         return node_id(host)
 
     def _status(self, host: str, connect: Connect, deadline_s: float) -> Iterator[StateReport]:
-        """Releases that do not name a stream's group answer only for `META`."""
+        """Asks a server for its role in each group. Releases that do not name streams' groups only report on `META`."""
         if member := self._members.get(host):
             yield from member.status(lambda request: queries.request(connect(member.port), request, deadline_s))
             return
@@ -208,11 +211,16 @@ class Nats:
         for group, cluster in (clusters | {META: status.get("meta_cluster")}).items():
             if group and cluster is not None:
                 leader = cluster.get("leader")
-                role: Role = "LOOKING" if not leader else "LEADING" if leader == host else "FOLLOWING"
+                role: Role = "LOOKING"
+                if leader:
+                    role = "LEADING" if leader == host else "FOLLOWING"
                 yield StateReport(HostTime(), role, self._identity(leader) if leader else None, group=group)
 
     def _second_leaders(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
-        """Terms in which several servers sent messages as leaders.  Each counts for the first of them."""
+        """Yields (host, error) for each term in which the taps saw several leaders. The host is the first of them.
+
+        `folders` has each host's tap records.
+        """
         host_of = {self._identity(host): host for host in self._nodes}
         for group, term, leaders in tap.second_leaders(folders.values()):
             names = [host_of.get(leader, leader) for leader in leaders]
@@ -221,7 +229,7 @@ class Nats:
                 yield names[0], ReportedError(None, SECOND_LEADER, line)
 
     def _module(self, host: str, module: ModuleType) -> Sequence[str]:
-        """The command that runs a module of ours on the host, with the address of the server there."""
+        """Returns the command that runs one of our modules on a host, given the address of the server there."""
         node = self._nodes[host]
         client = f"{node.client_address}:{self._settings.client_port}"
         return ("env", f"PYTHONPATH={node.directory}", "python3", "-B", "-m", module.__name__, client)
@@ -229,6 +237,6 @@ class Nats:
 
 @cache
 def host_modules() -> dict[str, bytes]:
-    """By path, what hosts need to run `harness.systems.nats.on_host` and `tap`."""
+    """Returns the source files, by path, that hosts need in order to run `on_host` and `tap`."""
     modules = (on_host, tap, nats_session)
     return {f"{module.__name__.replace('.', '/')}.py": inspect.getsource(module).encode() for module in modules}

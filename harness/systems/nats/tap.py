@@ -1,14 +1,14 @@
-"""Taps the messages that NATS leaders send, as a second witness beside the logs.
+"""Records the messages that NATS leaders send, as a cross-check that does not depend on the logs.
 
-    python3 -m onethrone.harness.systems.nats.tap 127.0.0.1:4222 tap      beside each server, for as long as it runs
+    python3 -m onethrone.harness.systems.nats.tap 127.0.0.1:4222 tap      runs as long as its server does
 
 A leader signs every message to its followers (`$NRG.AE.<group>`) with its id and its term.  A client of the system
 account receives these messages, even those of other servers.  It records each leader of a term once:
 
     {"group": "S-R3F-a21hSQ05", "term": 7, "leader": "44jzkV9D"}
 
-When all servers have stopped, `second_leaders` searches for terms with two.  It finds more than the logs do: a server
-may send messages in a term in which it does not log that it leads.
+When all servers have stopped, `second_leaders` looks for terms with two leaders. It finds more than the logs do: a
+server may send messages in a term in which it does not log that it leads.
 
 The file also runs on hosts: `listen` and what it uses need the standard library only, and Python 3.9.
 """
@@ -37,7 +37,7 @@ Leader = tuple[str, int, str]
 
 
 def leader_of(subject: str, message: bytes) -> Leader | None:
-    """The sender of a leader's message, or None if the message is too short."""
+    """Returns the group, term and leader ID of an append-entries message, or None if the message is too short."""
     if len(message) < 16:
         return None
     leader = message[:8].decode("ascii", "replace")
@@ -45,13 +45,13 @@ def leader_of(subject: str, message: bytes) -> Leader | None:
 
 
 def listen(address: tuple[str, int], folder: str) -> None:
-    """Record every leader until the server, which is this process's parent, exits."""
+    """Appends each new leader to a file in `folder`, until the server (this process's parent) exits."""
     server = os.getppid()
     recorded: set[Leader] = set()
     os.makedirs(folder, exist_ok=True)
     with open(os.path.join(folder, f"{os.getpid()}.jsonl"), "a", encoding="utf-8") as file:
         while os.getppid() == server and len(recorded) < RECORDED_MAX:
-            with contextlib.suppress(OSError, NatsError):  # it has just started, or does not answer
+            with contextlib.suppress(OSError, NatsError):  # the server is starting or not responding
                 session = NatsSession(socket.create_connection(address, RESPONSE_S), SYSTEM_USER, RESPONSE_S)
                 for subject, message in session.messages(f"{ENTRIES}*"):
                     leader = leader_of(subject, message)
@@ -63,7 +63,7 @@ def listen(address: tuple[str, int], folder: str) -> None:
 
 
 def second_leaders(folders: Iterable[Path]) -> Iterator[tuple[str, int, list[str]]]:
-    """The terms with several leaders, from the records in all these folders: the group, the term, and their ids."""
+    """Yields (group, term, leader IDs) for each term that has several leaders in the records in these folders."""
     leaders: dict[tuple[str, int], set[str]] = {}
     for path in (path for folder in folders for path in sorted(folder.iterdir())):
         for line in path.read_text(encoding="utf-8", errors="replace").splitlines():

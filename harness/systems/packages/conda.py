@@ -19,49 +19,51 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from onethrone.harness.common import progress, user_dirs
+from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.systems.packages.program_cache import (
     DEADLINE_S,
     Contents,
     Platform,
-    Tree,
+    ProgramTree,
     UnavailableProgram,
     cached,
     no_such_release,
 )
+from onethrone.harness.terminal import progress
 
 CHANNEL = "https://conda.anaconda.org/conda-forge"
 MIRROR_VARIABLE = "ONETHRONE_CONDA_FORGE"
 _SUBDIRS = {"x86_64": "linux-64", "aarch64": "linux-aarch64", "arm64": "linux-aarch64", "ppc64le": "linux-ppc64le"}
 _UNUSED = ("conda-meta", "include", "man", "share/doc", "share/info", "share/man", "lib/cmake", "lib/pkgconfig")
-"""Folders that only compilers and readers need."""
+"""Folders with headers, documentation and metadata, which are deleted because servers do not need them."""
 
 
 def channel() -> str:
+    """Returns the URL of conda-forge, or of the user's mirror."""
     return os.environ.get(MIRROR_VARIABLE) or CHANNEL
 
 
 def list_releases(package: str) -> tuple[str, ...]:
-    """Every version for Linux on this machine's architecture, oldest first.  Raises UnavailableProgram."""
+    """Returns all versions of a package for this machine's architecture, oldest first. Raises UnavailableProgram."""
     return tuple(_solver(f"the list of releases of {package}", package, platform.machine())["releases"])
 
 
-def fetched(package: str, version: str, host: Platform) -> contextlib.AbstractContextManager[Tree]:
-    """The tree that `install` fills, from the cache."""
+def fetched(package: str, version: str, host: Platform) -> contextlib.AbstractContextManager[ProgramTree]:
+    """Returns a context manager that installs a release unless it is cached, and keeps it cached during the block."""
     request = ["conda", channel(), package, version, host.machine, host.glibc]
     return cached(package, request, functools.partial(install, package, version, host))
 
 
 def install(package: str, version: str, host: Platform, folder: Path) -> Contents:
-    """Install a release for such a host, or the newest for "".  The hash covers every package in the folder.
+    """Installs a release (the newest for "") and its dependencies into `folder`. Returns its version and their hash.
 
     Raises UnavailableProgram.
     """
-    subject = f"{package} {version}".strip()
+    display_name = f"{package} {version}".strip()
     if not host.glibc:
-        raise UnavailableProgram(f"{subject} from conda-forge needs glibc, which the host does not have")
-    progress.current().announce(f"downloading {subject} from conda-forge")
-    answer = _solver(subject, package, host.machine, version=version, glibc=host.glibc, folder=str(folder))
+        raise UnavailableProgram(f"{display_name} from conda-forge needs glibc, which the host does not have")
+    progress.current().announce(f"downloading {display_name} from conda-forge")
+    answer = _solver(display_name, package, host.machine, version=version, glibc=host.glibc, folder=str(folder))
     if "sha256" not in answer:
         raise no_such_release(package, version, "conda-forge", answer["releases"])
     for name in _UNUSED:
@@ -73,21 +75,27 @@ def install(package: str, version: str, host: Platform, folder: Path) -> Content
     return Contents(answer["version"], answer["sha256"])
 
 
-def _solver(subject: str, package: str, machine: str, **options: str) -> dict[str, Any]:
+def _solver(display_name: str, package: str, machine: str, **options: str) -> dict[str, Any]:
+    """Runs `conda_solver` in a child process, and returns its answer. Raises UnavailableProgram.
+
+    `display_name` names the download in messages. `options` are added to the request.
+    """
     if machine not in _SUBDIRS:
         raise UnavailableProgram(f"conda-forge has no packages for the architecture {machine!r}")
     cache = str(user_dirs.cache() / "conda-forge")
     request = {"channel": channel(), "cache": cache, "package": package, "subdir": _SUBDIRS[machine], **options}
     command = [sys.executable, "-P", "-m", f"{__name__}_solver", json.dumps(request)]
     try:
-        with progress.working(f"downloading {subject}", at_most_s=DEADLINE_S):
+        with progress.working(f"downloading {display_name}", at_most_s=DEADLINE_S):
             child = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     except subprocess.TimeoutExpired:
-        raise UnavailableProgram(f"downloading {subject} from conda-forge timed out after {DEADLINE_S} s") from None
+        raise UnavailableProgram(
+            f"downloading {display_name} from conda-forge timed out after {DEADLINE_S} s"
+        ) from None
     if child.returncode:
         reason = " ".join(child.stderr.split())[-600:] or f"exit status {child.returncode}"
         raise UnavailableProgram(
-            f"{subject} cannot be fetched from conda-forge: {reason}",
+            f"{display_name} cannot be fetched from conda-forge: {reason}",
             remedy=f"If {channel()} is unreachable, set HTTPS_PROXY, SSL_CERT_FILE or {MIRROR_VARIABLE}.",
         )
     answer: dict[str, Any] = json.loads(child.stdout)

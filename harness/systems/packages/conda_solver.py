@@ -16,11 +16,12 @@ from typing import Any
 
 import rattler
 
-from onethrone.harness.common.user_dirs import PROGRAM_LINKS
+from onethrone.harness.filesystem.user_dirs import PROGRAM_LINKS
 from onethrone.harness.systems.packages.program_cache import DEADLINE_S, tree_name
 
 
 async def answer(request: dict[str, str]) -> dict[str, Any]:
+    """Lists the package's releases, and installs the requested release if the request has a `folder`."""
     package, version = request["package"], request.get("version")
     channels, subdirs = [rattler.Channel(request["channel"])], [request["subdir"], "noarch"]
     gateway = rattler.Gateway(cache_dir=Path(request["cache"]))
@@ -56,6 +57,7 @@ async def answer(request: dict[str, str]) -> dict[str, Any]:
 
 
 def main(request: str) -> int:
+    """Handles a JSON request, prints the answer or the error, and returns the exit status."""
     try:
         # The parent has the same deadline, but it may have been killed.
         print(json.dumps(asyncio.run(asyncio.wait_for(answer(json.loads(request)), DEADLINE_S))), flush=True)

@@ -34,8 +34,9 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import files, progress, user_dirs
-from onethrone.harness.common.user_namespace import as_root
+from onethrone.harness.filesystem import files, user_dirs
+from onethrone.harness.process.user_namespace import as_root
+from onethrone.harness.terminal import progress
 
 CACHE_BYTES_MAX = 5 << 30
 DEADLINE_S = 900
@@ -60,14 +61,17 @@ class Platform(NamedTuple):
 
 
 class Contents(NamedTuple):
-    """What a builder has put into its folder.  If the owners of its files matter, the builder measures it, in bytes."""
+    """The version and hash of what a build function put into its folder.
+
+    `size_with_owners` is set, in bytes, only if the files must keep their owners and modes, as in an image.
+    """
 
     version: str
     sha256: str
     size_with_owners: int | None = None
 
 
-class Tree(msgspec.Struct, frozen=True):
+class ProgramTree(msgspec.Struct, frozen=True):
     """A program in the cache, with everything that it needs.  `size` is in bytes."""
 
     name: str
@@ -78,17 +82,18 @@ class Tree(msgspec.Struct, frozen=True):
 
     @property
     def path(self) -> Path:
+        """The folder in the cache that contains the program."""
         return user_dirs.programs() / self.name
 
 
 def tree_name(package: str, sha256: str) -> str:
-    """The name of a tree's folder, here and on hosts.  `package` has passed `programs.problems`."""
+    """Returns a tree's folder name in the cache and on hosts. `package` must have passed `programs.problems`."""
     return f"{package.partition('[')[0]}-{sha256[:16]}"
 
 
 @contextlib.contextmanager
-def cached(package: str, request: Sequence[str], build: Callable[[Path], Contents]) -> Iterator[Tree]:
-    """The tree that answers a request.  It stays in the cache for as long as the block lasts.
+def cached(package: str, request: Sequence[str], build: Callable[[Path], Contents]) -> Iterator[ProgramTree]:
+    """Yields the tree for a request, building it on a cache miss. The tree is not evicted until the block ends.
 
     Args:
         package: The first part of the tree's name.
@@ -106,17 +111,23 @@ def cached(package: str, request: Sequence[str], build: Callable[[Path], Content
 
 
 @contextlib.contextmanager
-def workspace(key: str, subject: str) -> Iterator[Path]:
-    """An empty folder in the cache, for one process at a time.  An OSError of the block becomes a UsageError."""
+def workspace(key: str, display_name: str) -> Iterator[Path]:
+    """Yields an empty scratch folder in the cache, which is locked by `key` and deleted afterward.
+
+    An OSError in the block becomes a UsageError that names `display_name`.
+    """
     try:
-        with locked(subfolder("building") / key, subject):
+        with locked(subfolder("building") / key, display_name):
             yield subfolder("building") / key
     except OSError as error:
-        raise UsageError(f"{subject} cannot be saved in {_root()}: {error.strerror or error}") from None
+        raise UsageError(f"{display_name} cannot be saved in {_root()}: {error.strerror or error}") from None
 
 
-def archive(tree: Tree) -> Path:
-    """The tree as a tar.gz file, for hosts that do not see the cache.  Raises UsageError."""
+def archive(tree: ProgramTree) -> Path:
+    """Returns the path of the tree as a tar.gz file, packing it if needed, for hosts that cannot see the cache.
+
+    Raises UsageError.
+    """
     try:
         path, scratch = subfolder("archives") / tree.name, subfolder("building") / tree.name
         with locked(scratch, tree.name):
@@ -129,7 +140,8 @@ def archive(tree: Tree) -> Path:
     return path
 
 
-def _pack(tree: Tree, path: Path) -> None:
+def _pack(tree: ProgramTree, path: Path) -> None:
+    """Writes the tree to `path` as tar.gz. Its files belong to root, unless the tree has owners of its own."""
     if tree.has_owners:
         options = ["--create", "--numeric-owner", "--use-compress-program=gzip -1", "--force-local"]
         if failure := _failure_of(as_root("tar", *options, f"--file={path}", f"--directory={tree.path}", ".")):
@@ -139,20 +151,23 @@ def _pack(tree: Tree, path: Path) -> None:
             tar.add(tree.path, ".", filter=_owned_by_root)
 
 
-def _failure_of(command: Sequence[str]) -> str:
-    """The first error of a command that fails, or else ""."""
+def _failure_of(command: Sequence[str]) -> str | None:
+    """Runs a command, and returns the first line of its error output if it fails, or None if it succeeds."""
     try:
         # Not a pipe: an `unshare` that the kernel refuses leaves a child that would hold it open.
         with tempfile.TemporaryFile("r+", errors="replace") as errors:
             status = subprocess.run(command, stderr=errors, timeout=DEADLINE_S, check=False).returncode
             errors.seek(0)
-            return (errors.readline(300).strip() or f"exit status {status}") if status else ""
+            return (errors.readline(300).strip() or f"exit status {status}") if status else None
     except (OSError, subprocess.TimeoutExpired) as error:
         return str(error)
 
 
 def _delete(folder: Path) -> bool:
-    """Remove a folder, if we can.  An image's files may be nested deeply, and belong to subordinate ids."""
+    """Removes a folder, and returns True if that worked.
+
+    It uses `rm`, in a user namespace if needed, because an image's files may be deeply nested and have subordinate IDs.
+    """
     try:
         folder.rmdir()
     except OSError:
@@ -162,21 +177,25 @@ def _delete(folder: Path) -> bool:
 
 
 def _owned_by_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    """Makes root the owner of a tar member, and returns the member."""
     member.uid = member.gid = 0
     member.uname = member.gname = ""
     return member
 
 
 @contextlib.contextmanager
-def locked(scratch: Path, subject: str) -> Iterator[None]:
-    """Give the block an empty folder, after any other process has finished with it.  Raises OSError and UsageError."""
+def locked(scratch: Path, display_name: str) -> Iterator[None]:
+    """Creates the empty folder `scratch`, waiting for any other process that uses it, and deletes it after the block.
+
+    `display_name` names what is being fetched, for messages. Raises OSError and UsageError.
+    """
     deadline = time.monotonic() + 2 * DEADLINE_S
     with contextlib.ExitStack() as stack:
-        with progress.working(f"waiting for another process to fetch {subject}", at_most_s=2 * DEADLINE_S):
+        with progress.working(f"waiting for another process to fetch {display_name}", at_most_s=2 * DEADLINE_S):
             while not _lock_new(scratch, stack):
                 if time.monotonic() > deadline:
                     raise UsageError(
-                        f"timed out after {2 * DEADLINE_S} s waiting for another process to fetch {subject}"
+                        f"timed out after {2 * DEADLINE_S} s waiting for another process to fetch {display_name}"
                     )
                 time.sleep(0.05)
         stack.callback(_delete, scratch)
@@ -184,6 +203,7 @@ def locked(scratch: Path, subject: str) -> Iterator[None]:
 
 
 def _lock_new(folder: Path, stack: contextlib.ExitStack) -> bool:
+    """Tries once to create an empty folder, and to lock it until `stack` is closed. Returns True on success."""
     with contextlib.suppress(FileExistsError):  # `exist_ok` fails if its owner removes it at that moment
         folder.mkdir(parents=True)
     with contextlib.ExitStack() as attempt:
@@ -198,7 +218,7 @@ def _lock_new(folder: Path, stack: contextlib.ExitStack) -> bool:
 
 
 def _lock(folder: Path, kind: int, stack: contextlib.ExitStack) -> bool:
-    """Lock a folder until the stack is closed.  False if it is gone, or if somebody else has locked it."""
+    """Locks a folder until `stack` is closed. Returns False if the folder is gone, or if the lock is taken."""
     with contextlib.ExitStack() as attempt, contextlib.suppress(FileNotFoundError, BlockingIOError):
         descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
         attempt.callback(os.close, descriptor)
@@ -210,30 +230,33 @@ def _lock(folder: Path, kind: int, stack: contextlib.ExitStack) -> bool:
 
 
 def _root() -> Path:
+    """Returns the top folder of the program cache."""
     return user_dirs.programs().parent
 
 
 def subfolder(name: str) -> Path:
-    """One of the cache's own folders.  Raises OSError."""
+    """Returns the cache's subfolder with this name, creating it if needed. Raises OSError."""
     _root().mkdir(0o700, parents=True, exist_ok=True)
     (_root() / name).mkdir(exist_ok=True)
     return _root() / name
 
 
-def _use(key: str, stack: contextlib.ExitStack) -> Tree | None:
+def _use(key: str, stack: contextlib.ExitStack) -> ProgramTree | None:
+    """Returns the cached tree for a request key, or None. The tree is marked as used, and locked against eviction."""
     request = subfolder("requests") / key
-    tree = files.read_record(request, Tree)
+    tree = files.read_record(request, ProgramTree)
     if tree is None or not _lock(tree.path, fcntl.LOCK_SH, stack):
         return None
     request.touch()
     return tree
 
 
-def _build(key: str, package: str, build: Callable[[Path], Contents], stack: contextlib.ExitStack) -> Tree:
+def _build(key: str, package: str, build: Callable[[Path], Contents], stack: contextlib.ExitStack) -> ProgramTree:
+    """Builds a tree, caches it under the request key, and locks it against eviction. Then prunes the cache."""
     folder = subfolder("building") / key / "tree"
     version, sha256, size_with_owners = build(folder)
     size = _open_to_all(folder) if size_with_owners is None else size_with_owners
-    tree = Tree(tree_name(package, sha256), version, sha256, size, has_owners=size_with_owners is not None)
+    tree = ProgramTree(tree_name(package, sha256), version, sha256, size, has_owners=size_with_owners is not None)
     subfolder("trees").chmod(0o755)
     if not _lock(tree.path, fcntl.LOCK_SH, stack):  # another request may have led to the same tree
         _lock(folder, fcntl.LOCK_SH, stack)
@@ -244,7 +267,7 @@ def _build(key: str, package: str, build: Callable[[Path], Contents], stack: con
 
 
 def _open_to_all(folder: Path) -> int:
-    """Let everybody read the tree, whatever the umask was.  Returns its size."""
+    """Makes the folder readable by everybody, whatever the umask was. Returns its size in bytes."""
     size = 0
     for path in (folder, *files.walk(folder)):
         if not path.is_symlink():
@@ -255,7 +278,7 @@ def _open_to_all(folder: Path) -> int:
 
 
 def _prune() -> None:
-    """Remove what killed processes left, and the trees that exceed the cache's size."""
+    """Removes the leftovers of killed processes, and the least recently used trees above the size limit."""
     for scratch in subfolder("building").iterdir():
         with contextlib.ExitStack() as stack:
             if _lock(scratch, fcntl.LOCK_EX, stack):
@@ -263,7 +286,7 @@ def _prune() -> None:
     sizes: dict[str, int] = {}
     with contextlib.suppress(FileNotFoundError):  # another process is pruning, too
         for request in sorted(subfolder("requests").glob("[!.]*"), key=os.path.getmtime, reverse=True):
-            if (tree := files.read_record(request, Tree)) is not None and tree.name not in sizes:
+            if (tree := files.read_record(request, ProgramTree)) is not None and tree.name not in sizes:
                 sizes[tree.name] = tree.size
                 if sum(sizes.values()) > CACHE_BYTES_MAX:
                     _remove(tree)
@@ -271,7 +294,8 @@ def _prune() -> None:
                 request.unlink()
 
 
-def _remove(tree: Tree) -> None:
+def _remove(tree: ProgramTree) -> None:
+    """Removes a tree and its archive from the cache, unless the tree is in use."""
     with contextlib.ExitStack() as stack:
         if _lock(tree.path, fcntl.LOCK_EX, stack):
             (subfolder("archives") / tree.name).unlink(missing_ok=True)
@@ -280,7 +304,7 @@ def _remove(tree: Tree) -> None:
 
 
 def digest(folder: Path, paths: Iterable[Path]) -> str:
-    """The SHA-256 of these files and links below a folder: of their names, contents and permission to execute."""
+    """Returns one SHA-256 over the relative names, contents and executable bits of these paths below `folder`."""
     total = hashlib.sha256()
     for path in sorted(paths):
         if path.is_symlink():
@@ -295,12 +319,12 @@ def digest(folder: Path, paths: Iterable[Path]) -> str:
 
 
 def version_key(version: str) -> list[tuple[int, str]]:
-    """Sorts versions by their numbers, so that 1.10 follows 1.9."""
+    """Returns a sort key that orders versions by their numbers, so that 1.10 follows 1.9."""
     return [(int(number or 0), rest) for number, rest in re.findall(r"(\d{0,18})(\D*)", version)]
 
 
 def no_such_release(package: str, version: str, where: str, released: Sequence[str]) -> UnavailableProgram:
-    """The error for a version that is not among the `released` ones, with its neighbors."""
+    """Returns the error for a version that the registry `where` does not have. It lists the closest `released` ones."""
     older = [other for other in released if version_key(other) < version_key(version)]
     near = [*older[-NEAR:], *[other for other in released if other not in older][:NEAR]]
     return UnavailableProgram(

@@ -13,8 +13,9 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.harness.common import progress, provenance
+from onethrone.harness.filesystem import provenance
 from onethrone.harness.systems.packages.program_cache import Contents, UnavailableProgram, digest, version_key
+from onethrone.harness.terminal import progress
 
 BYTES_MAX = 4 << 30
 FILES_MAX = 100_000
@@ -23,7 +24,7 @@ IGNORED = (".git", ".venv", "__pycache__", "results")
 
 
 def require(source: Path) -> None:
-    """Raise UnavailableProgram unless the source is a file or a folder."""
+    """Raises UnavailableProgram unless the source is an existing file or folder."""
     if not (os.path.isfile(source) or os.path.isdir(source)):
         remedy = "Build it, or correct the path."
         if provenance.in_run(source):
@@ -35,7 +36,7 @@ def require(source: Path) -> None:
 
 
 def sha256(source: Path) -> str:
-    """The hash of a folder, or that of a file as `sha256sum` prints it.  Raises UnavailableProgram."""
+    """Returns the hash of a folder's contents, or of a file as `sha256sum` prints it. Raises UnavailableProgram."""
     require(source)
     try:
         with progress.working(f"reading {source}"):
@@ -48,7 +49,10 @@ def sha256(source: Path) -> str:
 
 
 def copy(source: Path, expected_sha256: str, name: str, folder: Path) -> Contents:
-    """Copy the source to `folder/name`.  A file becomes executable.  Raises OSError and UnavailableProgram."""
+    """Copies the source to `folder/name`, and makes a single file executable.
+
+    Raises OSError, and UnavailableProgram if the copy does not have the expected hash.
+    """
     target = folder / name
     folder.mkdir()
     if source.is_dir():
@@ -71,7 +75,7 @@ def copy(source: Path, expected_sha256: str, name: str, folder: Path) -> Content
 
 
 def contents(source: Path) -> Iterator[Path]:
-    """The files, links and folders to upload, each after its parent."""
+    """Yields the files, links and folders to upload, each after its parent. Raises UnavailableProgram if too large."""
     pending, count, size = [source], 0, 0
     while pending:
         folder = pending.pop()
@@ -92,11 +96,12 @@ def contents(source: Path) -> Iterator[Path]:
 
 
 def _is_ignored(folder: Path, *, at_top: bool) -> bool:
+    """Returns True if a folder is left out of uploads. `at_top` says that it is directly in the uploaded folder."""
     return folder.name == "__pycache__" or (at_top and folder.name in IGNORED) or provenance.is_run(folder)
 
 
 def list_releases(pattern: str) -> tuple[str, ...]:
-    """The values of `{version}` for which the path exists, oldest first."""
+    """Returns the values of `{version}` for which the path `pattern` exists, oldest first."""
     parts = pattern.split("{version}")
     first, *others = map(re.escape, parts)
     path = re.compile(first + r"([A-Za-z0-9][\w.+-]{0,39})" + r"(?:\1)".join(others), re.ASCII)

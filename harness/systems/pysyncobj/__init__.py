@@ -1,1 +1,1 @@
-"""pysyncobj, a Raft library in pure Python, under a server of ours."""
+"""Tests pysyncobj, a Raft library in pure Python, through a small server that Onethrone provides."""

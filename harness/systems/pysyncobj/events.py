@@ -28,10 +28,12 @@ from onethrone.harness.systems.reports import (
 
 EVENTS = "events.jsonl"
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
-"""The library's numbers."""
+"""pysyncobj's numbers for the Raft roles."""
 
 
 class _Event(msgspec.Struct):
+    """One line of the server's event file: a start, an error, or a state."""
+
     at: int
     started: int | None = None
     error: str | None = None
@@ -42,7 +44,7 @@ class _Event(msgspec.Struct):
 
 
 class PySyncObjEvents:
-    """Implements `LogParser`."""
+    """The `LogParser` for the event file of the pysyncobj test server."""
 
     path = EVENTS
 
@@ -50,6 +52,7 @@ class PySyncObjEvents:
         self._errors = ErrorLimiter()
 
     def parse(self, line: str) -> Iterator[ServerReport]:
+        """Yields the start, error or state in one JSON line, or an `UnreadableLine` if the line is malformed."""
         try:
             event = _decoder.decode(line)
         except JSON_ERRORS as error:
@@ -65,6 +68,7 @@ class PySyncObjEvents:
 
 
 def _state(at: HostTime, number: int, event: _Event) -> StateReport:
+    """Converts a state event to a `StateReport`. `number` is pysyncobj's number for the role."""
     role: Role = "LOOKING"
     if number == LEADER:
         role = "LEADING"

@@ -21,7 +21,7 @@ _CONSTANTS = ("BINUNICODE", "BININT", "BININT1", "BININT2", "LONG1", "NONE")
 
 
 def read(files: Mapping[str, bytes]) -> Iterator[StoredState]:
-    """Raises ValueError for a file that is not a pickle."""
+    """Yields the term and vote in the journal's metadata, if it has them. Raises ValueError for an invalid pickle."""
     constants = [value for code, value, _ in pickletools.genops(files.get(PATH, b"N.")) if code.name in _CONSTANTS]
     fields: dict[Any, Any] = dict(zip(constants[::2], constants[1::2], strict=False))
     if TERM in fields:

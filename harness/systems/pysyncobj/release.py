@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import pyz
+from onethrone.harness.formats import pyz
 from onethrone.harness.systems.packages import pypi
 
 PROJECT = "pysyncobj"
@@ -26,25 +26,25 @@ PINNED = {
 
 
 def sha256(version: str) -> str:
-    """The hash of the release.  One that is not pinned is fetched for it.  Raises UsageError."""
+    """Returns the hash of a release's archive, downloading the release if it is not pinned. Raises UsageError."""
     return PINNED.get(version) or pypi.fetch_release(PROJECT, version, PINNED).sha256
 
 
 def option_names(version: str) -> list[str]:
-    """The options of `SyncObjConf` in a release.  Raises UsageError."""
+    """Returns the names of the options that `SyncObjConf` accepts in a release. Raises UsageError."""
     source = _library(version).get(f"{PROJECT}/config.py", b"").decode(errors="replace")
     return re.findall(r"""kwargs\.get\(['"](\w+)""", source)
 
 
 @cache
 def server(version: str) -> bytes:
-    """The archive for hosts.  Raises UsageError."""
+    """Returns an executable zip archive of the test server and this release of the library. Raises UsageError."""
     return pyz.pack({"__main__.py": SERVER.read_bytes(), **_library(version)})
 
 
 @cache
 def _library(version: str) -> dict[str, bytes]:
-    """The source files of a release, by path."""
+    """Returns the contents of a release's Python source files, by path. Raises UsageError."""
     release = pypi.fetch_release(PROJECT, version, PINNED)
     files = {}
     try:

@@ -1,10 +1,10 @@
 """A server of registers on pysyncobj.  Hosts get it in one archive with the library: `python3 server.pyz server.json`.
 
-The model.  A register is a number that is there or not.  All registers are one `SyncObj`.  The library elects the
+A register is a number that is present or absent.  All registers are one `SyncObj`.  The library elects the
 leader, replicates each new register, and keeps its journal and its snapshots in the folder `data`.  Clients send one
 JSON object a line, and get one back:
 
-    {"write": 7}      {"done": true}, {"refused": why} if it surely did not happen, or {"unknown": why}
+    {"write": 7}      {"done": true}, {"refused": why} if it certainly failed, or {"unknown": why}
     {"read": 7}       {"done": true} or {"done": false}: whether this server has it
     {"read_all": 1}   {"done": [1, 2, 7]}: all that it has, once it has applied what was committed before the request
     {"members": 1}    {"done": ["10.0.0.1:4321", ...]}: the members, as its own journal has them
@@ -57,7 +57,10 @@ LIBC = ctypes.CDLL(None)
 
 
 def true_time_ns() -> int:
-    """CLOCK_MONOTONIC from the kernel itself, which no clock fault reaches (`nemesis.injector.clock.vdso`)."""
+    """Returns CLOCK_MONOTONIC from a real system call.
+
+    Clock faults do not skew this time, because they only patch the vDSO (`nemesis.injector.clock.vdso`).
+    """
     now = (ctypes.c_int64 * 2)()
     if os.uname().machine != "x86_64" or LIBC.syscall(SYS_CLOCK_GETTIME, time.CLOCK_MONOTONIC, now):
         return time.monotonic_ns()
@@ -70,7 +73,7 @@ REFUSED = {
     FAIL_REASON.NOT_LEADER: "the server is not the leader",
     FAIL_REASON.REQUEST_DENIED: "the leader denied the request",
 }
-"""Reasons after which no server has the command in its journal."""
+"""The failure reasons which guarantee that no server has the command in its journal."""
 
 
 class VotingTransport(TCPTransport):  # type: ignore[misc]
@@ -78,11 +81,13 @@ class VotingTransport(TCPTransport):  # type: ignore[misc]
 
     last: Optional[List[Any]] = None
     mistaken: ClassVar[Dict[Tuple[str, int], str]] = {}
-    """By a server's id and a term, who really led under that id (rule 3)."""
+    """Maps a server ID and a term to the real leader, if the library mistook that leader for the server with this ID.
+    """
     unreported: ClassVar[List[str]] = []
     """What the server did in this step.  A fault may wait for that, so it is reported after the state."""
 
     def _onMessageReceived(self, node: Any, message: Any) -> None:
+        """Passes a message to the library, and notes a mistaken sender or a completely received snapshot."""
         sender = message.pop("sender", node.id) if isinstance(message, dict) else node.id
         if sender != node.id and message["type"] == "append_entries":
             if (node.id, message["term"]) not in self.mistaken:
@@ -94,6 +99,7 @@ class VotingTransport(TCPTransport):  # type: ignore[misc]
             self.unreported.append("snapshot")
 
     def send(self, node: Any, message: Any) -> bool:
+        """Sends a message with this server's ID added, and records any vote in it. Returns True if it was sent."""
         if isinstance(message, dict):
             message = {**message, "sender": self._selfNode.id}
         sent: bool = super().send(node, message)
@@ -107,7 +113,7 @@ class VotingTransport(TCPTransport):  # type: ignore[misc]
 
 
 class Registers(SyncObj):  # type: ignore[misc]
-    """What is replicated.  An attribute that is set after `super().__init__` is part of the snapshots."""
+    """The replicated set of values. An attribute that is set after `super().__init__` is part of the snapshots."""
 
     def __init__(self, name: str, peers: List[str], conf: Any) -> None:
         super().__init__(name, peers, conf, transportClass=VotingTransport)
@@ -115,6 +121,7 @@ class Registers(SyncObj):  # type: ignore[misc]
 
     @replicated  # type: ignore[untyped-decorator]
     def put(self, value: int) -> None:
+        """Adds a value to the set, on every server."""
         self.values.add(value)
 
     @replicated  # type: ignore[untyped-decorator]
@@ -123,7 +130,7 @@ class Registers(SyncObj):  # type: ignore[misc]
 
 
 class Events(logging.Handler):
-    """The file that the harness follows."""
+    """Writes `events.jsonl`, the file that the harness follows. It is also the logging handler for errors."""
 
     def __init__(self) -> None:
         super().__init__(logging.ERROR)
@@ -131,15 +138,17 @@ class Events(logging.Handler):
         self.state: Dict[str, Any] = {}
 
     def write(self, event: Dict[str, Any]) -> None:
+        """Appends one event, with the current time."""
         line = json.dumps({"at": true_time_ns(), **event}) + "\n"
         os.write(self.file, line.encode())  # in one piece
 
     def emit(self, record: logging.LogRecord) -> None:
+        """Writes a logged error as an event."""
         exception = record.exc_info[0] if record.exc_info else None
         self.write({"error": record.getMessage() + (f": {exception.__name__}" if exception else "")})
 
     def report_state(self, registers: Registers) -> None:
-        """Report the server's state, if that has changed, and then what it did."""
+        """Writes the server's state if it has changed, and then any votes and snapshots since the last call."""
         status = registers.getStatus()
         leader, term = status["leader"], status["raft_term"]
         state = {
@@ -155,20 +164,21 @@ class Events(logging.Handler):
             self.write({"did": VotingTransport.unreported.pop(0)})
 
 
-class Session(socketserver.StreamRequestHandler):
-    """One client."""
+class RegisterSession(socketserver.StreamRequestHandler):
+    """Handles the requests on one client connection."""
 
     registers: Registers
     is_leaving = threading.Event()
-    """Set while this server leads, and has been asked to remove itself (rule 4)."""
+    """Set while this server is the leader and has been asked to remove itself, which requires a handover first."""
 
     def handle(self) -> None:
+        """Answers requests until the client disconnects or sends an invalid one."""
         with contextlib.suppress(OSError):  # the client disconnected
             while self.handle_request():
                 pass
 
     def handle_request(self) -> bool:
-        """Returns False if there was no complete request."""
+        """Reads and answers one request. Returns False if there was no complete, valid request."""
         line = self.rfile.readline(LINE_MAX)
         if not line.endswith(b"\n"):
             return False
@@ -181,6 +191,7 @@ class Session(socketserver.StreamRequestHandler):
         return True
 
     def respond(self, operation: str, value: Any) -> Dict[str, Any]:
+        """Performs one operation, and returns the response, whose key is `done`, `refused` or `unknown`."""
         if operation == "members":
             status = self.registers.getStatus()  # releases before 0.3.8 have no `otherNodes`
             partners = [key.partition("_server_")[2] for key in status if key.startswith("partner_node_status_")]
@@ -197,6 +208,7 @@ class Session(socketserver.StreamRequestHandler):
         return {"done": list(self.registers.values)} if "done" in response else response
 
     def change_members(self, operation: str, name: str) -> Dict[str, Any]:
+        """Adds or removes a member, and returns the response. A leader hands over instead of removing itself."""
         registers, leader = self.registers, self.registers._getLeader()
         if leader is None:  # the library would keep the request until there is one
             return {"refused": REFUSED[FAIL_REASON.MISSING_LEADER]}
@@ -208,7 +220,7 @@ class Session(socketserver.StreamRequestHandler):
         )
 
     def replicate(self, command: Any, *arguments: Any) -> Dict[str, Any]:
-        """Hand a command to the library, and wait until this server has applied it."""
+        """Submits a command to the library, waits until this server has applied it, and returns the response."""
         finished, reasons = threading.Event(), []
 
         def callback(_: Any, reason: int) -> None:
@@ -225,19 +237,25 @@ class Session(socketserver.StreamRequestHandler):
 
 
 class RegisterPort(socketserver.ThreadingTCPServer):
+    """The TCP server for clients, with one thread per connection."""
+
     allow_reuse_address = True
     daemon_threads = True
 
 
 def hand_over(registers: Registers) -> None:
-    """Called after each step, since the library only hands over to a server that has its whole journal."""
+    """Transfers leadership if this leader has been asked to remove itself.
+
+    It is called after each step, because the library hands over only to a server that has the whole journal.
+    """
     if not registers._isLeader():
-        Session.is_leaving.clear()
-    elif Session.is_leaving.is_set() and hasattr(registers, "transferLeadership"):  # since 0.3.16
-        registers.transferLeadership(callback=lambda _, reason: None if reason else Session.is_leaving.clear())
+        RegisterSession.is_leaving.clear()
+    elif RegisterSession.is_leaving.is_set() and hasattr(registers, "transferLeadership"):  # since 0.3.16
+        registers.transferLeadership(callback=lambda _, reason: None if reason else RegisterSession.is_leaving.clear())
 
 
 def main() -> None:
+    """Runs the server with the configuration file in its first argument, until it receives SIGTERM."""
     with open(sys.argv[1]) as file:
         config = json.load(file)
     events = Events()
@@ -254,8 +272,8 @@ def main() -> None:
         fullDumpFile="data/snapshot",
         **config["options"],
     )
-    registers = Session.registers = Registers(config["name"], config["peers"], conf)
-    port = RegisterPort(("127.0.0.1", config["client_port"]), Session)
+    registers = RegisterSession.registers = Registers(config["name"], config["peers"], conf)
+    port = RegisterPort(("127.0.0.1", config["client_port"]), RegisterSession)
     threading.Thread(target=port.serve_forever, daemon=True).start()
     while not stop.is_set():
         try:

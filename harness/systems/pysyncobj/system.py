@@ -2,7 +2,7 @@
 
 A library has no server of its own, so ours runs on it (`server_on_host`), with any release that PyPI has.
 
-What it claims.  Raft grants a term to at most one leader, and loses nothing that was acknowledged.  A server campaigns
+Guarantees: Raft grants a term to at most one leader, and loses nothing that was acknowledged.  A server campaigns
 after a random silence of up to `raft_max_timeout_s`, if it is connected to anybody; it tries to connect every
 `connection_retry_s`.  Two that campaign together may split the vote, but rarely four times in a row.  A leader without
 a quorum gives up after `leader_fallback_s`.
@@ -54,7 +54,7 @@ from onethrone.harness.workloads.json_lines import JsonLinesClients, JsonLinesRe
 
 SERVER, CONFIG, OUTPUT = "server.pyz", "server.json", "server.log"
 BOOT_S = 2.0
-"""Until Python has loaded the library on a busy host."""
+"""The time that Python needs to load the library on a busy host, in seconds."""
 EVENT_LINES: dict[str, EventLines] = {
     "looking": (('"role": 1,',),),
     "elected": (('"role": 2,',),),
@@ -106,11 +106,12 @@ class PySyncObjSettings(SystemSettings, frozen=True):
 
     @property
     def options(self) -> dict[str, Any]:
-        """`config`, parsed.  Raises ValueError, TypeError or RecursionError if JSON cannot carry it to the hosts."""
+        """The setting `config` as a dict. Raises ValueError, TypeError or RecursionError if it is invalid."""
         options: dict[str, Any] = json.loads(json.dumps(tomllib.loads(self.config)))
         return options
 
     def problems(self) -> Sequence[str]:
+        """Returns a message for each invalid or reserved option, and for timeouts or ports that conflict."""
         try:
             problems = extra_options.option_problems("config", self.options, _RESERVED)
         except (ValueError, TypeError, RecursionError):
@@ -138,6 +139,7 @@ class PySyncObj:
         self._nodes = ensemble.nodes
 
     def profile(self) -> Profile:
+        """Returns the profile, with deadlines that are derived from the library's timeouts."""
         settings = self._settings
         timeout_s = settings.raft_max_timeout_s
         timing = {name: getattr(settings, name) for name in settings.__struct_fields__ if name.endswith("_s")}
@@ -174,6 +176,7 @@ class PySyncObj:
         )
 
     def server(self, host: str) -> ServerSpec:
+        """Returns how to install and run the test server on this host."""
         directory = self._nodes[host].directory
         return ServerSpec(
             identity=self._identity(host),
@@ -196,35 +199,41 @@ class PySyncObj:
         )
 
     def releases(self) -> tuple[str, ...]:
-        """Implements `Versioned`."""
+        """Returns the supported releases on PyPI, oldest first. Implements `Versioned`."""
         return oldest_releases.supported(PySyncObj, pypi.list_releases(release.PROJECT))
 
     def _members(self, server: ServerAccess) -> Members:
+        """Asks a server which hosts it considers to be members."""
         with self._session(server) as session:
             names = session.call("members", 1, server.deadline_s)
         return Members(tuple(host for host in self._nodes if self._identity(host) in names))
 
     def _change(self, server: ServerAccess, step: MemberChange) -> None:
+        """Asks a server to add or remove a member."""
         with self._session(server) as session:
             session.call("remove" if step.action == "remove" else "add", self._identity(step.host), server.deadline_s)
 
     def _session(self, server: ServerAccess) -> contextlib.closing[JsonLinesRegisters]:
+        """Opens a client connection to a server, for a `with` block. Raises OperationFailed if it cannot connect."""
         with before_sending():
             return contextlib.closing(JsonLinesRegisters(server.connect(self._settings.client_port), server.deadline_s))
 
     def _lookups(self) -> LookupTimes:
-        """The library has caches of its own, on top of glibc."""
+        """Returns how long the servers cache DNS answers. The library has its own caches, on top of glibc."""
         options = DNS_CACHES | self._settings.options
         cache_s, negative_s = (options[name] if type(options[name]) in (int, float) else 0 for name in DNS_CACHES)
         return LookupTimes(cache_s=cache_s, negative_cache_s=min(cache_s, negative_s))
 
     def _identity(self, host: str) -> str:
-        """The library's id of a node is its name or address, with the port."""
+        """Returns the library's ID for a host's server, which is its DNS name or address with the peer port."""
         node = self._nodes[host]
         return f"{node.name or node.address or host}:{self._settings.peer_port}"
 
     def _config(self, host: str) -> bytes:
-        """The library ignores options that it does not know, so we refuse them with UsageError."""
+        """Returns the content of a host's server.json.
+
+        Raises UsageError for an unknown option, which the library would silently ignore.
+        """
         settings, node = self._settings, self._nodes[host]
         if unknown := [option for option in settings.options if option not in release.option_names(settings.version)]:
             raise UsageError(f"pysyncobj {settings.version} has no option {unknown[0]}", where="config")

@@ -1,7 +1,8 @@
-"""The clients of a TOML system: what the output of its commands, or of its driver, means.
+"""The controller's side of the clients of a TOML system: sends requests, and interprets the output.
 
-`clients_on_host` runs them on a server's host.  Only an answer that is exactly what was asked for counts as a result.
-Anything else has an unknown outcome, because a misread answer would accuse the system.
+A system file gives either one shell command for each operation, or a *driver*: a long-running client that answers each
+request with one line. `clients_on_host` runs both kinds on a server's host. Only output in exactly the expected form
+counts as a result. Anything else has an unknown outcome, because a misread answer could fail a correct system.
 
                           a driver's line        a command, with exit code 0
     write 7: done         ok                     anything but an error message
@@ -38,27 +39,28 @@ _WORD = re.compile(r"""[^\s,;"'\[\]]+""")
 _KEY = re.compile(r"(?!-[0-9])[^0-9]*([0-9]{1,18})")
 """A value, or a key that ends with it, such as `k7`."""
 _ERROR = re.compile(r"""\W{0,9}(err|errors?|fail|failed|fatal)\b(?!"?: ?(null|false|0|""|\[\]))""", re.IGNORECASE)
-"""How the output of a program begins that reports an error and still exits with 0, as curl and redis-cli do."""
+"""Matches the start of an error message. Programs such as curl and redis-cli print one and still exit with 0."""
 _RESPONSE_BYTES_MAX = 6 * READ_ALL_MAX
-"""JSON may need six bytes to escape one."""
+"""The size limit of a response. JSON may need six bytes to escape one byte of output."""
 _TRANSIT_S = 0.5
-"""Seconds that the host has to report that a driver is still starting."""
+"""Extra seconds that the host gets to report that a driver is still starting."""
 _TIMED_OPENS = 8
-"""Number of sessions after which we know how long a driver takes to start."""
+"""How many sessions must have opened before we trust the measured start time of a driver."""
 _BURST_CPU_S = 2.0
-"""A host has as many drivers for bursts as start in this much CPU time.  That bounds their memory, too."""
+"""A host gets as many drivers for bursts as it can start in this much CPU time. This also limits their memory."""
 _COMMAND_BURSTS = BurstLimits(sessions=24, rate_per_s=20.0)
 
 
 class Response(msgspec.Struct, frozen=True):
-    """What `clients_on_host` responds."""
+    """The response of `clients_on_host` to one request."""
 
     code: int = -1
     stdout: str = ""
     stderr: str = ""
     error: str = ""
-    """Why there is no answer."""
+    """Why the client gave no answer. Empty if it answered."""
     starting: bool = False
+    """True if a session could not be opened yet, because its driver is still starting."""
     start_s: float = 0.0
     """The shortest time that a driver has taken to start; 0 if none was timed."""
     cpu_s: float = 0.0
@@ -66,9 +68,13 @@ class Response(msgspec.Struct, frozen=True):
 
 
 class CommandClients:
-    """Implements `Clients` and `CostlyClients`.  With `driver`, a `command` answers requests line by line.
+    """Opens client sessions for a system file's `[clients]` table. Implements `Clients` and `CostlyClients`.
 
-    With `via`, the drivers are those of the application's client.
+    Args:
+        port: The port on which `clients_on_host` listens.
+        not_written: The exit codes that mean that the server rejected a request.
+        driver: True if a long-running driver answers the requests, False if each request runs one command.
+        via: True if the drivers connect as the application does, through the address in `[clients] via`.
     """
 
     def __init__(
@@ -85,6 +91,10 @@ class CommandClients:
     def connect(
         self, connect: Connect, deadline_s: float, *, burst: bool = False
     ) -> DriverRegisters | CommandRegisters:
+        """Opens a session on one host. If the system has a driver, waits until the driver has started.
+
+        Raises `ClientError` if the driver fails to start, and TimeoutError if it is still starting after `deadline_s`.
+        """
         if not self._driver:
             return CommandRegisters(connect(self._port), deadline_s, self._not_written, self._warnings)
         session = DriverRegisters(connect(self._port), deadline_s)
@@ -99,23 +109,33 @@ class CommandClients:
         return session
 
     def connect_for_burst(self, connect: Connect, deadline_s: float) -> DriverRegisters | CommandRegisters:
+        """Opens a session for a burst of load. Its driver comes from a separate pool."""
         return self.connect(connect, deadline_s, burst=True)
 
     def burst_limits(self) -> BurstLimits:
+        """Returns the limits of a burst, based on the CPU cost of starting a driver if that has been measured."""
         if not self._starts_s:
             return _COMMAND_BURSTS
         return BurstLimits(sessions=min(BurstLimits().sessions, math.ceil(_BURST_CPU_S / self._start_cpu_s)))
 
     def _known_start_s(self) -> float:
-        """We remember it for the hosts, which forget it when their server restarts."""
+        """Returns the shortest measured start time of a driver in seconds, or 0 if too few were measured.
+
+        The controller keeps this value because a host forgets it when its server restarts.
+        """
         return self._starts_s[0] if len(self._starts_s) == _TIMED_OPENS else 0.0
 
 
 class _HostSession(ClientSession):
+    """A connection to `clients_on_host`, over which requests and responses travel as JSON lines."""
+
     def _exchange(
         self, operation: str, value: int, within_s: float, transit_s: float = 0.0, key: int = 0, **fields: float
     ) -> Response:
-        """Raises `OperationFailed` or `OutcomeUnknown`."""
+        """Sends one request to the host, and returns its response. Raises `OperationFailed` or `OutcomeUnknown`.
+
+        The host may take `within_s` seconds, and we wait `transit_s` longer. `fields` are added to the request.
+        """
         self._check_usable()
         request = json.dumps({"do": operation, "key": key, "value": value, "within_s": within_s, **fields}).encode()
         try:
@@ -126,10 +146,14 @@ class _HostSession(ClientSession):
 
 
 class DriverRegisters(_HostSession):
-    """Implements `ListClient` with a long-lived process."""
+    """A session whose operations are answered by a long-running driver. Implements `ListClient`."""
 
     def open(self, *, burst: bool, via: bool, start_s: float) -> Response:
-        """Wait for a driver that has started.  Raises `ClientError` or TimeoutError."""
+        """Asks the host to assign a started driver to this session, and returns the host's response.
+
+        `burst` and `via` select the pool of drivers. `start_s` is the known start time of a driver, or 0.
+        Raises `ClientError` if the driver failed to start, and TimeoutError if it is still starting.
+        """
         response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S, burst=burst, via=via, start_s=start_s)
         if response.error:
             raise ClientNotStarted(f"[clients] command: {_excerpt(response.error, 2 * QUOTED_MAX)}")
@@ -138,19 +162,26 @@ class DriverRegisters(_HostSession):
         return response
 
     def write(self, value: int) -> None:
+        """Writes `value` through the driver."""
         self._call("write", value, self._deadline_s)
 
     def read(self, value: int) -> int | None:
+        """Returns `value` if the server has it, or None if it does not."""
         return value if self._call("read", value, self._deadline_s) else None
 
     def read_all(self, deadline_s: float) -> list[int]:
+        """Returns all values that the server has."""
         return self._call("read_all", 0, deadline_s)
 
     def append(self, key: int, value: int) -> list[int]:
+        """Appends `value` to the list `key`, and returns the list that the driver reports. A value of 0 only reads."""
         return self._call("append", value, self._deadline_s, key)
 
     def _call(self, operation: str, value: int, deadline_s: float, key: int = 0) -> list[int]:
-        """The values after `ok`.  Raises `OperationFailed` or `OutcomeUnknown`."""
+        """Sends one operation to the driver, and returns the numbers after `ok` in its answer.
+
+        Raises `OperationFailed` if the driver answers `fail`, and `OutcomeUnknown` for `info` or an unexpected answer.
+        """
         response = self._exchange(operation, value, deadline_s, key=key)
         if response.error:
             raise self._fail(_excerpt(response.error, 2 * QUOTED_MAX))
@@ -159,9 +190,11 @@ class DriverRegisters(_HostSession):
             reason = _excerpt(" ".join(words)) or "no reason given"
             raise OperationFailed(reason) if outcome == "fail" else self._fail(reason)
         if operation in ("read_all", "append"):
-            fits, expected = all(map(_NUMBER.fullmatch, words)), "`ok` followed by the values"
+            fits = all(map(_NUMBER.fullmatch, words))
+            expected = "`ok` followed by the values"
         else:
-            fits, expected = words in ([], [str(value)]), "`ok`" if operation == "write" else f"`ok {value}`, `ok`"
+            fits = words in ([], [str(value)])
+            expected = "`ok`" if operation == "write" else f"`ok {value}`, `ok`"
         if outcome != "ok" or not fits:
             raise self._fail(
                 f"the client answered `{operation}` with {_excerpt(response.stdout)!r}; expected {expected}, `fail "
@@ -171,9 +204,11 @@ class DriverRegisters(_HostSession):
 
 
 class CommandRegisters(_HostSession):
-    """Implements `ListClient` with one command for each operation.
+    """A session that runs one shell command for each operation. Implements `ListClient`.
 
-    `warnings` is shared by all sessions.  It holds what the last successful read printed on stderr, without numbers.
+    `not_written` has the exit codes that mean that the server rejected a request. `warnings` is shared by all sessions.
+    It holds the stderr of the last read that found its value, without numbers. The same text is harmless in later
+    commands.
     """
 
     def __init__(
@@ -184,16 +219,18 @@ class CommandRegisters(_HostSession):
         self._warnings = warnings
 
     def write(self, value: int) -> None:
+        """Runs the `write` command. Raises `OutcomeUnknown` if it prints an error, even with exit code 0."""
         stdout = self._call("write", value, self._deadline_s).stdout
         if _ERROR.match(stdout):
             raise self._fail(f"`write` exited with 0, but printed {_excerpt(stdout)!r}")
 
     def read(self, value: int) -> int | None:
+        """Runs the `read` command, and returns `value` if the server has it, or None if it does not."""
         response = self._call("read", value, self._deadline_s)
         if response.stdout.strip():
             if set(parse_values(response.stdout) or ()) != {value}:
                 raise self._fail(f"`read` printed {_excerpt(response.stdout)!r}, but must print {value} or nothing")
-            if (warning := _warning(response)) not in self._warnings:
+            if (warning := _stderr_signature(response)) not in self._warnings:
                 self._warnings.clear()
                 self._warnings.add(warning)
             return value
@@ -201,9 +238,11 @@ class CommandRegisters(_HostSession):
         return None
 
     def append(self, key: int, value: int) -> list[int]:
+        """Runs the `append` command for the list `key`, and returns the list. A value of 0 only reads."""
         response = self._call("append", value, self._deadline_s, key)
         values = parse_values(response.stdout)
-        if values is None or (value and value not in values):  # of `push; print`, only the second may have worked
+        # A command such as `push; print` exits with 0 even if the push has failed, so look for the value.
+        if values is None or (value and value not in values):
             expected = "the list, including the appended value" if value else "the list"
             raise self._fail(f"`append` printed {_excerpt(response.stdout)!r}, but must print {expected}")
         if not values:
@@ -211,11 +250,16 @@ class CommandRegisters(_HostSession):
         return values
 
     def _check_stderr(self, operation: str, response: Response) -> None:
-        """A pipeline prints nothing, and exits with 0, when its first command fails."""
-        if (warning := _warning(response)) and warning not in self._warnings:
+        """Raises `OutcomeUnknown` if a command wrote something to stderr that a successful read does not write.
+
+        Empty output alone does not prove that a value is missing: when the first command of a pipeline fails, the
+        pipeline also prints nothing and exits with 0.
+        """
+        if (warning := _stderr_signature(response)) and warning not in self._warnings:
             raise self._fail(f"`{operation}` exited with 0, but wrote to stderr: {_excerpt(response.stderr)}")
 
     def read_all(self, deadline_s: float) -> list[int]:
+        """Runs the `read_all` command, and returns the values that it printed."""
         stdout = self._call("read_all", 0, deadline_s).stdout
         values = parse_values(stdout)
         if values is None:
@@ -224,38 +268,46 @@ class CommandRegisters(_HostSession):
         return values
 
     def _call(self, operation: str, value: int, deadline_s: float, key: int = 0) -> Response:
-        """Run a command that has to exit with 0.  Raises `OperationFailed` or `OutcomeUnknown`."""
+        """Runs the command for an operation, and returns the response if the command exited with 0.
+
+        Raises `OperationFailed` if the exit code shows that the request was rejected, and `OutcomeUnknown` otherwise.
+        """
         response = self._exchange(operation, value, deadline_s, key=key)
         if response.code == 0:
             return response
         reason = _excerpt(response.error or response.stderr or response.stdout) or f"exit code {response.code}"
-        has_two_steps = operation == "append" and value  # of `push; print`, only the second may have been refused
+        # In a command such as `push; print`, the push may have succeeded although the print was refused.
+        has_two_steps = operation == "append" and value
         if response.code in self._not_written and not response.error and not has_two_steps:
             raise OperationFailed(reason, response.code)
         raise self._fail(reason, response.code)
 
 
 def parse_values(output: str) -> list[int] | None:
-    """The values that a command printed, or None if it printed something else.
+    """Returns the integers that a command printed, or None if it printed an error or other text instead.
 
-    Values may stand in quotes, in brackets, or at the end of keys.  Beside them, a line without a digit is a heading.
+    Values may be in quotes, in brackets, or at the end of keys such as `k7`. If there are values, any line without a
+    digit is ignored as a heading.
     """
     values = []
-    words = False
+    has_words = False
     for line in output.splitlines():
         keys = [_KEY.fullmatch(word) for word in _WORD.findall(line)]
-        words = words or bool(keys)
+        has_words = has_words or bool(keys)
         if _ERROR.match(line) or (_NUMBER.search(line) and not all(keys)):
             return None
         values += [int(key[1]) for key in keys if key]
-    return values if values or not words else None
+    if has_words and not values:
+        return None
+    return values
 
 
-def _warning(response: Response) -> str:
+def _stderr_signature(response: Response) -> str:
+    """Returns the end of a response's stderr without its numbers, so that repeated warnings compare equal."""
     return _NUMBER.sub("", response.stderr)[-QUOTED_MAX // 2 :]
 
 
 def _excerpt(text: str, length: int = 200) -> str:
-    """A host's text on one line, safe for a terminal."""
+    """Returns at most `length` characters of a text from a host, on one line and without control characters."""
     line = " ".join(text[: 4 * length].split())[:length]
     return "".join(character if character.isprintable() else "?" for character in line)

@@ -1,10 +1,11 @@
-"""Runs the clients of a TOML system on a host, for the controller.  Standard library only, Python 3.9.
+"""Runs the clients of a TOML system on a host, for the controller. Standard library only, Python 3.9.
 
     python3 clients_on_host.py commands.json
 
-The model.  `commands_on_host` starts this program beside the server, but as a helper: a fault that
-pauses the server must not pause its clients.  Each connection to our port is a session.  Its requests either run one
-command each, or go to a *driver*, the long-lived process that `[clients] command` starts.  They are JSON lines:
+`commands_on_host` starts this program on the server's host. It is marked as a helper process, so that a fault that
+pauses the server does not pause its clients. Each connection to our port is a session. Its requests either run one
+command each, or go to a *driver*, the long-running process that `[clients] command` starts. Requests (left) and
+responses (right) are JSON lines:
 
     {"do": "open", "within_s": 2}                  {"code": 0, "start_s": 0.03, "cpu_s": 0.02}
     {"do": "write", "value": 7, "within_s": 2}     {"code": 0, "stdout": "ok", "stderr": ""}
@@ -12,16 +13,16 @@ command each, or go to a *driver*, the long-lived process that `[clients] comman
 
 The rules:
 
-1.  A driver counts as started once it has answered `read 0`.  Nobody writes that value.  One driver is kept in reserve,
-    so that a session seldom waits for a start.  But a server without a quorum answers no read.  So once the controller
-    knows that drivers are quick, it sends their `start_s`, and a driver counts as started after that time.
-2.  A driver has one session at a time.  It gets another request only if it answered the last one in time, with `ok` or
-    `fail`, and has printed nothing since.  Otherwise it is killed: a late answer must not pass for the next one.
-3.  What clients print on stderr goes to ours, up to STDERR_MAX bytes.  It is never part of an answer.
-4.  This program kills its clients and exits when its stdin is closed, as happens however its parent ends.
+1.  A driver counts as started once it has answered `read 0`. Nobody writes that value. One driver is kept in reserve,
+    so that a session seldom waits for a start. But a server without a quorum answers no read. So once the controller
+    has seen that drivers start quickly, it sends their `start_s`, and a driver counts as started after that time.
+2.  A driver has one session at a time. It gets another request only if it answered the last one in time, with `ok` or
+    `fail`, and has printed nothing since. Otherwise it is killed: its late answer could be mistaken for the next one.
+3.  What clients print on stderr goes to ours, up to STDERR_MAX bytes. It is never part of an answer.
+4.  This program kills its clients and exits when its stdin is closed, which happens when its parent exits.
 5.  Only root and the owner of this program's folder, the controller's SSH user, may open a session.
-6.  Bursts have drivers of their own, so they never delay other sessions.  So has the application's client, whose
-    drivers get the variable ONETHRONE_VIA.
+6.  Bursts of load have their own pool of drivers, so they never delay other sessions. The application's client also
+    has its own pool, whose drivers get the variable ONETHRONE_VIA.
 """
 
 from __future__ import annotations
@@ -48,33 +49,35 @@ OPERATIONS = ("write", "read", "read_all", "append")
 READ_ALL_MAX = 16 << 20
 """Maximum number of bytes that `read_all` may print."""
 STDERR_MAX = 4 << 20
+"""Maximum size in bytes of the file that collects the stderr of all clients."""
 PIPE_MAX = 64 << 10
-"""Number of bytes that a pipe holds."""
+"""The capacity of a pipe in bytes."""
 QUOTED_MAX = 400
 """Maximum number of bytes of a client's output that an error quotes."""
 SESSIONS_MAX = 256
 START_S = 20.0
 """Maximum number of seconds from a driver's start to its first answer."""
 QUICK_S = 0.25
-"""Maximum number of seconds in which a quick driver starts."""
+"""A driver that is known to start within this many seconds is not tested with `read 0` at each start."""
 EXIT_S = 5.0
 """Maximum number of seconds to wait for the exit code of a driver that has closed its stdout."""
 RESTART_PAUSE_S = 1.0
-"""Seconds between a start that failed and the next one."""
+"""Seconds to wait after a driver has failed to start, before the next attempt."""
 BIND_S = 5.0
-"""Maximum number of seconds to wait for the port, which the program of the last start may still hold."""
+"""Maximum number of seconds to wait for our port, which the previous instance of this program may still hold."""
 
 Response = dict[str, Any]
 
 
 class NoAnswer(Exception):
-    """A client did not answer properly.  The message says why."""
+    """A client did not answer properly. The message says why."""
 
 
-class Client:
-    """A running command or driver, in a process group of its own.  The constructor raises NoAnswer."""
+class ClientProcess:
+    """A running client command or driver, in its own process group. The constructor starts it, or raises NoAnswer."""
 
-    running: set[Client] = set()  # noqa: RUF012 - shared on purpose
+    running: set[ClientProcess] = set()  # noqa: RUF012 - shared on purpose
+    """All clients that have not been closed, so that they can be killed at exit. `lock` protects this set."""
     lock = threading.Lock()
 
     def __init__(self, commands: Commands, command: str) -> None:
@@ -96,13 +99,17 @@ class Client:
         threading.Thread(target=self._follow_stderr, daemon=True).start()
 
     def _follow_stderr(self) -> None:
+        """Copies the client's stderr until the pipe ends, and then closes the pipe. Runs in its own thread."""
         while select.select([self._stderr_pipe], [], []) and self._copy_stderr():
             pass
         with self._stderr_lock:
             self._stderr_pipe.close()
 
     def _copy_stderr(self) -> bool:
-        """Copy all that the pipe holds now.  Returns False at its end, which a daemon may put off for ever."""
+        """Copies what is now in the client's stderr pipe to our stderr, and keeps its end for error messages.
+
+        Returns False once the pipe has ended. That may never happen if the client left a daemon behind.
+        """
         with self._stderr_lock:
             data = b"" if self._stderr_pipe.closed else self._stderr_pipe.read(PIPE_MAX)
             if data:
@@ -110,41 +117,53 @@ class Client:
                 with contextlib.suppress(OSError):  # a full disk must not block the client
                     if os.fstat(2).st_size < STDERR_MAX:
                         os.write(2, data)
-        return data != b""  # None: it is empty for now
+        return data != b""  # a non-blocking read returns None if the pipe is open but empty
 
     def run(self, within_s: float, bytes_max: int, session: socket.socket) -> Response:
-        """Wait for a command to exit.  Raises NoAnswer."""
+        """Waits for a one-shot command to exit, and returns its exit code, its stdout and the end of its stderr.
+
+        Raises NoAnswer if it takes over `within_s` seconds, prints over `bytes_max` bytes, or the controller closes
+        `session`.
+        """
         deadline = time.monotonic() + within_s
         self._stdin.close()
         output = bytearray()
         while self._receive(output, deadline, bytes_max, session):
             pass
-        code, stderr = self._exit(deadline - time.monotonic())
+        code, stderr = self._wait_for_exit(deadline - time.monotonic())
         if code is None:
             raise NoAnswer("no answer in time")
-        return {"code": code, "stdout": _text(output), "stderr": stderr}
+        return {"code": code, "stdout": _decode(output), "stderr": stderr}
 
     def ask(self, request: str, within_s: float, bytes_max: int, session: socket.socket | None = None) -> str:
-        """Send a line to a driver, and return the line that it answers.  Raises NoAnswer."""
+        """Sends a request line to a driver, and returns the line that it answers.
+
+        Raises NoAnswer if the driver exits, takes over `within_s` seconds, prints over `bytes_max` bytes, or prints
+        anything but one answer line, or if the controller closes `session`.
+        """
         deadline = time.monotonic() + within_s
         output = bytearray()
         if not select.select([self._stdout], [], [], 0)[0]:
-            with contextlib.suppress(OSError):  # it has exited, which the next step reports
+            with contextlib.suppress(OSError):  # the driver has exited, which the loop below reports
                 self._stdin.write(f"{request}\n".encode())
         elif self._receive(output, deadline, bytes_max, session):
             raise NoAnswer(f"the client printed a line without being sent a request: {_quote(output)}")
         while b"\n" not in output[-(1 << 16) :]:
             if not self._receive(output, deadline, bytes_max, session):
-                code, stderr = self._exit(EXIT_S)
+                code, stderr = self._wait_for_exit(EXIT_S)
                 how = "closed its stdout" if code is None else f"exited with code {code}"
                 raise NoAnswer(f"the client {how}: {stderr}" if stderr else f"the client {how}")
         line, _, rest = output.partition(b"\n")
         if rest:
             raise NoAnswer(f"the client answered `{request}` with more than one line: {_quote(output)}")
-        return _text(line)
+        return _decode(line)
 
     def _receive(self, output: bytearray, deadline: float, bytes_max: int, session: socket.socket | None) -> bool:
-        """Append to `output`.  Returns False at its end.  Raises NoAnswer, also when the controller hangs up."""
+        """Waits for the next piece of the client's stdout, and appends it to `output`. Returns False at end of file.
+
+        Raises NoAnswer at the monotonic time `deadline`, if `output` exceeds `bytes_max`, or if the controller closes
+        `session`.
+        """
         watched: list[IO[bytes] | socket.socket] = [self._stdout, session] if session else [self._stdout]
         if self._stdout not in select.select(watched, [], [], max(0.0, deadline - time.monotonic()))[0]:
             raise NoAnswer("no answer in time")
@@ -154,37 +173,40 @@ class Client:
             raise NoAnswer(f"the client printed more than {bytes_max >> 10} KiB")
         return bool(data)
 
-    def _exit(self, within_s: float) -> tuple[int | None, str]:
-        """The exit code, or None if the process still runs, and the end of its stderr."""
+    def _wait_for_exit(self, within_s: float) -> tuple[int | None, str]:
+        """Waits up to `within_s` seconds, and returns the exit code (None if still running) and the end of stderr."""
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._process.wait(max(0.01, within_s))
-        self._copy_stderr()  # without it, a read that failed could pass for one that found nothing
+        self._copy_stderr()  # without its error message, a failed read could look like a read that found nothing
         return self._process.returncode, self.stderr
 
     @property
     def stderr(self) -> str:
-        """The end of what it has printed there, on one line."""
-        return " ".join(_text(self._stderr).split())
+        """The end of what the client has written to stderr, on one line."""
+        return " ".join(_decode(self._stderr).split())
 
     def stays_silent(self, for_s: float) -> bool:
-        """Whether it neither prints nor exits in this time."""
+        """Waits up to `for_s` seconds, and returns True if the client has neither printed anything nor exited."""
         return not select.select([self._stdout], [], [], for_s)[0]
 
     def cpu_s(self) -> float:
-        """The CPU time that its process group has used, rounded up."""
+        """Returns the CPU seconds that the client's process group has used, rounded up."""
         ticks = 1
         for pid in filter(str.isdigit, os.listdir("/proc")):
             with contextlib.suppress(OSError):
                 if os.getpgid(int(pid)) == self._process.pid:
                     with open(f"/proc/{pid}/stat", "rb") as stat:
+                        # These fields are utime, stime, cutime and cstime; see proc(5).
                         ticks += sum(map(int, stat.read().rpartition(b")")[2].split()[11:15]))
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def kill(self) -> None:
+        """Sends SIGKILL to the client's whole process group, without waiting for it to exit."""
         with contextlib.suppress(OSError):
             os.killpg(self._process.pid, signal.SIGKILL)
 
     def close(self) -> None:
+        """Kills the client, waits for it to exit, and closes its stdin and stdout."""
         self.kill()
         with self.lock:
             self.running.discard(self)
@@ -194,41 +216,50 @@ class Client:
 
 
 class DriverPool:
-    """The drivers that have started and have no session."""
+    """Keeps started drivers ready for new sessions. A background thread starts another one when none is idle."""
 
     def __init__(self, commands: Commands, command: str) -> None:
         self._commands = commands
         self._command = f"export PYTHONUNBUFFERED=1; {command}"  # a missing flush is the most common mistake
-        self._idle: list[Client] = []
+        self._idle: list[ClientProcess] = []
         self._changed = threading.Condition()
         self._wanted = False
         self.known_start_s = self.timed_start_s = 0.0
-        """The shortest start, according to the controller and to our own clock; 0 if it is unknown."""
+        """The shortest start time of a driver, as the controller reports it and as measured here. 0 means unknown."""
         self.start_cpu_s = 0.0
-        self._failure = ""
-        """Why the last start failed; empty if it did not."""
+        self._failure: str | None = None
+        """Why the last start failed, or None if it did not fail."""
         threading.Thread(target=self._refill, daemon=True).start()
 
-    def take(self, within_s: float) -> Client:
-        """Raises NoAnswer if the last start failed, or else TimeoutError."""
+    def take(self, within_s: float) -> ClientProcess:
+        """Removes an idle driver from the pool and returns it, after waiting up to `within_s` seconds for one.
+
+        If none is available, raises NoAnswer if the last start failed, and TimeoutError otherwise.
+        """
         with self._changed:
             self._wanted = True
             self._changed.notify_all()
             if not self._changed.wait_for(lambda: self._idle or (self._failure and not self._wanted), within_s):
-                raise NoAnswer(self._failure) if self._failure else TimeoutError
+                if self._failure:
+                    raise NoAnswer(self._failure)
+                raise TimeoutError
             if not self._idle:
                 raise NoAnswer(self._failure)
-            self._wanted = True
+            self._wanted = True  # so that another driver is started as the reserve
             self._changed.notify_all()
             return self._idle.pop()
 
-    def release(self, driver: Client) -> None:
+    def release(self, driver: ClientProcess) -> None:
+        """Puts a working driver into the pool, where the next session can take it."""
         with self._changed:
             self._idle.append(driver)
             self._changed.notify_all()
 
     def _refill(self) -> None:
-        """Start one driver at a time.  After a failure, try again only when a session asks."""
+        """Starts a driver whenever one is wanted and none is idle. Runs forever, in its own thread.
+
+        After a failed start, it tries again only when another session asks for a driver.
+        """
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._wanted and not self._idle)
@@ -240,12 +271,16 @@ class DriverPool:
                     self._changed.notify_all()
                 time.sleep(RESTART_PAUSE_S)
             else:
-                self._failure = ""
+                self._failure = None
                 self.release(driver)
 
-    def _start(self) -> Client:
-        """Raises NoAnswer."""
-        driver = Client(self._commands, self._command)
+    def _start(self) -> ClientProcess:
+        """Starts a driver, and returns it once it is ready for requests. Raises NoAnswer if it fails to start.
+
+        A driver is ready once it has answered `read 0`. If drivers are known to start quickly, it only has to keep
+        running silently for the known start time.
+        """
+        driver = ClientProcess(self._commands, self._command)
         started = time.monotonic()
         if 0 < self.known_start_s < QUICK_S and driver.stays_silent(self.known_start_s):
             return driver
@@ -267,28 +302,34 @@ class DriverPool:
         return driver
 
 
-class Session:
-    """One connection.  `pools` has the usual one, that of bursts and the application's; none without a driver."""
+class ControllerSession:
+    """Serves the requests on one connection from the controller.
+
+    `pools` has three pools of drivers: the default pool, the pool for bursts, and the application's pool. It is empty
+    if the system runs one command for each operation.
+    """
 
     def __init__(self, commands: Commands, pools: list[DriverPool], connection: socket.socket) -> None:
         self._commands = commands
         self._pools = pools
         self._pool = pools[0] if pools else None
         self._connection = connection
-        self._driver: Client | None = None
+        self._driver: ClientProcess | None = None
 
     def serve(self) -> None:
+        """Answers requests until the connection closes, and then returns the session's driver to its pool."""
         try:
             with self._connection, self._connection.makefile("rb") as requests:
                 while line := requests.readline(1000):
                     self._connection.sendall(json.dumps(self._respond(json.loads(line))).encode() + b"\n")
         except (OSError, ValueError, KeyError, TypeError):
-            pass  # it disconnected, or it is not our controller
+            pass  # the other end has disconnected, or is not our controller
         finally:
             if self._pool and self._driver:
                 self._pool.release(self._driver)
 
     def _respond(self, request: dict[str, Any]) -> Response:
+        """Performs one request, and returns its response. Raises ValueError for an unknown operation."""
         operation, within_s = request["do"], float(request["within_s"])
         try:
             if operation == "open":
@@ -302,9 +343,20 @@ class Session:
             return {"error": str(error)}
 
     def _open(self, request: dict[str, Any]) -> Response:
+        """Handles the request `open`: takes a driver for this session from the matching pool, if it needs one.
+
+        The response is `{"starting": true}` if no driver has started in time.
+        """
         if not self._pools or self._driver:
             return {"code": 0}
-        pool = self._pool = self._pools[2 if request.get("via") else bool(request.get("burst"))]
+        default_pool, burst_pool, application_pool = self._pools
+        if request.get("via"):
+            pool = application_pool
+        elif request.get("burst"):
+            pool = burst_pool
+        else:
+            pool = default_pool
+        self._pool = pool
         pool.known_start_s = float(request.get("start_s", 0))
         try:
             self._driver = pool.take(float(request["within_s"]))
@@ -313,16 +365,27 @@ class Session:
         return {"code": 0, "start_s": pool.timed_start_s, "cpu_s": pool.start_cpu_s}
 
     def _run_command(self, operation: str, key: int, value: int, within_s: float, bytes_max: int) -> Response:
+        """Runs the shell command for one operation, and returns its exit code and output. Raises NoAnswer."""
         command = self._commands.config["clients"][operation].replace("{value}", str(value))
-        command = command.replace("{key}", str(key)) if operation == "append" else command
-        with contextlib.closing(Client(self._commands, command)) as client:
+        if operation == "append":
+            command = command.replace("{key}", str(key))
+        with contextlib.closing(ClientProcess(self._commands, command)) as client:
             return client.run(within_s, bytes_max, self._connection)
 
     def _ask_driver(self, operation: str, key: int, value: int, within_s: float, bytes_max: int) -> Response:
+        """Sends one operation to the session's driver, and returns a response with its answer. Raises NoAnswer.
+
+        The driver is killed unless its answer is a definite `ok` or `fail`.
+        """
         driver, self._driver = self._driver, None
         if driver is None:
             raise NoAnswer("the session is not open")
-        request = {"read_all": operation, "append": f"append {key} {value}"}.get(operation, f"{operation} {value}")
+        if operation == "read_all":
+            request = operation
+        elif operation == "append":
+            request = f"append {key} {value}"
+        else:
+            request = f"{operation} {value}"
         try:
             answer = driver.ask(request, within_s, bytes_max, self._connection)
             if _is_definite(answer, operation, value):
@@ -334,24 +397,27 @@ class Session:
 
 
 def _is_definite(answer: str, operation: str, value: int) -> bool:
-    """Whether this is `fail`, or an `ok` that fits the request."""
+    """Returns True if a driver's answer is `fail`, or an `ok` that fits the request."""
     words = answer.split()
     fits = operation in ("read_all", "append") or words[1:] in ([], [str(value)])
     return words[:1] == ["fail"] or (words[:1] == ["ok"] and fits)
 
 
-def _text(data: bytes | bytearray) -> str:
+def _decode(data: bytes | bytearray) -> str:
+    """Decodes UTF-8, and replaces invalid bytes."""
     return data.decode("utf-8", "replace")
 
 
 def _quote(output: bytearray) -> str:
-    return repr(_text(output[:QUOTED_MAX]))
+    """Returns the start of a client's output in quotes, for an error message."""
+    return repr(_decode(output[:QUOTED_MAX]))
 
 
 def peer_uids(connections: list[socket.socket]) -> dict[socket.socket, int]:
-    """The users at the other ends of TCP connections within this host, without ends that are closed or not found.
+    """Maps each local TCP connection to the uid of the process at its other end.
 
-    A password would not do: any user could listen on the port while the server is down, and learn it.
+    Connections whose other end is closed or not found are left out. This is how sessions are authenticated. A password
+    would not be safe, because any user could listen on the port while the server is down, and learn it.
     """
     by_ends, uids = {}, {}
     for connection in connections:
@@ -364,7 +430,9 @@ def peer_uids(connections: list[socket.socket]) -> dict[socket.socket, int]:
     for _ in range(3):  # the kernel may skip a line while other sockets come and go
         with contextlib.suppress(OSError), open("/proc/net/tcp", encoding="ascii") as table:
             for fields in map(str.split, table):
-                if tuple(fields[1:3]) in by_ends and fields[9] != "0":  # a closed one has no inode, and may show uid 0
+                # Fields 1 and 2 are the two addresses, 7 is the uid, and 9 is the inode. A closed socket has no inode,
+                # and may show uid 0.
+                if tuple(fields[1:3]) in by_ends and fields[9] != "0":
                     uids[by_ends.pop(tuple(fields[1:3]))] = int(fields[7])
                 if not by_ends:
                     return uids
@@ -372,7 +440,7 @@ def peer_uids(connections: list[socket.socket]) -> dict[socket.socket, int]:
 
 
 def bind(address: str, port: int) -> socket.socket:
-    """Raises OSError."""
+    """Returns a listening socket. Retries for BIND_S seconds, and then raises OSError."""
     deadline = time.monotonic() + BIND_S
     while time.monotonic() < deadline:
         with contextlib.suppress(OSError):
@@ -382,7 +450,13 @@ def bind(address: str, port: int) -> socket.socket:
 
 
 def listen(commands: Commands) -> None:
+    """Accepts connections forever, and serves each in its own thread.
+
+    A connection is closed at once if there are too many, or unless it comes from root or from the owner of the run's
+    folder.
+    """
     config = commands.config["clients"]
+    # One prefix for each pool of drivers: the default pool, the pool for bursts, and the application's pool.
     prefixes = ("", "", f"export ONETHRONE_VIA={shlex.quote(config.get('via', ''))}; ")
     pools = [DriverPool(commands, prefix + config["command"]) for prefix in prefixes if config.get("command")]
     sessions: list[threading.Thread] = []
@@ -395,26 +469,30 @@ def listen(commands: Commands) -> None:
             owner, uids = os.stat(os.path.dirname(commands.folder)).st_uid, peer_uids(connections)
             for connection in connections:
                 if len(sessions) < SESSIONS_MAX and uids.get(connection) in (0, owner):
-                    sessions.append(threading.Thread(target=Session(commands, pools, connection).serve, daemon=True))
+                    sessions.append(
+                        threading.Thread(target=ControllerSession(commands, pools, connection).serve, daemon=True)
+                    )
                     sessions[-1].start()
                 else:
                     connection.close()
 
 
 def _interrupt_once(*_: object) -> NoReturn:
+    """Handles the first SIGTERM by raising KeyboardInterrupt, and ignores any later SIGTERM."""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     raise KeyboardInterrupt
 
 
 def main(config_path: str) -> NoReturn:
+    """Serves sessions until stdin closes or SIGTERM arrives, and then kills all clients and exits."""
     commands = Commands(config_path)
     with contextlib.suppress(KeyboardInterrupt):  # outside this block, it would be recorded as a crash
         signal.signal(signal.SIGTERM, _interrupt_once)
         threading.Thread(target=listen, args=(commands,), daemon=True).start()
         sys.stdin.read()
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    with Client.lock:
-        for client in Client.running:
+    with ClientProcess.lock:
+        for client in ClientProcess.running:
             client.kill()
         os._exit(0)  # threads may be in the middle of a request
 

@@ -1,9 +1,11 @@
-"""The table `[guarantees]` of a TOML system.
+"""Validates the `[guarantees]` table of a TOML system, and converts it for the system's profile.
 
-A promise that the file does not claim is reported, and not judged.  A presumed one (`no-crash`) is judged unless the
-file gives it as "reported".  A file may claim a promise only if its other tables provide what the checker needs.
+A guarantee that the file does not declare is reported, but not enforced. A presumed guarantee (`no-crash`) is enforced
+unless the file sets it to "reported". A file may declare a guarantee only if its other tables provide the data that
+the checker needs.
 
-With `[replication]`, two claims may be limits: `durability = 100` (writes) or `"5s"`, and `unique-leader = "10s"`.
+With `[replication]`, two guarantees may be given as limits: `durability = 100` (writes) or `"5s"`, and
+`unique-leader = "10s"`.
 """
 
 from __future__ import annotations
@@ -16,32 +18,34 @@ from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.interface import Guarantee, Need
 from onethrone.checker.schema import LIMITS
 from onethrone.checker.units import SECONDS_MAX
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.systems.interface import GuaranteeSpec
 from onethrone.harness.systems.toml_system import patterns
 from onethrone.harness.systems.toml_system.tables import SystemFile, declared_s
 
 UNENFORCED_ROUNDS = 3
-"""The bound of an unclaimed promise, in multiples of `detect_s`.  It sets the length of a run's recovery phases."""
+"""The deadline of an unenforced guarantee, in multiples of `detect_s`. It sets the length of the recovery phases."""
 _WORDS = {"unique-leader": ("always", "strict", "durable"), "no-crash": ("always", "reported")}
-"""The promises that can be claimed with another word than "always"."""
+"""The allowed values of the guarantees that accept more than "always"."""
 
 
 def specs_of(file: SystemFile) -> tuple[GuaranteeSpec, ...]:
-    """What the file claims about each promise, as a profile states it."""
+    """Returns a `GuaranteeSpec` for each guarantee of an election among servers, declared or not."""
     return tuple(
         spec_of(file, name) for name in catalog.guarantees_of(AMONG_SERVERS) if catalog.declared_as(name) == name
     )
 
 
 def spec_of(file: SystemFile, guarantee: str, source: str = "") -> GuaranteeSpec:
-    """What the file claims about a promise, as a profile states it.  `source` says where its bound comes from."""
+    """Returns the `GuaranteeSpec` for one guarantee: whether the file has it enforced, and with which deadline.
+
+    If the servers are polled, the deadline is extended by the delay of a poll. `source` tells the user where the
+    deadline comes from.
+    """
     deadline_s = UNENFORCED_ROUNDS * file.detect_s
-    if (
-        file.guarantees.get(guarantee, "always" if catalog.guarantees()[guarantee].presumed else "reported")
-        == "reported"
-    ):
+    default = "always" if catalog.guarantees()[guarantee].presumed else "reported"
+    if file.guarantees.get(guarantee, default) == "reported":
         why = (
             f"{file.name} does not guarantee it"
             if guarantee in _declarable()
@@ -50,8 +54,9 @@ def spec_of(file: SystemFile, guarantee: str, source: str = "") -> GuaranteeSpec
         return GuaranteeSpec(guarantee, "reported", deadline_s, why=why)
     if not catalog.guarantees()[guarantee].deadline:
         return GuaranteeSpec(guarantee)
-    deadline_s, formula = file.deadline_s(guarantee) or deadline_s, source or "declared in the system file"
-    if file.poll.command and file.log_patterns.keys() - {"error", "alias"}:  # a line of the log can void one answer
+    deadline_s = file.deadline_s(guarantee) or deadline_s
+    formula = source or "declared in the system file"
+    if file.poll.command and file.log_patterns.keys() - {"error", "alias"}:  # a log line can override one answer
         deadline_s, formula = deadline_s + 2 * file.poll.every_s, f"{formula}, plus two poll intervals"
     elif file.poll.command:
         deadline_s, formula = deadline_s + file.poll.every_s, f"{formula}, plus one poll interval"
@@ -59,7 +64,7 @@ def spec_of(file: SystemFile, guarantee: str, source: str = "") -> GuaranteeSpec
 
 
 def limits_of(file: SystemFile) -> dict[str, float]:
-    """The claims that are limits, by their names in `checker.schema.Deadlines`."""
+    """Returns the file's limits on lost writes and on two primaries, by their names in `checker.schema.Deadlines`."""
     if file.replication is None and not file.compose:
         return {}
     loss, overlap_s = file.guarantees.get("durability"), declared_s(file.guarantees.get("unique-leader"))
@@ -69,9 +74,10 @@ def limits_of(file: SystemFile) -> dict[str, float]:
 
 
 def problems(file: SystemFile) -> Iterator[Problem]:
-    """What is wrong with the claims."""
+    """Yields the mistakes in `[guarantees]`: unknown names, invalid values, and guarantees that cannot be checked."""
     declarable, limited = _declarable(), {LIMITS[name] for name in limits_of(file)}
     for name, value in file.guarantees.items():
+        words = _WORDS.get(name, ("always",))
         if (whole := catalog.declared_as(name)) != name:
             yield Problem(
                 "guarantees",
@@ -86,7 +92,7 @@ def problems(file: SystemFile) -> Iterator[Problem]:
             yield Problem("guarantees", name, f"unknown guarantee{toml.did_you_mean(name, declarable)}")
         elif declarable[name].deadline and not 0 < (file.deadline_s(name) or 0) <= 86_400:
             yield Problem("guarantees", name, f'must be a deadline such as "10s", not {value!r}')
-        elif not (declarable[name].deadline or name in limited or value in (words := _WORDS.get(name, ("always",)))):
+        elif not (declarable[name].deadline or name in limited or value in words):
             limit = ' (or, with [replication], a limit such as "5s")' if name in LIMITS.values() else ""
             yield Problem("guarantees", name, f"must be {' or '.join(map(json.dumps, words))}{limit}, not {value!r}")
     for name, guarantee in declarable.items():
@@ -94,17 +100,18 @@ def problems(file: SystemFile) -> Iterator[Problem]:
             yield from (Problem("guarantees", name, why) for why in _unmet_needs(file, guarantee))
 
 
-def needs(file: SystemFile) -> dict[str, str]:
-    """Each promise that a file may claim, with what this one lacks for that, or ""."""
-    return {
-        name: ["", *_unmet_needs(file, guarantee)][-1]
-        for name, guarantee in _declarable().items()
-        if not guarantee.presumed
-    }
+def missing_requirements(file: SystemFile) -> dict[str, str | None]:
+    """Maps each guarantee that a file can opt into to something that this file lacks to check it, or to None."""
+    missing: dict[str, str | None] = {}
+    for name, guarantee in _declarable().items():
+        if not guarantee.presumed:
+            unmet = _unmet_needs(file, guarantee)
+            missing[name] = unmet[-1] if unmet else None
+    return missing
 
 
 def _declarable() -> dict[str, Guarantee]:
-    """The promises that patterns and clients can provide enough information to judge, by name."""
+    """Returns the guarantees that a system file can declare, by name: those that need no server internals."""
     guarantees = catalog.guarantees_of(AMONG_SERVERS)
     return {
         name: guarantee
@@ -114,7 +121,7 @@ def _declarable() -> dict[str, Guarantee]:
 
 
 def _unmet_needs(file: SystemFile, guarantee: Guarantee) -> list[str]:
-    """What the file lacks to provide the needs of a promise that it may claim."""
+    """Returns a message for each pattern or table that the file must add before `guarantee` can be checked."""
     has_epochs = any(patterns.captures(source, "epoch") for source in file.sources("leads", "no_leader", "epoch"))
     has_votes = bool(file.sources("votes"))
     requirements: dict[Need, tuple[bool, str]] = {
@@ -138,6 +145,8 @@ def _unmet_needs(file: SystemFile, guarantee: Guarantee) -> list[str]:
             "needs a `steps_down` or `no_leader` pattern, to detect when a leader steps down",
         ),
     }
-    is_known = file.compose and not file.sources("leads")  # a known system has its own reader and clients
-    needs = set(guarantee.needs) - ({"epochs", "step-downs", "clients"} if is_known else set())
+    needs = set(guarantee.needs)
+    if file.compose and not file.sources("leads"):
+        # The Compose file runs a built-in system, which has its own log reader and clients.
+        needs -= {"epochs", "step-downs", "clients"}
     return [why for need, (is_met, why) in requirements.items() if need in needs and not is_met]

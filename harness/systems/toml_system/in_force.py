@@ -1,19 +1,20 @@
-"""The table `[in_force]`: a command that reads the settings of servers that we did not configure.
+"""The `[in_force]` table: a command that reads the effective settings of servers that Onethrone did not configure.
 
-The model.  In a Compose file, and when we attach, the defaults under `[settings]` say nothing about the servers.  So
-the command runs once on each server's host, and prints an `Answer` as JSON.  The answers together are the table
-`[assumed]`.  The file is then read again with those settings, so its formulas give the real bounds and claims.
+For servers from a Compose file and for attached servers, the defaults in `[settings]` may be wrong. So
+the command runs once on each server's host, and prints an `InForceAnswer` as JSON. The answers together are the table
+`[assumed]`. The file is then read again with those settings, so its formulas give the real deadlines and guarantees.
 
 The rules:
 
-1.  A host that leaves out a setting has no opinion on it.  Of the others, the largest number counts, a flag is true
-    only if it is true everywhere, and words must agree.
-2.  A setting is put into commands, and a server is not trusted.  So a text must be a single word.
-3.  If one host cannot answer, the bounds are unknown.
+1.  A host may leave out a setting. Among the hosts that report it, the largest number counts, a boolean is true only
+    if it is true everywhere, and strings must be equal.
+2.  Settings are inserted into shell commands, and servers are not trusted. So a string must be a single word.
+3.  If any host cannot answer, the deadlines are unknown.
 
 >>> file = SystemFile(settings={"election_s": 10.0, "strict": False})
->>> answers = {"a": Answer({"election_s": 2, "strict": True}), "b": Answer({"election_s": 3.5, "strict": False})}
->>> combined(file, answers).settings
+>>> fast = InForceAnswer({"election_s": 2, "strict": True})
+>>> slow = InForceAnswer({"election_s": 3.5, "strict": False})
+>>> combine_answers(file, {"a": fast, "b": slow}).settings
 {'election_s': 3.5, 'strict': False}
 """
 
@@ -31,8 +32,8 @@ from msgspec import Meta
 from onethrone import _old_files, _old_names
 from onethrone.checker.plural import plural
 from onethrone.harness import HostError, UsageError
-from onethrone.harness.common import signals
-from onethrone.harness.common.toml import Document
+from onethrone.harness.formats.toml import Document
+from onethrone.harness.process import signals
 from onethrone.harness.systems import oldest_releases, timeouts
 from onethrone.harness.systems.attached import WHERE, RunningServer, Script
 from onethrone.harness.systems.interface import Port
@@ -46,15 +47,15 @@ from onethrone.nemesis.formatting import join_names
 HELPER: dict[str, Callable[[], bytes]] = {
     f"{LIBRARY}/onethrone/on_host.py": (resources.files("onethrone") / "on_host.py").read_bytes
 }
-"""The module that scripts import to find their server, as one of `ServerSpec.files`."""
+"""The module `onethrone.on_host`, which scripts import to find their server, as an entry for `ServerSpec.files`."""
 WORD = re.compile(r"(\w[\w.:,-]{0,99})?", re.ASCII)
 
 _Sentence = Annotated[str, Meta(max_length=300)]
 _Sentences = Annotated[tuple[_Sentence, ...], Meta(max_length=32)]
 
 
-class Answer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the command prints on one host.  docs/system-files.md describes each key."""
+class InForceAnswer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The JSON that the `[in_force]` command prints on one host. docs/system-files.md describes each key."""
 
     settings: dict[str, Value] = msgspec.field(default_factory=dict)
     ports: Annotated[tuple[Port, ...], Meta(max_length=16)] = ()
@@ -75,19 +76,28 @@ class Answer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     notes: _Sentences = ()
 
 
-class FailedAnswer(Answer, frozen=True):
-    """Stands for the answer of a host on which the command has failed.  `no_deadlines` says how."""
+class FailedAnswer(InForceAnswer, frozen=True):
+    """Takes the place of the answer of a host on which the command failed. `no_deadlines` has the reason."""
 
 
-Run = Callable[[Script], str]
-"""Runs a script on one host.  See `RunningServer.run`."""
+RunScript = Callable[[Script], str]
+"""Runs a script on one host. See `RunningServer.run`."""
 
 
-def ask(file: SystemFile, hosts: Mapping[str, Run], env: Mapping[str, str] | None = None) -> dict[str, Answer]:
-    """The answer of each host, by its name.  One that fails says so in `no_deadlines`.  Raises UnavailableProgram."""
-    files = {name: one.read_bytes() if isinstance(one, Path) else one.encode() for name, one in file.files.items()}
+def ask(
+    file: SystemFile, hosts: Mapping[str, RunScript], env: Mapping[str, str] | None = None
+) -> dict[str, InForceAnswer]:
+    """Runs the `[in_force]` command on all hosts in parallel, and returns their answers by host name.
+
+    A host on which the command fails gets a `FailedAnswer`. `env` has extra environment variables. Raises
+    UnavailableProgram.
+    """
+    files = {
+        name: entry.read_bytes() if isinstance(entry, Path) else entry.encode() for name, entry in file.files.items()
+    }
     needed = programs.used_by(file.programs, file.start, [file.in_force.command]).values()
     env = dict(env or {})
+    # Scripts that were written for earlier releases read these variables under their old names.
     env |= {old: env[new] for old, new in _old_names.ENVIRONMENT_VARIABLES.items() if new in env}
     script = Script(
         file.in_force.command,
@@ -96,71 +106,76 @@ def ask(file: SystemFile, hosts: Mapping[str, Run], env: Mapping[str, str] | Non
         env,
     )
 
-    def answer(name: str) -> Answer:
+    def ask_host(name: str) -> InForceAnswer:
         try:
             printed = _old_files.upgrade_saved(hosts[name](script).encode(), "[in_force]")
-            return msgspec.json.decode(printed, type=Answer)
+            return msgspec.json.decode(printed, type=InForceAnswer)
         except HostError as error:
             problem = error.problem.removeprefix(f"{error.host}: ")
             return FailedAnswer(no_deadlines=f"the settings of {name} could not be read ({problem})")
         except (msgspec.DecodeError, RecursionError) as error:
             return FailedAnswer(no_deadlines=f"the [in_force] command printed invalid output on {name} ({error})")
 
-    return dict(zip(hosts, signals.thread_map(answer, hosts), strict=True))
+    return dict(zip(hosts, signals.thread_map(ask_host, hosts), strict=True))
 
 
-def combined(
-    file: SystemFile, answers: Mapping[str, Answer], aliases: Mapping[str, Collection[str]] | None = None
+def combine_answers(
+    file: SystemFile, answers: Mapping[str, InForceAnswer], aliases: Mapping[str, Collection[str]] | None = None
 ) -> AssumedTable:
-    """What the answers say together.  `aliases` has the further names and addresses of each host that may decide."""
+    """Merges the hosts' answers into one `[assumed]` table. Its `no_deadlines` reports failures and conflicts.
+
+    `aliases` has the other names and addresses of each host that the servers may name as their coordinator.
+    """
     every = answers.values()
-    failed = [one for one in every if isinstance(one, FailedAnswer)]
-    no_deadlines = next((one.no_deadlines for one in (*failed, *every) if one.no_deadlines), "")
+    failed = [answer for answer in every if isinstance(answer, FailedAnswer)]
+    no_deadlines = next((answer.no_deadlines for answer in (*failed, *every) if answer.no_deadlines), "")
     try:
-        settings = _settings(file, answers)
+        settings = _merge_settings(file, answers)
     except UsageError as error:
-        settings, no_deadlines = {}, no_deadlines or str(error.message)
-    voters = sum(one.votes for one in every if one.voters)
-    if (configured := max((one.voters for one in every), default=0)) != voters:
-        no_deadlines = (
-            no_deadlines
-            or f"the cluster is configured with {plural(configured, 'voter')}, but Onethrone found {voters}"
-        )
-    named = {name for one in every for name in one.coordinators}
-    coordinators = [name for name, one in answers.items() if one.decides]
+        settings = {}
+        no_deadlines = no_deadlines or str(error.message)
+    voters = sum(answer.votes for answer in every if answer.voters)
+    configured = max((answer.voters for answer in every), default=0)
+    if configured != voters and not no_deadlines:
+        no_deadlines = f"the cluster is configured with {plural(configured, 'voter')}, but Onethrone found {voters}"
+    named = {name for answer in every for name in answer.coordinators}
+    coordinators = [name for name, answer in answers.items() if answer.decides]
     coordinators += [name for name, own in (aliases or {}).items() if named & {name, *own}]
-    notes = [warning for one in every for warning in oldest_releases.warnings(file.oldest_releases, one.releases)]
-    notes += [note for one in every for note in one.notes]
+    notes = [warning for answer in every for warning in oldest_releases.warnings(file.oldest_releases, answer.releases)]
+    notes += [note for answer in every for note in answer.notes]
     return AssumedTable(
         settings=settings,
         no_deadlines=printable(no_deadlines),
         unreadable=bool(failed),
-        no_clients=printable(no_deadlines or next((one.no_clients for one in every if one.no_clients), "")),
-        no_restart=printable(next((one.no_restart for one in every if one.no_restart), "")),
-        ports=tuple(sorted({port for one in every for port in one.ports})) or file.ports,
-        client_ports={name: one.client_port for name, one in answers.items() if one.client_port},
-        names={name: tuple(map(printable, one.names)) for name, one in answers.items() if one.names},
-        ineligible=tuple(name for name, one in answers.items() if not one.eligible),
-        without_data=tuple(name for name, one in answers.items() if not one.has_data),
+        no_clients=printable(no_deadlines or next((answer.no_clients for answer in every if answer.no_clients), "")),
+        no_restart=printable(next((answer.no_restart for answer in every if answer.no_restart), "")),
+        ports=tuple(sorted({port for answer in every for port in answer.ports})) or file.ports,
+        client_ports={name: answer.client_port for name, answer in answers.items() if answer.client_port},
+        names={name: tuple(map(printable, answer.names)) for name, answer in answers.items() if answer.names},
+        ineligible=tuple(name for name, answer in answers.items() if not answer.eligible),
+        without_data=tuple(name for name, answer in answers.items() if not answer.has_data),
         coordinators=tuple(dict.fromkeys(coordinators)),
-        unformed=any(one.unformed for one in every),
+        unformed=any(answer.unformed for answer in every),
         notes=tuple(dict.fromkeys(map(printable, notes))),
     )
 
 
-def shards(answers: Mapping[str, Answer]) -> list[list[str]]:
-    """The hosts of each shard, the largest first.  A database without shards is one."""
-    names = dict.fromkeys(one.shard for one in answers.values())
+def hosts_by_shard(answers: Mapping[str, InForceAnswer]) -> list[list[str]]:
+    """Returns the host names of each shard, largest shard first. A database without shards counts as one shard."""
+    names = dict.fromkeys(answer.shard for answer in answers.values())
     return sorted(([host for host in answers if answers[host].shard == name] for name in names), key=len, reverse=True)
 
 
-def _settings(file: SystemFile, answers: Mapping[str, Answer]) -> dict[str, Value]:
-    """Rules 1 and 2.  Raises UsageError."""
+def _merge_settings(file: SystemFile, answers: Mapping[str, InForceAnswer]) -> dict[str, Value]:
+    """Returns one value for each reported setting: the largest number, the AND of booleans, or the common string.
+
+    Raises UsageError if a setting is unknown, if a value is not acceptable, or if the hosts report different strings.
+    """
     settings: dict[str, Value] = {}
-    for key in dict.fromkeys(key for one in answers.values() for key in one.settings):
-        values: list[Any] = [one.settings[key] for one in answers.values() if key in one.settings]
+    for key in dict.fromkeys(key for answer in answers.values() for key in answer.settings):
+        values: list[Any] = [answer.settings[key] for answer in answers.values() if key in answer.settings]
         kind: type = type(file.settings.get(key))
-        if key not in file.settings or not all(fits(kind, value) for value in values):
+        if key not in file.settings or not all(is_acceptable_value(kind, value) for value in values):
             expected = "a single word" if kind is str else "valid for the type of its default in [settings]"
             raise UsageError(f"the [in_force] command printed a value for {key[:40]!r} that is not {expected}")
         if kind is str and len(set(values)) > 1:
@@ -169,16 +184,20 @@ def _settings(file: SystemFile, answers: Mapping[str, Answer]) -> dict[str, Valu
     return settings
 
 
-def fits(kind: type, value: object) -> bool:
-    """Whether a server may give this value to a setting of this type (rule 2)."""
+def is_acceptable_value(kind: type, value: object) -> bool:
+    """Returns True if a value that a server reported is safe to use for a setting of the type `kind`.
+
+    A string must be a single word, because it is inserted into shell commands. A number must be at least 0 and below
+    1e12.
+    """
     if isinstance(value, str):
         return kind is str and WORD.fullmatch(value) is not None
     is_number = isinstance(value, int | float) and 0 <= value < 1e12
     return is_number and (type(value) is kind or (kind, type(value)) == (float, int))
 
 
-def applied(document: Document, assumed: AssumedTable) -> Document:
-    """A valid file's document, with the settings and ports in force in place of its own."""
+def with_assumed_settings(document: Document, assumed: AssumedTable) -> Document:
+    """Returns a valid file's document, with the servers' effective settings and ports in place of its own."""
     ports = {"ports": list(assumed.ports)} if assumed.ports else {}
     return document | ports | {"settings": document.get("settings", {}) | assumed.settings}
 
@@ -186,7 +205,7 @@ def applied(document: Document, assumed: AssumedTable) -> Document:
 def require_in_range(
     file: SystemFile, settings: Mapping[str, Value], parse_with: Callable[[Mapping[str, Value]], object], where: str
 ) -> None:
-    """Raises UsageError if a number that the servers have makes the file invalid, such as a bound of many days.
+    """Raises UsageError if a server's numeric setting makes the file invalid, such as with a deadline of many days.
 
     `parse_with` reads the file with some settings in place of their defaults, and raises UsageError.
     """
@@ -204,8 +223,14 @@ def require_in_range(
         raise timeouts.out_of_range_error(wrong, file.in_force.names, where)
 
 
-def of_attached(file: SystemFile, servers: Mapping[str, RunningServer]) -> AssumedTable:
-    """What servers that we attach to show.  Raises UsageError if they do not, since any bound could then be wrong."""
+def read_attached_settings(file: SystemFile, servers: Mapping[str, RunningServer]) -> AssumedTable:
+    """Reads the effective settings of attached servers, and returns them as an `[assumed]` table.
+
+    Without an `[in_force]` command, or in a dry run, the table has only the file's ports. Raises UsageError if the
+    settings cannot be read, because any deadline could then be wrong, or if the servers are not the voters of one
+    formed
+    cluster.
+    """
     hosts = {host: server.run for host, server in servers.items() if server.run}
     if not (file.in_force.command and hosts):
         notes = (
@@ -215,14 +240,17 @@ def of_attached(file: SystemFile, servers: Mapping[str, RunningServer]) -> Assum
         )
         return AssumedTable(ports=file.ports, notes=notes)
     answers = ask(file, hosts)
-    assumed = combined(file, answers, {host: one.names for host, one in answers.items()})
-    problems = [f"{host} is not a voting member, so leave it out" for host, one in answers.items() if not one.votes]
-    if len(groups := shards(answers)) > 1:
+    assumed = combine_answers(file, answers, {host: answer.names for host, answer in answers.items()})
+    problems = [
+        f"{host} is not a voting member, so leave it out" for host, answer in answers.items() if not answer.votes
+    ]
+    if len(groups := hosts_by_shard(answers)) > 1:
         problems.append(
             f"these servers belong to {len(groups)} shards; list the servers of only one shard, such as "
             f"{join_names(groups[0])}"
         )
-    problems += ["the servers have not formed a cluster yet"] if assumed.unformed else []
+    if assumed.unformed:
+        problems.append("the servers have not formed a cluster yet")
     if problem := next(filter(None, [assumed.no_deadlines, *problems]), ""):
         remedy = (
             "Alternatively, copy the system file with `onethrone system init --from NAME`, remove [in_force], and "

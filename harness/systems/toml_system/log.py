@@ -1,20 +1,22 @@
 """Parses the log of a TOML system.
 
-The model.  `server.log` holds the output of `start`, mixed with lines from `commands_on_host`, among them the answers
-to polls.  `[patterns]` turns the server's lines into updates, and `[poll]` the answers.  Both go into one
-`ServerState`, and each change of that is a report.  A report is dated by when it appeared in the log, so we never have
-to parse a timestamp.
+`server.log` holds the output of `start`, mixed with lines from `commands_on_host`, among them the answers
+to polls. `[patterns]` turns the server's lines into updates, and `[poll]` the answers. Both go into one
+`ProcessStateTracker`, and each change of that is a report. A report gets the time at which its line appeared in
+the log, so we never have to parse a timestamp.
 
 The rules:
 
-1.  A server counts as started (the `started` op) once `ready` succeeds, or once it first reports its state.  After a
-    restart it also does once it leads, whatever `ready` says: its followers would otherwise seem to have no leader.
-2.  A poll that fails or matches no pattern proves nothing.  After SILENT_S seconds in which the state is only assumed,
-    the poll counts as unreadable, which makes the verdict unknown.
-3.  If no pattern could show a server that does not lead, a new process counts as one.  That state is marked `implied`.
-4.  If votes are judged, a vote for a name that stays unknown is unreadable.
-5.  Our own line may land in the middle of the server's.  The two parts are matched together.
-6.  Once a server has named a leader that we know, an unknown name may well mean "nobody".  That state is `assumed`.
+1.  A server counts as started (the `started` op) once `ready` succeeds, or once it first reports its state. After a
+    restart, it also counts as started once it leads, even if `ready` fails. Its followers would otherwise seem to have
+    no leader.
+2.  A poll that fails or matches no pattern proves nothing. After SILENT_S seconds in which the state is only assumed,
+    the poll counts as unreadable, which makes the run inconclusive.
+3.  If the file has no pattern for followers or for a missing leader, a new process counts as a follower. That state
+    is marked `implied`.
+4.  If the `votes` guarantee is enforced, a vote for a name that stays unknown is reported as unreadable.
+5.  One of our own records may land in the middle of a server's line. The two parts are joined before matching.
+6.  Once a server has named a leader that we know, an unknown name may well mean "nobody". That state is `assumed`.
 """
 
 from __future__ import annotations
@@ -38,23 +40,24 @@ from onethrone.harness.systems.reports import (
 from onethrone.harness.systems.toml_system.commands_on_host import POLL_DEADLINE_S, PREFIX, TICKS_S
 from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.harness.systems.toml_system.patterns import PatternSet
-from onethrone.harness.systems.toml_system.state import ROLE_KEYS, ServerState, Update, Visibility, stored_state
+from onethrone.harness.systems.toml_system.state import ROLE_KEYS, ProcessStateTracker, Update, Visibility, stored_state
 
 LOG = "server.log"
 SILENT_S = 10.0
-"""Seconds without a poll that shows the server's role, before the verdict is unknown."""
+"""If no poll shows the server's role for this many seconds, the run is inconclusive."""
 PENDING_MAX = 100
 """Maximum number of reports that are held back until their server is ready."""
 PARTIAL_MAX = 256 << 10
-"""Maximum number of characters of a server's line that wait for its end."""
+"""Maximum number of characters that are kept of a server's unfinished line."""
 
 WHEN_READ = HostTime()
+"""The time of a report without its own timestamp. It stands for the time at which the line appeared in the log."""
 _IMPLIED = StateReport(WHEN_READ, "FOLLOWING", extra={"implied": True})
 _BAD_EPOCH = "the captured epoch is not an integer"
 
 
 class _OwnLine(TypedDict, total=False):
-    """A line of `commands_on_host`.  `gone` comes from the injector, when an attached server has exited."""
+    """One of the records that `commands_on_host` logs. The injector logs `gone` when an attached server has exited."""
 
     started: object
     stored: str
@@ -72,7 +75,10 @@ class _OwnLine(TypedDict, total=False):
 
 
 def unwrap(line: str, *, with_output: bool) -> str:
-    """The text in a line of the log in which patterns look for a state: an answer, or the server's own output."""
+    """Returns the part of a log line that can show the server's state: a poll's answer, or the server's own output.
+
+    The server's own output is returned only if `with_output` is true. For any other line, the result is empty.
+    """
     output, prefix, own_line = line.partition(PREFIX)
     if not prefix:
         return output if with_output else ""
@@ -83,17 +89,17 @@ def unwrap(line: str, *, with_output: bool) -> str:
 
 
 class PatternLogParser:
-    """Parses one server's log, across its restarts.  Implements `LogParser`.
+    """Parses one server's log with the patterns of a system file, across restarts. Implements `LogParser`.
 
     Args:
         host: The server's host.
         names: The names of all servers.
         log: The patterns for the server's lines.
-        poll: The patterns for answers.
+        poll: The patterns for the output of the `[poll]` command.
         stored: The patterns for what a server left on its disk.
         has_ready: Whether the file has a `ready` command.
         started: Whether the server was already running before the first line.
-        guarantees: The promises that the file claims.
+        guarantees: The names of the guarantees that the file declares.
     """
 
     path = LOG
@@ -130,19 +136,22 @@ class PatternLogParser:
         )
         self._initial = None if self._has("follows", "no_leader") else _IMPLIED
         self._errors = ErrorLimiter()
-        self._processes = int(started)
-        """How many there have been.  `init` is over before the second."""
+        self._processes = 1 if started else 0
+        """How many processes of the server we have seen. `init` has finished before the second one starts."""
         self._knows_leaders = False
         """Whether the server has ever named a leader that we know."""
         self._reset(started=started)
 
     def _has(self, *keys: str) -> bool:
+        """Returns True if the log patterns or the poll patterns include any of these keys."""
         return self.log.has(*keys) or self.poll.has(*keys)
 
     def _reset(self, *, started: bool = False) -> None:
-        """Prepare for the lines of a new process."""
+        """Forgets the state of the previous process. With `started`, the new process already counts as started."""
         self._started = started
-        self._state = ServerState(self.names.identity(self._host), self._resolve, self._visibility, fresh=not started)
+        self._state = ProcessStateTracker(
+            self.names.identity(self._host), self._resolve, self._visibility, fresh=not started
+        )
         self._pending: list[ServerReport] = []
         self._partial = ""
         self._last: StateReport | None = None
@@ -150,19 +159,21 @@ class PatternLogParser:
         self._answered_s = 0.0
         """When the previous answer came, on the host's clock."""
         self._silent_s: float | None = None
-        """For how long the state has been assumed, or None."""
+        """For how many seconds the polls have not shown the server's role. None while they show it."""
         self._all_named = not self._has("alias")
         """Whether we have stopped waiting for the other servers to report their names."""
         self.log.reset()
 
     def restart(self) -> None:
-        """The next line comes from a new process, whose start the caller reports."""
+        """Resets the parser for a new process of the server. The caller reports that the process has started."""
         self._reset(started=True)
 
     def _resolve(self, name: str) -> str | None:
+        """Returns the ID of the server that this server means by `name`, or None if the name is unknown."""
         return self.names.resolve(name, self._host)
 
     def parse(self, line: str) -> Iterator[ServerReport]:
+        """Yields the reports for the next line of `server.log`, which is server output or one of our records."""
         self.updates = []
         output, prefix, own_line = line.partition(PREFIX)
         output, self._partial = self._partial + output, ""
@@ -171,23 +182,29 @@ class PatternLogParser:
             return
         self._partial = output[:PARTIAL_MAX]
         try:
-            yield from self._event(msgspec.json.decode(own_line, type=_OwnLine))
+            yield from self._apply_record(msgspec.json.decode(own_line, type=_OwnLine))
         except (*JSON_ERRORS, KeyError):
             yield UnreadableLine(
                 line[:LINE_MAX], "the server's output is interleaved with one of Onethrone's own records"
             )
 
     def has_matched(self, line: str) -> bool:
-        """Whether a pattern matched the latest line, or that is one of our own."""
+        """Returns True if a pattern matched `line`, the line that was parsed last, or if it is one of our records."""
         return bool(self.updates) or PREFIX in line
 
     def read_answer(self, text: str) -> Update:
-        """What the answer to a poll says.  Raises ValueError if its epoch is not a whole number."""
+        """Matches a poll's output, and returns its update without applying it.
+
+        Raises ValueError for an invalid epoch.
+        """
         return Update.of(self.poll.match_answer(text), self._resolve, from_poll=True)
 
     def _line(self, text: str) -> Iterator[ServerReport]:
-        """Parse a line from the server."""
-        if not (text and (matches := self.log.match_line(text))):
+        """Matches one line of the server's own output, updates the state, and yields the resulting reports."""
+        if not text:
+            return
+        matches = self.log.match_line(text)
+        if not matches:
             return
         try:
             update = Update.of(matches, self._resolve)
@@ -200,14 +217,14 @@ class PatternLogParser:
         yield from self.apply(update)
 
     def apply(self, update: Update) -> Iterator[ServerReport]:
-        """Apply an update as if a line of the log had it."""
+        """Applies an update as if it came from a log line, and yields the resulting reports."""
         self._state.apply_line(update)
-        yield from self._changes(WHEN_READ)
+        yield from self._report_changes(WHEN_READ)
 
-    def _event(self, event: _OwnLine) -> Iterator[ServerReport]:
-        """Parse a line from `commands_on_host`."""
+    def _apply_record(self, event: _OwnLine) -> Iterator[ServerReport]:
+        """Handles one record from `commands_on_host`, such as a start or a poll's answer, and yields its reports."""
         if "answer" in event:
-            yield from self._answer(event["answer"], event["at_s"], event["took_s"])
+            yield from self._apply_answer(event["answer"], event["at_s"], event["took_s"])
             return
         if "started" in event or "gone" in event:
             yield from self._flush()
@@ -220,15 +237,21 @@ class PatternLogParser:
             signature = f"failure of `{event['failed'][:LINE_MAX]}`"
             output = " ".join(event["output"].split())
             yield from self._errors.report(WHEN_READ, signature, f"{signature}, exit code {event['code']}: {output}")
-        elif "ready" in event and not self._started:  # for an attached server it is repeated
+        elif "ready" in event and not self._started:  # an attached server repeats this event
             yield from self._start(WHEN_READ)
         elif "ended" in event:
             yield ReportedError(WHEN_READ, event["ended"], event["ended"], is_ours=True)
-        self._all_named |= event.get("tick_s", 0) >= TICKS_S[-1]
+        if event.get("tick_s", 0) >= TICKS_S[-1]:
+            self._all_named = True
         if event.keys() & {"started", "ready", "tick_s"}:
-            yield from self._changes(WHEN_READ)
+            yield from self._report_changes(WHEN_READ)
 
-    def _answer(self, text: str | None, at_s: float, took_s: float) -> Iterator[ServerReport]:
+    def _apply_answer(self, text: str | None, at_s: float, took_s: float) -> Iterator[ServerReport]:
+        """Applies a poll's output, and yields the resulting reports. `text` is None if the poll failed.
+
+        The poll ended at `at_s` on the host's clock, and took `took_s` seconds. Yields an `UnreadableLine` each time
+        that the polls have not shown a role for SILENT_S seconds.
+        """
         try:
             update = Update(from_poll=True) if text is None else self.read_answer(text)
         except ValueError:
@@ -236,7 +259,7 @@ class PatternLogParser:
             return
         yield from self._apply_alias_and_error(update, text or "")
         self._state.apply_answer(update)
-        yield from self._changes(HostTime(error_ns=round(took_s * 1e9)))
+        yield from self._report_changes(HostTime(error_ns=round(took_s * 1e9)))
         waited_s = min(at_s - self._answered_s, POLL_DEADLINE_S)  # a pause of the server stops its polls too
         self._answered_s = at_s
         if not self._state.assumed:
@@ -253,7 +276,7 @@ class PatternLogParser:
             )
 
     def _apply_alias_and_error(self, update: Update, text: str) -> Iterator[ReportedError]:
-        """Handle the parts of an update that are not about the state."""
+        """Adds an update to `updates`, learns the alias that it names, and yields a report for its error, if any."""
         if update.keys:
             self.updates.append(update)
         if update.alias is not None:
@@ -261,8 +284,8 @@ class PatternLogParser:
         if update.error is not None:
             yield from self._errors.report(WHEN_READ, signature_of(update.error), text)
 
-    def _changes(self, at: HostTime) -> Iterator[ServerReport]:
-        """Report each new vote, and the state if it has changed."""
+    def _report_changes(self, at: HostTime) -> Iterator[ServerReport]:
+        """Yields a report for each new vote, and a report of the server's state if that has changed."""
         self._state.review_leader()
         if not self._state.assumed:
             self._silent_s = None
@@ -281,21 +304,30 @@ class PatternLogParser:
             yield from self._report(replace(report, at=at))
 
     def _distrust_unknown_leader(self, report: StateReport) -> StateReport:
-        """Mark a state as `assumed` if the name of its leader may mean "nobody" (rule 6)."""
+        """Returns the report, marked `assumed` if it names an unknown leader although the server has named known ones.
+
+        Such a name may be the system's way to say that there is no leader.
+        """
         if report.role != "FOLLOWING" or report.leader is None:
             return report
         is_known = self._resolve(report.leader) is not None
         self._knows_leaders |= is_known
-        return report if is_known or not self._knows_leaders else replace(report, extra={"assumed": True})
+        if is_known or not self._knows_leaders:
+            return report
+        return replace(report, extra={"assumed": True})
 
     def _with_accepted_epoch(self, report: StateReport) -> StateReport:
-        """Add the epoch that the disk, or the server's next process, will be compared with."""
+        """Returns the report with `accepted_epoch`, if the checker compares that with the disk or a later process."""
         epoch = report.epoch if self.stored.has("epoch") else None
         if "epochs" in self._guarantees:
             epoch = self._state.highest_epoch
         return report if epoch is None else replace(report, extra={**report.extra, "accepted_epoch": epoch})
 
     def _report(self, report: StateReport) -> Iterator[ServerReport]:
+        """Yields a state report, or holds it back until the process counts as started.
+
+        If this report makes the process count as started, yields `ProcessStarted` and all reports that were held back.
+        """
         if self._started:
             yield report
             return
@@ -304,12 +336,16 @@ class PatternLogParser:
             yield from self._start(report.at)
 
     def _start(self, at: HostTime) -> Iterator[ServerReport]:
+        """Marks the process as started, and yields `ProcessStarted` and then the reports that were held back."""
         self._started = True
         yield ProcessStarted(at)
         yield from self._pending
 
     def _flush(self) -> Iterator[ServerReport]:
-        """The pending reports of a process that has ended.  Its last line may be cut off, so only `error` is tried."""
+        """Yields the last reports of a process that has ended: an error in its unfinished line, and unresolved votes.
+
+        The unfinished line may be truncated, so only the `error` pattern counts for it.
+        """
         if self._partial and (error := self.log.match_line(self._partial).get("error")):
             yield from self._errors.report(WHEN_READ, signature_of(error["message"]), self._partial)
         for vote in self._state.take_votes(all_named=True):
@@ -317,6 +353,7 @@ class PatternLogParser:
                 yield from self._unknown_candidate(vote)
 
     def _unknown_candidate(self, name: str) -> Iterator[UnreadableLine]:
+        """Yields an `UnreadableLine` for a vote for an unknown name, if the file declares the `votes` guarantee."""
         if "votes" in self._guarantees:
             yield UnreadableLine(
                 name, f"the server voted for {name!r}, which is not a known server name; see `aliases`"

@@ -1,30 +1,31 @@
-"""Reads the log of a TOML system that no run wrote, for `onethrone import`.
+"""Reads the production logs of a TOML system, for `onethrone import`.
 
-The model.  The patterns of `[imports]` and `[patterns]` go to the same `PatternLogParser` as in a run.  But there are
-no polls, and no server is known in advance.  So a report names other servers as the log does, and `[imports]` has keys
+The patterns of `[imports]` and `[patterns]` go to the same `PatternLogParser` as in a run. But there are
+no polls, and no server is known in advance. So a report names other servers as the log does, and `[imports]` has keys
 for what a run knows by itself: who wrote a line, which names belong together, and when a process started.
 
 The rules:
 
-1.  Patterns see a line without its envelope.  They see a line of JSON as `[LEVEL] logger: message: key=value ...` if
-    more of them match that, because most loggers write the same event as text in this way.
+1.  Patterns see a line without the envelope that a log collector added. A JSON line is rewritten as
+    `[LEVEL] logger: message: key=value ...` if more patterns match that form, which is how most loggers write text.
 2.  A placeholder such as `{id}` stands for the name of the server that wrote the log, and never for any other server.
-3.  Lines may be missing.  If those of one pattern are more than GAP_MAX_S apart, the epoch is only inferred.
-4.  `hears` is hearsay, which may be late.  It never begins or ends a leadership, but a leader that steps down
-    right afterward follows the server that it has heard of.  But without epochs, a server whose first news is
-    that it leads is believed.
-5.  Each group has a state of its own.  A line that names no group is about all of them.  A group may start while
+3.  Lines may be missing. If the lines of a multi-line pattern are over GAP_MAX_S apart, the epoch is only inferred.
+4.  A `hears` line names a leader at second hand, and may be late. It never begins or ends a leadership, but a leader
+    that steps down right afterward follows the server that the line named. There is one exception: in a system
+    without epochs, a server with no known state is leader if the line names the server itself.
+5.  Each group has a state of its own. A line that names no group is about all of them. A group may start while
     others run, so its start is a new process only if it is the first, or if the server still led that group.
-6.  A server may log a vote before it has stored it.  So votes are reported only if the file claims `votes`.
+6.  A server may log a vote before it has stored it. So votes are reported only if the file guarantees `votes`.
 7.  On a line of `remembers`, a server names a leader only if the epoch is higher than any that it has named before,
     or if its log begins with this start.
-8.  Where a leader logs `contact` periodically, any other line about its state after a silence is news.
-    So is each timeout of a server without a leader, which may have had one in between.
-9.  A line of `echoes` may be late.  It gives a state only in an excerpt that has had no other line about the state.
-10. A line of `misses` takes a follower's leader away, unless it is so new that the request may be older.
-11. A line of `sees` shows the leader at work, although its lock may be free.  A line of `no_leader` just after it does
-    not count.  Its report is marked, so that the importer also takes back a loss of that leader just before it.
-12. A line of `unrelated` has no symptom, whatever else it matches.  RE2 has no lookahead that could say so.
+8.  If the system logs a periodic `contact` line, any other line about the state is reported after a silence, even if
+    the state is unchanged. So is each timeout of a server without a leader, which may have had a leader in between.
+9.  A line of `echoes` may be late. It gives a state only in an excerpt that has had no other line about the state.
+10. A line of `misses` shows a request that found no leader. It clears a follower's leader, unless that leader is so
+    new that the request may have begun before its election.
+11. A line of `sees` shows the leader at work, although its lock may be free. A line of `no_leader` just after it does
+    not count. Its report is marked, so that the importer also retracts a loss of that leader just before it.
+12. A line of `unrelated` has no symptom, whatever else it matches. RE2 has no lookahead that could say so.
 
 >>> from onethrone.harness.systems.logs.log_layout import message
 >>> reader = built_in()["kraft"].reader("1")
@@ -45,7 +46,7 @@ from pathlib import Path
 from typing import cast
 
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.common import toml
+from onethrone.harness.formats import toml
 from onethrone.harness.systems import catalog
 from onethrone.harness.systems.logs import log_formats
 from onethrone.harness.systems.logs.log_formats import SEEN_AT_WORK, SEEN_S, Record, Report, Symptom, SymptomKind
@@ -75,7 +76,7 @@ STEP_DOWN_S = 2
 LATE_S = 10
 """Requests that began without a leader may fail for this long after an election."""
 LATENESS = 1.25
-"""By this factor a timeout may fire later than a line says.  MongoDB adds up to 15% at random."""
+"""A timeout may fire later than the logged duration by this factor. MongoDB adds up to 15% at random."""
 GROUPS_MAX = 200
 """Maximum number of groups in one server's log."""
 RECENT_MAX = 8
@@ -86,22 +87,28 @@ NAMES_MAX = 1000
 _STATE_KEYS = (*ROLE_KEYS, "epoch", "votes")
 _NOTE_KEYS = ("alias", "writer", "cluster", "version", "group", "started", "stopped", "hears", "error")
 _MARK_KEYS = ("remembers", "echoes", "misses", "sees", "no_leader", "unrelated")
-_ASIDES = ("led-before", *log_formats.NAMING_KINDS)
-"""Symptoms that only name a leader.  Of the other kinds, a line has only the first that matches."""
+_LEADER_NAMING_KINDS = ("led-before", *log_formats.NAMING_KINDS)
+"""The kinds of symptom that only name a leader. Of all other kinds, a line gets only the first that matches."""
 _SERVER_PLACEHOLDER = re.compile(r"(?<!\$)\{(host|sid|index|address)\}")
 _CLUSTER_PLACEHOLDER = re.compile(r"(?<!\$)\{(first|count|peers|others|programs)\}")
 _HEX_ID, _IP_ADDRESS = re.compile(r"[0-9a-f-]{16,}"), re.compile(r"\d+(\.\d+){3}(:\d+)?")
 
 
 def load(path: Path, run_as: str = "") -> FileLogFormat:
-    """The log format of a TOML system, which a run can start by `run_as` or its path.  Raises UsageError."""
+    """Reads a system file, and returns its log format. Raises UsageError.
+
+    `run_as` is the name under which a run can start the system. The default is the file's path.
+    """
     file = schema.read_for_import(path)
     return FileLogFormat(file, run_as=(run_as or str(path.resolve())) if file.start else "")
 
 
 @cache
 def built_in() -> dict[str, FileLogFormat]:
-    """The formats of the catalog, by name.  A system file in the same folder that names one adds its own patterns."""
+    """Returns the log formats of the catalog, by name.
+
+    If the system file of the same name uses the log format, the patterns of that file are included.
+    """
     formats = {}
     for name, path in catalog.log_formats().items():
         file = schema.read_for_import(catalog.systems().get(name, path))
@@ -117,22 +124,25 @@ def built_in() -> dict[str, FileLogFormat]:
 
 @cache
 def of_servers() -> dict[str, FileLogFormat]:
-    """The formats of the catalog's systems whose servers have none among the `built_in` ones, by name."""
+    """Returns log formats for the catalog systems whose servers' logs no `built_in` format describes, by name."""
     files = {name: schema.read_for_import(path) for name, path in catalog.systems().items()}
     others = [name for name, file in files.items() if name not in built_in() or name in file.imports.decided_by]
     return {name: FileLogFormat(files[name], run_as=name) for name in others}
 
 
 class FileLogFormat:
-    """Implements `LogFormat` for a TOML system."""
+    """The log format that the patterns of a system file describe. Implements `LogFormat`.
+
+    `run_as` is the `--system` value that runs the system, or empty if the file cannot start a server.
+    """
 
     def __init__(self, file: SystemFile, run_as: str) -> None:
         own, shared = file.imports.by_key(), file.log_patterns
         self.sources = {key: (*own.get(key, ()), *shared.get(key, ())) for key in own | shared}
-        """The alternatives of each key."""
+        """The alternative patterns of each key: first from `[imports]`, then from `[patterns]`."""
         self.file = file
         self.variants: list[FileLogFormat] = []
-        """The formats that extend this one.  A line that they recognize is theirs."""
+        """The formats that extend this one. This format does not recognize a line that one of them recognizes."""
         self.name, self.title, self.run_as = file.name, file.title or file.name, run_as
         self.standing_leader, self.has_quorum = file.imports.standing_leader, file.imports.quorum
         self.decided_by, self.is_sharded = file.imports.decided_by, file.imports.sharded
@@ -144,13 +154,14 @@ class FileLogFormat:
         self.has_epochs = is_enforced and any(patterns.captures(source, "epoch") for source in epochs)
 
     def pattern_set(self, keys: Iterable[str], identity: str | None = None) -> PatternSet:
-        """The patterns of these keys for one server.  Without an `identity`, a placeholder matches any word."""
-        values = _values(self.file, identity or "1")
+        """Compiles the patterns of these keys for the server `identity`. Without one, placeholders match any word."""
+        values = _placeholder_values(self.file, identity or "1")
 
         def fill(text: str, quote: Callable[[str], str]) -> str:
             if quote is patterns.escape:
                 text = _CLUSTER_PLACEHOLDER.sub(".*?", text)
-                quote = quote if identity else lambda _: r"\S+"
+                if not identity:
+                    return placeholders.fill(text, values, lambda _: r"\S+")
             return placeholders.fill(text, values, quote)
 
         sources: dict[str, Patterns] = {key: self.sources[key] for key in keys if key in self.sources}
@@ -158,30 +169,41 @@ class FileLogFormat:
 
     @cached_property
     def _own_lines(self) -> PatternSet:
+        """The patterns that identify a line as this system's: `recognize`, or by default those for the state."""
         return self.pattern_set(["recognize"] if "recognize" in self.sources else _STATE_KEYS)
 
     @cached_property
     def _writers(self) -> PatternSet:
+        """The `writer` patterns, which capture the name of the server that wrote a line."""
         return self.pattern_set(["writer"])
 
     def recognizes(self, record: Record) -> bool:
-        """See `LogFormat.recognizes`."""
-        return bool(_text(record, self._own_lines)) and not any(each.recognizes(record) for each in self.variants)
+        """Returns True if a log record looks like this system's, and not like one of its variants'."""
+        if not _matchable_text(record, self._own_lines):
+            return False
+        return not any(variant.recognizes(record) for variant in self.variants)
 
     def writer(self, record: Record) -> str | None:
-        """See `LogFormat.writer`."""
-        text = _text(record, self._writers)
-        return (text and _captured(self._writers.match_answer(text), "writer", "alias")) or None
+        """Returns the name of the server that wrote a log record, or None if the record does not show it."""
+        text = _matchable_text(record, self._writers)
+        if not text:
+            return None
+        return _captured(self._writers.match_answer(text), "writer", "alias") or None
 
     def reader(self, identity: str) -> PatternReader:
-        """See `LogFormat.reader`."""
+        """Returns a new reader for the log of the server named `identity`."""
         return PatternReader(self, identity)
 
 
-def _values(file: SystemFile, identity: str) -> dict[str, str]:
-    """Rule 2.  If the name has the form of the file's `id`, as `node-2` has of `node-{sid}`, it gives its parts."""
+def _placeholder_values(file: SystemFile, identity: str) -> dict[str, str]:
+    """Returns the values of the placeholders for the server named `identity`, which wrote the log.
+
+    By default, each value is the name itself. If the name has the form of the file's `id`, as `node-2` does for
+    `node-{sid}`, the values are taken from its parts.
+    """
     values = dict.fromkeys(("host", "sid", "index", "address"), identity)
     parts = _SERVER_PLACEHOLDER.split(file.id)
+    # `parts` alternates between literal text and the names of placeholders, so 5 parts have two placeholders.
     form = "".join("(.+)" if index % 2 else re.escape(part) for index, part in enumerate(parts))
     match = re.fullmatch(form, identity) if len(parts) <= 5 else None
     known = dict(zip(parts[1::2], match.groups(), strict=True)) if match else {}
@@ -193,8 +215,11 @@ def _values(file: SystemFile, identity: str) -> dict[str, str]:
     return values | {"id": placeholders.fill(file.id, values)}
 
 
-def _text(record: Record, wanted: PatternSet) -> str:
-    """Rule 1: the form of a record that may match one of these patterns, or "".  A run's own lines are left out."""
+def _matchable_text(record: Record, wanted: PatternSet) -> str:
+    """Returns the text of a record to match against the `wanted` patterns, or "" if none of them can match.
+
+    A JSON record is rewritten as a text line if more patterns can match that form. Onethrone's own records are removed.
+    """
     line = record.line.partition(PREFIX)[0]
     count = wanted.count_candidates(line)
     if record.fields and line:
@@ -207,11 +232,11 @@ def _text(record: Record, wanted: PatternSet) -> str:
 
 
 class PatternReader:
-    """Implements `MessageReader` for a TOML system."""
+    """Turns the lines of one server's imported log into reports, using a system file. Implements `MessageReader`."""
 
     def __init__(self, log_format: FileLogFormat, identity: str) -> None:
         self._format, self._identity = log_format, identity
-        values = _values(log_format.file, identity)
+        values = _placeholder_values(log_format.file, identity)
         own = [placeholders.fill(name, values) for name in (log_format.file.id, *log_format.file.aliases)]
         self._names = OwnNames(identity, own)
         self._all = log_format.pattern_set(log_format.sources.keys() - {"recognize"}, identity)
@@ -222,7 +247,7 @@ class PatternReader:
         self._reports_votes = "votes" in log_format.file.guarantees and not self._has_groups
         self._errors = ErrorLimiter()
         self._version = ""
-        """The release of the next start, if a banner has named it."""
+        """The version that a startup banner has named, for the next `ProcessStarted`. Empty if there is none."""
         self._has_started = False
         self._start_without_version: HostTime | None = None
         self._reported: set[log_formats.ServerNames] = set()
@@ -233,34 +258,41 @@ class PatternReader:
         self._recent: deque[str] = deque(maxlen=RECENT_MAX)
         self._line = ""
         self._remembers = False
-        """Whether the present line is one of `remembers`."""
+        """Whether the current line matches `remembers`, so that the leader it names may be outdated."""
         self._epoch: int | None = None
-        """The epoch of the last leader that it has named."""
+        """The latest epoch in any state of this server."""
         self._state_line_at: HostTime | None = None
         """When the latest line about the state was logged."""
         self._needs_echoes = True
         self._changed_at: HostTime | None = None
         self._sees = False
-        """Whether the present line is one of `sees`."""
+        """Whether the current line matches `sees`, which shows the leader working."""
         self._seen_at: HostTime | None = None
         """When the latest line of `sees` was logged."""
         self._heartbeats = Heartbeats() if "contact" in log_format.sources else None
 
     def _parser(self) -> PatternLogParser:
+        """Creates the parser that tracks the server's state in one group."""
         log, nothing = self._format.pattern_set(_STATE_KEYS, self._identity), PatternSet("poll", {})
         return PatternLogParser(self._identity, self._names, log, nothing, nothing, started=True)
 
     def read(self, record: Record, at: HostTime) -> Iterable[Report]:
-        """See `MessageReader.read`."""
-        text = _text(record, self._all)
+        """Returns the reports for the next record of the log, which was written at the time `at`."""
+        text = _matchable_text(record, self._all)
         reports = list(self._read(text, record.line[:LINE_MAX], at)) if text else []
         return self._heartbeats.read(record, at, reports) if self._heartbeats else reports
 
     def _read(self, text: str, line: str, at: HostTime) -> Iterator[Report]:
+        """Yields all reports for one line: names, a start or stop, symptoms, errors and state changes.
+
+        `text` is the form of the line that patterns match, and `line` is the form that reports quote.
+        """
         notes = self._notes.match_line(text)
         group = "/".join(filter(None, (_captured(notes, "group", field) for field in ("scope", "group")))) or None
         yield from self._read_names(text, notes, at)
-        is_same_start = "version" in notes and not self._last and _is_soon(at, self._start_without_version, STEP_DOWN_S)
+        is_same_start = (
+            "version" in notes and not self._last and _is_within(at, self._start_without_version, STEP_DOWN_S)
+        )
         if "started" in notes and self._is_new_process(group) and not is_same_start:
             yield self._start(at)
         if group is not None and group not in self._parsers:
@@ -271,53 +303,73 @@ class PatternReader:
         yield from self._read_symptoms(notes, line, group, at)
         if "error" in notes and "failover-failed" not in notes:
             yield from self._errors.report(at, signature_of(notes["error"]["message"]), line)
-        if "no_leader" in notes and _is_soon(at, self._seen_at, SEEN_S):
-            return  # rule 11
+        if "no_leader" in notes and _is_within(at, self._seen_at, SEEN_S):
+            return  # the leader was just seen working, so this line does not count
         self._sees = "sees" in notes
         if self._sees:
             self._seen_at = at
-        self._remembers, self._line = "remembers" in notes and (self._epoch is not None or "started" not in notes), line
-        is_news = "contact" in self._format.sources and "contact" not in notes and self._states.count_candidates(text)
-        tries_again = "leader-timeout" in notes and group in self._last and self._last[group].role == "LOOKING"
-        if (tries_again or (is_news and not _is_soon(at, self._state_line_at))) and group in self._last:
-            del self._last[group]
-            self._parsers[group].restart()  # rule 8
+        self._remembers = "remembers" in notes and (self._epoch is not None or "started" not in notes)
+        self._line = line
+        self._forget_outdated_state(text, notes, group, at)
         self._needs_echoes &= "echoes" in notes or not self._states.count_candidates(text)
         if self._needs_echoes or "echoes" not in notes:
             yield from self._read_state(text, group, _captured(notes, "hears", "leader"), at)
-        yield from self._miss(group, at) if "misses" in notes else ()
+        if "misses" in notes:
+            yield from self._apply_missing_leader(group, at)
         if "stopped" in notes:
             self._restart()
             yield ProcessStopped(at)
 
+    def _forget_outdated_state(self, text: str, notes: Mapping[str, Captures], group: str | None, at: HostTime) -> None:
+        """Forgets a group's state if it may have changed unseen, so that even the same state is reported again.
+
+        This applies to a line about the state after a long gap, in a log with heartbeats. It also applies to another
+        timeout of a server without a leader.
+        """
+        is_news = "contact" in self._format.sources and "contact" not in notes and self._states.count_candidates(text)
+        tries_again = "leader-timeout" in notes and group in self._last and self._last[group].role == "LOOKING"
+        if (tries_again or (is_news and not _is_within(at, self._state_line_at))) and group in self._last:
+            del self._last[group]
+            self._parsers[group].restart()
+
     def _read_symptoms(
         self, notes: Mapping[str, Captures], line: str, group: str | None, at: HostTime
     ) -> Iterator[Symptom | log_formats.ServerNames]:
+        """Yields the symptoms among a line's matches (`notes`), and the name of any former leader in them."""
         if "unrelated" in notes:
             return
         kinds = [kind for kind in patterns.SYMPTOM_FIELDS if kind in notes]
-        telling = [kind for kind in kinds if kind not in _ASIDES][:1]
-        for kind in (kind for kind in kinds if kind in (*telling, *_ASIDES)):
+        main_kind = next((kind for kind in kinds if kind not in _LEADER_NAMING_KINDS), None)
+        for kind in kinds:
+            if kind != main_kind and kind not in _LEADER_NAMING_KINDS:
+                continue
             peer = _captured(notes, kind, "peer") or None
             if peer and kind in ("leader-timeout", "led-before"):
-                yield from self._if_new(log_formats.ServerNames((peer,)))
+                yield from self._report_names_once(log_formats.ServerNames((peer,)))
             duration_s = _duration_s(notes[kind])
             longest_s = duration_s * LATENESS if duration_s and kind == "leader-timeout" else None
             yield Symptom(at, cast(SymptomKind, kind), line, peer, duration_s, group, longest_s)
 
     def _read_names(self, text: str, notes: Mapping[str, Captures], at: HostTime) -> Iterator[log_formats.ServerNames]:
+        """Yields the new server names, cluster name and version in a line. `notes` has the patterns that it matched."""
         own = [name for key in ("alias", "writer") if (name := _captured(notes, key, "alias"))]
         cluster, version = _captured(notes, "cluster", "cluster"), _captured(notes, "version", "version")
-        if version and not _is_soon(at, self._start_without_version):  # then it is that of the next start
-            self._version, version = version, "" if self._has_started else version
+        if version and not _is_within(at, self._start_without_version):
+            self._version = version  # no recent start is missing its version, so it belongs to the next start
+            if self._has_started:
+                version = ""
         if own or cluster or version:
-            yield from self._if_new(log_formats.ServerNames(tuple(own or [self._identity]), True, cluster, version))
+            yield from self._report_names_once(
+                log_formats.ServerNames(tuple(own or [self._identity]), True, cluster, version)
+            )
         for captures in self._members.match_repeatedly(text):
             names = [captures[field][:NAME_MAX] for field in patterns.IMPORT_FIELDS["names"] if field in captures]
+            # Readable names come first, then IP addresses, then hexadecimal IDs.
             names.sort(key=lambda name: (bool(_HEX_ID.fullmatch(name)), bool(_IP_ADDRESS.fullmatch(name))))
-            yield from self._if_new(log_formats.ServerNames(tuple(dict.fromkeys(names))))
+            yield from self._report_names_once(log_formats.ServerNames(tuple(dict.fromkeys(names))))
 
-    def _if_new(self, report: log_formats.ServerNames) -> Iterator[log_formats.ServerNames]:
+    def _report_names_once(self, report: log_formats.ServerNames) -> Iterator[log_formats.ServerNames]:
+        """Yields the report unless it was yielded before. If it is about this server, learns its names as aliases."""
         if report.is_self or any(name in self._names for name in report.names):
             for name in report.names:
                 self._names.learn(self._identity, name)
@@ -328,16 +380,22 @@ class PatternReader:
             yield report
 
     def _is_new_process(self, group: str | None) -> bool:
-        """Whether the start of this group means that the process has started (rule 5)."""
+        """Returns True if a `started` line for this group means that the whole process has started.
+
+        A group can also start within a running process. So its line counts only if no state is known yet, or if the
+        server was still the leader of that group.
+        """
         return group is None or not self._last or (group in self._last and self._last[group].role == "LEADING")
 
     def _start(self, at: HostTime) -> ProcessStarted:
+        """Resets the reader for a new process, and returns its `ProcessStarted`, with the version if that is known."""
         self._restart()
         version, self._version, self._has_started = self._version, "", True
         self._start_without_version = None if version else at
         return ProcessStarted(at, {"version": version} if version else {})
 
     def _restart(self) -> None:
+        """Forgets the states, the partial matches and the reported names of the previous process."""
         for memory in (self._last, self._hearsay, self._recent, self._reported):
             memory.clear()
         self._notes.reset()
@@ -345,84 +403,115 @@ class PatternReader:
             parser.restart()
 
     def _add_group(self, group: str) -> GroupCreated:
-        """Its first election may have begun with lines that name no group."""
+        """Starts to track a new group, and returns its `GroupCreated` report.
+
+        Recent lines that name no group are replayed for it, because its first election may have begun with them.
+        """
         parser = self._parsers[group] = self._parser()
         for text in self._recent:
-            list(parser.parse(text))
+            list(parser.parse(text))  # only to update the parser's state; the reports are dropped
         return GroupCreated(group, [self._identity])
 
     def _read_state(self, text: str, group: str | None, hearsay: str, at: HostTime) -> Iterator[ServerReport]:
+        """Applies a line to the state of `group`, or of every group if that is None, and yields the changes.
+
+        `hearsay` is the leader that a `hears` pattern captured in the line, or empty.
+        """
         is_state_line = self._states.count_candidates(text) > 0
         if is_state_line:
             self._check_gap(at)
             if group is None:
                 self._recent.append(text)
-        for name in self._parsers if group is None else [group]:
+        groups: Iterable[str | None] = self._parsers if group is None else [group]
+        for name in groups:
             parser = self._parsers[name]
-            for report in parser.parse(text) if is_state_line else ():
-                yield from self._changed(report, name, at) if isinstance(report, StateReport) else [report]
+            if is_state_line:
+                for report in parser.parse(text):
+                    if isinstance(report, StateReport):
+                        yield from self._store_state(report, name, at)
+                    else:
+                        yield report
             if hearsay and not (is_state_line and any(update.role for update in parser.updates)):
                 self._hearsay[name] = (hearsay, at)
-            yield from self._hear(name, at)
+            yield from self._apply_hearsay(name, at)
 
     def _check_gap(self, at: HostTime) -> None:
-        """Forget the recent lines after a gap, in which others may be missing (rule 3)."""
+        """Records the time of a line about the state. After a long gap, stops trusting the lines before the gap.
+
+        Lines may be missing in the gap. So the recent lines are dropped, and partial matches are marked as interrupted.
+        """
         before, self._state_line_at = self._state_line_at, at
-        if not _is_soon(at, before):
+        if not _is_within(at, before):
             self._recent.clear()
             for parser in self._parsers.values():
                 parser.log.skip()
 
-    def _hear(self, group: str | None, at: HostTime) -> Iterator[StateReport]:
-        """Let a server that does not lead follow the leader that it has heard of (rule 4)."""
+    def _apply_hearsay(self, group: str | None, at: HostTime) -> Iterator[StateReport]:
+        """Makes a server that is not leader follow the leader that a `hears` line just named, and yields the change.
+
+        In a system without epochs, a server with no known state becomes leader if the line names the server itself.
+        """
         if group not in self._hearsay or (group in self._last and self._last[group].role == "LEADING"):
             return
         leader, heard_at = self._hearsay.pop(group)
         named = self._names.resolve(leader, self._identity)
         leads = named == self._identity and group not in self._last and not self._format.has_epochs
-        if leads or (named not in (None, self._identity) and _is_soon(at, heard_at, STEP_DOWN_S)):
+        if leads or (named not in (None, self._identity) and _is_within(at, heard_at, STEP_DOWN_S)):
             update = Update(("hears",), "leads") if leads else Update(("hears",), "follows", leader)
             for report in self._parsers[group].apply(update):
-                yield from self._changed(report, group, at) if isinstance(report, StateReport) else ()
+                if isinstance(report, StateReport):
+                    yield from self._store_state(report, group, at)
 
-    def _miss(self, group: str | None, at: HostTime) -> Iterator[StateReport]:
-        """Take a follower's leader away, because a request has found none (rule 10)."""
-        last, is_late = self._last.get(group), _is_soon(at, self._changed_at, LATE_S)
+    def _apply_missing_leader(self, group: str | None, at: HostTime) -> Iterator[StateReport]:
+        """Marks the server as having no leader after a request found none (`misses`), and yields the change.
+
+        This applies only if no state is known, or if the server follows a leader and has not changed state within
+        LATE_S.
+        """
+        last, is_late = self._last.get(group), _is_within(at, self._changed_at, LATE_S)
         if group in self._parsers and (last is None or (last.role == "FOLLOWING" and last.leader and not is_late)):
             for report in self._parsers[group].apply(Update(("misses",), "no_leader")):
-                yield from self._changed(report, group, at) if isinstance(report, StateReport) else ()
+                if isinstance(report, StateReport):
+                    yield from self._store_state(report, group, at)
 
-    def _changed(self, report: StateReport, group: str | None, at: HostTime) -> Iterator[StateReport]:
+    def _store_state(self, report: StateReport, group: str | None, at: HostTime) -> Iterator[StateReport]:
+        """Stores a parser's report as the state of `group`, and yields it if the state changed or it has a new vote.
+
+        A leader or an epoch that the line does not reliably show is removed first. The yielded report has the time
+        `at`.
+        """
         state, last = replace(report, granted=None), self._last.get(group)
         vote = report.granted if self._reports_votes else None
         if last is not None and last.role == state.role == "FOLLOWING" and (state.leader, state.epoch) == (None, None):
-            state = last  # "I am a follower" takes nothing away
+            state = last  # a bare "I am a follower" does not clear the known leader or epoch
         if self._remembers and state.role == "FOLLOWING" and (state.epoch or 0) <= (self._epoch or math.inf):
             state = replace(state, leader=None, extra={**state.extra, "remembered": True})
         self._epoch = report.epoch or self._epoch
         if state.role == "FOLLOWING" and state.leader is None:  # the epoch may be one that it is about to propose
             state = replace(state, epoch=None)
         self._last[group] = state
-        if last is not None and last.role == "LEADING" != state.role:
-            self._notes.reset()  # what a leader began to say is void
+        if last is not None and last.role == "LEADING" and state.role != "LEADING":
+            self._notes.reset()  # multi-line matches that began while the server was leader no longer apply
         if state != last or vote is not None:
             self._changed_at = at
-            is_fall = state.role == "LOOKING" and (last is None or last.role == "LEADING")
-            extra = {**state.extra, "reason": self._line} if is_fall or state.established else state.extra
+            lost_leadership = state.role == "LOOKING" and (last is None or last.role == "LEADING")
+            extra = {**state.extra, "reason": self._line} if lost_leadership or state.established else state.extra
             if self._sees:
                 extra = {**extra, SEEN_AT_WORK: True}
             yield replace(state, at=at, granted=vote, group=group, extra=extra)
 
 
-def _is_soon(at: HostTime, before: HostTime | None, within_s: float = GAP_MAX_S) -> bool:
+def _is_within(at: HostTime, before: HostTime | None, within_s: float = GAP_MAX_S) -> bool:
+    """Returns True if `before` is not None, and is at most `within_s` seconds away from `at`."""
     return before is not None and abs((at.wall_ns or 0) - (before.wall_ns or 0)) <= within_s * 1e9
 
 
 def _captured(matches: Mapping[str, Captures], key: str, field: str) -> str:
+    """Returns the value that the pattern `key` captured for `field`, truncated to NAME_MAX, or "" if there is none."""
     return matches[key].get(field, "")[:NAME_MAX] if key in matches else ""
 
 
 def _duration_s(captures: Captures) -> float | None:
-    """Seconds, from milliseconds or from a text such as `2.5`, `500ms` or `1m2.5s`."""
+    """Returns the captured `ms` or `duration` (such as `2.5`, `500ms` or `1m2.5s`) in seconds, or None."""
     text = f"{captures['ms']}ms" if "ms" in captures else captures.get("duration", "")
     return go_duration_s(f"{text}s" if text[-1:].isdigit() else text)

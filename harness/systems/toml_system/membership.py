@@ -7,11 +7,11 @@
 
 The rules:
 
-1.  A command runs beside the server that the harness asks.  `{member_id}` and the like describe the server that joins
+1.  A command runs on the host of the server that is asked. `{member_id}` and the like describe the server that joins
     or leaves, and `{peers}` are the members after the step.
-2.  A step that exits with 0 was accepted, and one that exits with `REFUSED` was refused.  Any other outcome is unknown.
-3.  `list` prints names of servers, with the word `learner` after each one that does not vote.  An empty list, or one
-    with an unknown name, is no answer: a member that we overlook would count as removed.
+2.  A step that exits with 0 was accepted, and one that exits with `REFUSED` was refused. Any other outcome is unknown.
+3.  `list` prints names of servers, with the word `learner` after each one that does not vote. An empty list, or one
+    with an unknown name, is rejected, because a member that we overlook would count as removed.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from onethrone.checker.schema import Members
-from onethrone.harness.common.toml import Problem, out_of_range
+from onethrone.harness.formats.toml import Problem, out_of_range
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
 from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.harness.systems.toml_system.placeholders import OF_MEMBER, fill
@@ -30,15 +30,19 @@ from onethrone.harness.systems.toml_system.tables import MembershipTable
 from onethrone.harness.workloads.interface import OutcomeUnknown
 
 KEYS = {"add-voter": "add", "add-learner": "add_learner", "promote": "promote", "remove": "remove"}
-"""The key of the command for each action."""
+"""Maps each membership action to the key of its command in `[membership]`."""
 LEARNER = "learner"
 
 _TRANSIT_S = 0.5
-"""Seconds of the deadline that are left for reporting why a command did not end."""
+"""Seconds of the deadline that are reserved for reporting why a command did not finish."""
 _NAME = re.compile(r"""[^\s,"']+""")
 
 
 def problems(table: MembershipTable, step_down: str) -> Iterator[Problem]:
+    """Yields the mistakes in `[membership]`, such as missing commands.
+
+    `step_down` is the file's command of that name.
+    """
     yield from out_of_range(table, "membership")
     for key, is_given, what in (
         ("list", table.list, "lists the members that this server knows about"),
@@ -76,11 +80,11 @@ def problems(table: MembershipTable, step_down: str) -> Iterator[Problem]:
 
 @dataclass(frozen=True)
 class MemberCommands:
-    """Runs the commands of the table.
+    """Lists and changes the members of a cluster by running the commands of `[membership]`.
 
     Attributes:
         values: Takes a host and some members, and returns the values of that host's placeholders among them.
-        argv: Takes a host, a shell command and its deadline in seconds, and returns what runs it there.
+        argv: Takes a host, a shell command and its deadline in seconds, and returns the argv that runs it there.
     """
 
     table: MembershipTable
@@ -89,6 +93,7 @@ class MemberCommands:
     argv: Callable[[str, str, float], Sequence[str]]
 
     def reconfiguration(self) -> Reconfiguration:
+        """Returns the `Reconfiguration` through which the nemesis makes membership changes with these commands."""
         table = self.table
         roles: dict[Literal["voter", "learner"], str] = {"voter": table.add, "learner": table.add_learner}
         return Reconfiguration(
@@ -103,22 +108,29 @@ class MemberCommands:
         )
 
     def _run(self, server: ServerAccess, command: str) -> str:
-        return server.run(self.argv(server.host, command, max(server.deadline_s - _TRANSIT_S, server.deadline_s / 2)))
+        """Runs a shell command on the server's host, within the server's deadline, and returns its output."""
+        within_s = max(server.deadline_s - _TRANSIT_S, server.deadline_s / 2)
+        return server.run(self.argv(server.host, command, within_s))
 
     def _members(self, server: ServerAccess) -> Members:
+        """Runs the `list` command on a server's host, and returns the voters and learners that it printed."""
         output = self._run(server, fill(self.table.list, self.values(server.host, ())))
         return parse_members(output, lambda name: self.names.host_of(name, server.host))
 
     def _change(self, server: ServerAccess, step: MemberChange) -> None:
+        """Runs the command that adds, promotes or removes the member `step.host`, on the host of `server`."""
         others = [host for host in (*step.members.voters, *step.members.learners) if host != step.host]
         members = others if step.action == "remove" else [*others, step.host]
-        subject = self.values(step.host, members)
-        values = {**self.values(server.host, members), **{name: subject[own] for name, own in OF_MEMBER.items()}}
+        changed_member = self.values(step.host, members)
+        member_values = {name: changed_member[own] for name, own in OF_MEMBER.items()}
+        values = {**self.values(server.host, members), **member_values}
         self._run(server, fill(getattr(self.table, KEYS[step.action]), values))
 
 
 def parse_members(output: str, host_of: Callable[[str], str | None]) -> Members:
-    """Rule 3.  Raises OutcomeUnknown.
+    """Parses the output of the `list` command: server names, with `learner` after each member that does not vote.
+
+    `host_of` maps a name to its host. Raises OutcomeUnknown if a name is unknown, or if there is no voter.
 
     >>> parse_members("b, a\\nc learner\\n", {"a": "n1", "b": "n2", "c": "n3"}.get)
     Members(voters=('n1', 'n2'), learners=('n3',))
@@ -131,7 +143,10 @@ def parse_members(output: str, host_of: Callable[[str], str | None]) -> Members:
             continue
         if (host := host_of(name)) is None:
             raise OutcomeUnknown(f"`list` printed {name[:80]!r}, which is not a known server name; see `aliases`")
-        (learners if next_word == LEARNER else voters).add(host)
+        if next_word == LEARNER:
+            learners.add(host)
+        else:
+            voters.add(host)
     if not voters:
         raise OutcomeUnknown("`list` did not print any voting member")
     return Members(tuple(sorted(voters)), tuple(sorted(learners - voters)))

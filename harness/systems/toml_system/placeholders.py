@@ -1,16 +1,16 @@
 """The placeholders and settings of a TOML system.
 
-The model.  A placeholder is a name in braces.  Those of the `[settings]` are filled in first, in every text of the
-file, so a setting may itself contain one of the others.  Those of a server are filled in for each host.
+A placeholder is a name in braces. The placeholders of `[settings]` are filled in first, in every string of the file.
+A server's placeholders, such as `{host}`, are filled in later for each host, so a setting's value may contain them.
 
 The rules:
 
-1.  Any other brace is left alone, and so is the shell's `${name}`.  To keep `{host}` as it is, write `{ host }`.
+1.  Any other brace is left alone, and so is the shell's `${name}`. To keep `{host}` as it is, write `{ host }`.
 2.  A value is inserted as it is, without quotes.
-3.  A setting has the type of its default.  One whose name ends in `_s` is in seconds.
-4.  Braces may also hold sums and products of numbers and numeric settings, so that a bound can follow from a timeout.
-5.  Any value may be conditional: `{ when = CONDITION, then = A, else = B }`.  The condition is in JMESPath, about the
-    settings.  If it is false and there is no `else`, the key is left out.
+3.  A setting has the type of its default. One whose name ends in `_s` is in seconds.
+4.  Braces may also hold sums and products of numbers and numeric settings, to derive a deadline from a timeout.
+5.  Any value may be conditional: `{ when = CONDITION, then = A, else = B }`. The condition is in JMESPath, about the
+    settings. If it is false and there is no `else`, the key is left out.
 
 >>> with_settings({"durability": {"when": "w == 'majority'", "then": "always"}}, {"w": "1"})
 {'settings': {'w': '1'}}
@@ -29,8 +29,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 from onethrone.checker.schema import EnsembleSettings
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import Document, Problem
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Document, Problem
 
 Value = str | int | float | bool
 """The value of a setting."""
@@ -51,7 +51,7 @@ BUILT_IN = (
 )
 """The placeholders that every file has."""
 OF_MEMBER = {f"member_{name}": name for name in ("host", "sid", "index", "address", "dns_name", "id")}
-"""The placeholders of the server that joins or leaves, each with the one whose value it has on that server's host."""
+"""Maps each placeholder for the server that joins or leaves to that server's own, such as `member_id` to `id`."""
 
 _PLACEHOLDER = re.compile(r"(?<!\$)\{([a-z][a-z0-9_]*)\}")
 _OPERAND = r"(?:[a-z][a-z0-9_]*|[0-9]{1,9}(?:\.[0-9]+)?)"
@@ -59,39 +59,45 @@ _FORMULA = re.compile(rf"(?<!\$)\{{({_OPERAND}(?: [+*] {_OPERAND})+)\}}")
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")
 _RESERVED = (*BUILT_IN, "problems")  # the second is a method of `SystemSettings`
 _NUMBERS = ("ports", "port", "stores", "snapshot_writes", "count", "quorum", "replicas_required")
-"""Keys that take whole numbers, which a file writes in quotes if they come from a setting."""
+"""The keys that take integers. If a value comes from a setting, the file has it as a string, which is converted."""
 _FLAGS = ("holds_lock", "failsafe")
-"""The same for true or false."""
+"""The keys that take booleans, which are converted from strings in the same way."""
 _DEPTH_MAX = 8
-"""No key of the format is nested deeper."""
+"""The maximum nesting depth that is searched for placeholders. No valid key is nested deeper."""
 _SIMILAR = 0.75
+"""How similar an unknown name must be to a placeholder to count as a typo, as a `difflib` ratio."""
 
 
 def fill(text: str, values: Mapping[str, str], quote: Callable[[str], str] = str) -> str:
-    """Replace the placeholders that have a value."""
+    """Replaces each placeholder that is in `values` with its value, passed through `quote`.
+
+    Others are left unchanged.
+    """
     return _PLACEHOLDER.sub(lambda match: quote(values[match[1]]) if match[1] in values else match[0], text)
 
 
 def uses_names(file: object) -> bool:
-    """Whether any text of a parsed file has the placeholder `{dns_name}`."""
+    """Returns True if any string in a parsed file contains the placeholder `{dns_name}`."""
     return "{dns_name}" in repr(file)
 
 
 def defaults(table: Any, problems: list[Problem]) -> dict[str, Value]:
-    """The valid settings of the table `[settings]`.  Each other one adds to `problems`."""
+    """Returns the valid entries of a `[settings]` table, and appends a problem to `problems` for each invalid entry."""
     if not isinstance(table, dict):
         problems.append(Problem("", "settings", f"must be a table, not {toml.describe_value(table)}"))
         return {}
     valid, hints = {}, {}
     for name, value in table.items():
-        if problem := _problem(name, value):
+        if problem := _setting_problem(name, value):
             problems.append(Problem("settings", name, problem))
         else:
-            valid[name], hints[name] = value, float if name.endswith("_s") else type(value)
+            valid[name] = value
+            hints[name] = float if name.endswith("_s") else type(value)
     return toml.decode_fields(valid, hints, problems, "settings")
 
 
-def _problem(name: str, value: Any) -> str:
+def _setting_problem(name: str, value: Any) -> str | None:
+    """Returns what is wrong with the name or the default value of a setting, or None if both are valid."""
     if name in _RESERVED:
         return "this name is reserved; choose another one"
     if not _NAME.fullmatch(name):
@@ -105,20 +111,25 @@ def _problem(name: str, value: Any) -> str:
         )
     if not isinstance(value, Value):
         return f"must be a string, a number or a boolean, not {toml.describe_value(value)}"
-    return ""
+    return None
 
 
 def with_settings(
     document: Document, changes: Mapping[str, Value] | None = None, problems: list[Problem] | None = None
 ) -> Document:
-    """The document with its settings and these changes, both in `[settings]` and in place of their placeholders.
+    """Returns a copy of the document with the settings' placeholders, formulas and conditional values resolved.
 
-    Each invalid setting of the document is left out, and adds to `problems`.
+    `changes` override the defaults, and are also stored in `[settings]`. An invalid setting or condition is left out,
+    and is appended to `problems`.
     """
     settings = {**defaults(document.get("settings", {}), [] if problems is None else problems), **(changes or {})}
     values = {name: _as_text(value) for name, value in settings.items()}
 
     def filled(key: str, value: Any, depth: int) -> Any:
+        """Returns a value with the settings filled in, recursively.
+
+        `key` decides if a string becomes an int or a bool.
+        """
         if isinstance(value, str):
             text = _FORMULA.sub(lambda match: _evaluate(match[1], settings) or match[0], value)
             text = fill(text, values)
@@ -132,19 +143,26 @@ def with_settings(
         return value
 
     def table(at: str, written: dict[str, Any], depth: int) -> dict[str, Any]:
-        chosen = {key: _chosen(at, key, value, settings, problems) for key, value in written.items()}
+        """Returns the table named `at` with its conditional values resolved and the settings filled in."""
+        chosen = {key: _resolve_conditional(at, key, value, settings, problems) for key, value in written.items()}
         return {key: filled(key, value, depth) for key, value in chosen.items() if value is not None}
 
     return table("", document, 0) | {"settings": settings}
 
 
-def _chosen(at: str, key: str, value: Any, settings: Mapping[str, Value], problems: list[Problem] | None) -> Any:
-    """The value, or the branch of a conditional one (rule 5).  None leaves the key out."""
+def _resolve_conditional(
+    at: str, key: str, value: Any, settings: Mapping[str, Value], problems: list[Problem] | None
+) -> Any:
+    """Resolves a conditional value `{ when, then, else }` to the branch that applies. Returns other values unchanged.
+
+    Returns None if the key should be left out: the condition is false and there is no `else`, or it is invalid. An
+    invalid condition is appended to `problems`, under the table `at` and `key`.
+    """
     while isinstance(value, dict) and {"when", "then"} <= value.keys() <= {"when", "then", "else"}:
         from onethrone.harness.systems.toml_system import patterns  # RE2 is slow to import
 
         try:
-            value = value.get("then" if patterns.holds(str(value["when"]), settings) else "else")
+            value = value.get("then" if patterns.condition_holds(str(value["when"]), settings) else "else")
         except ValueError as error:
             if problems is not None:
                 problems.append(Problem(at, key, f"when: {error}"))
@@ -152,32 +170,40 @@ def _chosen(at: str, key: str, value: Any, settings: Mapping[str, Value], proble
     return value
 
 
-def _evaluate(formula: str, settings: Mapping[str, Value]) -> str:
-    """The value of a sum of products.  Empty unless it has names, and all of them are numeric settings."""
+def _evaluate(formula: str, settings: Mapping[str, Value]) -> str | None:
+    """Evaluates a formula such as `3 * election_s + 5`, and returns the result as text.
+
+    Returns None if the formula has no names, or if any name is not a numeric setting.
+    """
     terms = [term.split(" * ") for term in formula.split(" + ")]
     names = [factor for term in terms for factor in term if factor[0].isalpha()]
     if not names or any(type(settings.get(name)) not in (int, float) for name in names):
-        return ""
+        return None
     total = sum(math.prod(float(str(settings.get(factor, factor))) for factor in term) for term in terms)
     return _as_text(round(total, 6))
 
 
 def _as_text(value: Value) -> str:
+    """Formats a setting's value for a placeholder: booleans in lowercase, and whole floats without ".0"."""
     if isinstance(value, bool):
         return str(value).lower()
     return str(value).removesuffix(".0") if isinstance(value, float) else str(value)
 
 
 def misspelled(document: Document, settings: Collection[str]) -> Iterator[Problem]:
-    """Names in braces that look like a mistake: they resemble a placeholder, or stand in the command `start`.
+    """Yields a warning for each unknown name in braces that resembles a placeholder, or is in a `start` command.
 
-    They are not errors, because awk, jq and Python use the same notation.
+    These are not errors, because awk, jq and Python use the same notation. `settings` has the names of the file's
+    settings.
     """
     services = [*document["services"], "servers"] if isinstance(document.get("services"), dict) else ()
-    for path, text in _texts(document, ()):
-        known = [*settings, *services, *BUILT_IN, *(OF_MEMBER if path[0] == "membership" else ())]
-        known += ["client_port"]  # not reserved, since files have settings of that name
-        known += ["key"] if path == ("clients", "append") else []
+    for path, text in _strings_in(document, ()):
+        known = [*settings, *services, *BUILT_IN]
+        if path[0] == "membership":
+            known.extend(OF_MEMBER)
+        known.append("client_port")  # not in BUILT_IN, because some files have a setting of that name
+        if path == ("clients", "append"):
+            known.append("key")
         for name in dict.fromkeys(match[1] for match in _PLACEHOLDER.finditer(text) if match[1] not in known):
             close = difflib.get_close_matches(name, known, n=1, cutoff=_SIMILAR)
             if close or name == "version" or path in (("start",), ("membership", "start")):
@@ -189,12 +215,13 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
                 yield Problem(".".join(path[:-1]), path[-1], message)
 
 
-def _texts(value: Any, path: toml.KeyPath, depth: int = 0) -> Iterator[tuple[toml.KeyPath, str]]:
+def _strings_in(value: Any, path: toml.KeyPath, depth: int = 0) -> Iterator[tuple[toml.KeyPath, str]]:
+    """Yields each string in a nested TOML value, with the path of keys that leads to it."""
     if isinstance(value, str):
         yield path, value
     elif isinstance(value, dict) and depth < _DEPTH_MAX:
         for key, item in value.items():
-            yield from _texts(item, (*path, key), depth + 1)
+            yield from _strings_in(item, (*path, key), depth + 1)
     elif isinstance(value, list) and depth < _DEPTH_MAX:
         for item in value:
-            yield from _texts(item, path, depth + 1)
+            yield from _strings_in(item, path, depth + 1)

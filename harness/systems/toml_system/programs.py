@@ -1,6 +1,7 @@
 """The table `[programs]` of a TOML system.
 
-An upload's path is relative to the folder of the original file (`sources.origin`).  It is too large to travel.
+An upload's path is relative to the folder of the original file (`sources.origin`). Uploads are too large to be
+copied into a run's folder.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from typing import Any
 
 import msgspec
 
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.systems import programs
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.toml_system import placeholders, sources
@@ -26,11 +27,12 @@ _SIMPLE_COMMAND = re.compile(rf"\s*(?:exec +)?({_WORD})(?: [^;&|\n]*)?\s*", re.A
 _FIRST_EXEC = re.compile(rf"\s*exec +({_WORD})\s", re.ASCII)
 _FINAL_EXEC = re.compile(r"(?:^|\n|&& )exec +([A-Za-z_][\w.+-]*)(?: [^;&|\n]*)?\s*\Z", re.ASCII)
 _MAY_FIND_MORE = re.compile(r"PATH|(?:^|[\s;&|(])(?:\.|source|eval|exec|exit)\s")
+"""Matches shell code that may change PATH or end the script, so that a later `exec` proves nothing."""
 _SHELL_WORDS = re.compile(r"cd|command|eval|exec|exit|export|read|set|source|trap|ulimit|umask|wait")
 
 
 class ProgramEntry(msgspec.Struct, frozen=True):
-    """Where a program comes from; see `Program`."""
+    """An entry of `[programs]`, which says where a program comes from. `Program` describes the keys."""
 
     conda: str = ""
     pypi: str = ""
@@ -41,7 +43,7 @@ class ProgramEntry(msgspec.Struct, frozen=True):
 
 
 def decode(table: Mapping[str, Any], system_file: Path, problems: list[Problem]) -> dict[str, Program]:
-    """The valid entries by name, with the absolute paths of uploads.  Each other one adds to `problems`."""
+    """Returns the valid entries of `[programs]` by name, with absolute paths. Appends each mistake to `problems`."""
     decoded = {}
     for name, value in table.items():
         if not isinstance(value, dict):
@@ -61,15 +63,17 @@ def decode(table: Mapping[str, Any], system_file: Path, problems: list[Problem])
 
 
 def is_archive(image: str) -> bool:
-    """Whether an image is given as a path, and not by its name."""
+    """Returns True if an image is given as the path of an archive, and not by its name in a registry."""
     return image.startswith(("/", ".", "~")) or image.endswith((".tar", ".tar.gz", ".tgz"))
 
 
 def _absolute(path: str, system_file: Path) -> str:
+    """Returns the absolute form of a path from a system file, resolved against the folder of the original file."""
     return os.path.normpath(sources.origin(system_file) / os.path.expanduser(path))
 
 
 def _problems(program: Program) -> Iterator[str]:
+    """Yields a message for each mistake in one entry of `[programs]`."""
     if program.image and program.version:
         yield f'an image takes its version as a tag, as in "{program.name}:{program.version}"'
     elif program.version and not program.is_fetched:
@@ -84,24 +88,31 @@ def _problems(program: Program) -> Iterator[str]:
 
 
 def note_origin(document: toml.Document, system_file: Path, target: Path) -> None:
-    """Let the copy `target` of a TOML system find its uploads.  Raises OSError."""
+    """Records the original folder for the copy `target` of a system file, if it has uploads or image archives.
+
+    The copy needs that folder to find them. Raises OSError.
+    """
     entries = [entry for entry in _table(document).values() if isinstance(entry, dict)]
     if any("upload" in entry or is_archive(str(entry.get("image", ""))) for entry in entries):
         sources.note_origin(system_file, target)
 
 
 def _table(document: toml.Document) -> dict[str, Any]:
+    """Returns the `[programs]` table of a document, or an empty table if it is missing or not a table."""
     table = document.get("programs")
     return table if isinstance(table, dict) else {}
 
 
 def of_document(document: toml.Document, system_file: Path) -> list[Program]:
-    """The valid programs of a document that may be invalid, with the defaults of its settings."""
+    """Returns the valid programs of a document that may be invalid, using the defaults of its settings."""
     return list(decode(_table(placeholders.with_settings(document)), system_file, []).values())
 
 
-def versioned(document: toml.Document, system_file: Path, settings: Mapping[str, Any]) -> Program | None:
-    """The first program whose release the setting `version` selects.  An upload or an image keeps `{version}`."""
+def versioned_program(document: toml.Document, system_file: Path, settings: Mapping[str, Any]) -> Program | None:
+    """Returns the first program whose release the setting `version` selects, or None if there is none.
+
+    The path of an upload and the name of an image still contain `{version}`.
+    """
     table = _table(placeholders.with_settings(document, {**settings, "version": _VERSION}))
     for name, entry in table.items():
         if _VERSION in (image := entry.get("image", "")):
@@ -113,20 +124,25 @@ def versioned(document: toml.Document, system_file: Path, settings: Mapping[str,
 
 
 def needed(declared: Iterable[Program], start: str, user: str) -> list[Program]:
-    """The programs to check on the hosts: those of the table, and the one that `start` certainly runs."""
+    """Returns the programs that hosts need: the `declared` ones, plus the one that the `start` script certainly runs.
+
+    Each is marked to be run by `user`. If one of the declared programs is an image, they are returned unchanged.
+    """
     by_name = {program.name: program for program in declared}
-    if any(program.image for program in by_name.values()):  # see `commands_on_host`, rule 5
+    if any(program.image for program in by_name.values()):  # `start` may run a program inside the image
         return list(by_name.values())
-    if name := command_of(start):
+    if name := required_program(start):
         by_name.setdefault(name, Program(name))
     return [dataclasses.replace(program, user=user) for program in by_name.values()]
 
 
-def command_of(script: str) -> str:
-    """The program that a script cannot do without, or "" if only the shell can tell.
+def required_program(script: str) -> str:
+    """Returns the program that a shell script certainly runs, or "" if that cannot be told without running it.
 
-    >>> command_of("exec thingd --id 1"), command_of("mkdir db\\nexec thingd"), command_of(". ./env; exec thingd")
-    ('thingd', 'thingd', '')
+    >>> required_program("exec thingd --id 1"), required_program("mkdir db && exec thingd")
+    ('thingd', 'thingd')
+    >>> required_program(". ./env; exec thingd")
+    ''
     """
     script = script.replace("\\\n", " ")
     if match := _SIMPLE_COMMAND.fullmatch(script) or _FIRST_EXEC.match(script):
@@ -137,7 +153,10 @@ def command_of(script: str) -> str:
 
 
 def used_by(declared: Mapping[str, Program], start: str, others: Sequence[str]) -> dict[str, Program]:
-    """The programs that the `others` commands may need beside a server that we do not start: all but the server."""
+    """Returns the declared programs that the commands in `others` may need when Onethrone does not start the server.
+
+    These are all programs except those that only the `start` command mentions.
+    """
 
     def is_in(name: str, text: str) -> bool:
         return re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", text) is not None

@@ -1,14 +1,14 @@
-"""Reads, validates and copies the file of a TOML system.  `tables` has its keys.
+"""Reads, validates and copies the file of a TOML system. `tables` has its keys.
 
 The rules:
 
 1.  The tables `[files]`, `[programs]` and `[guarantees]` are checked in the modules `sources`, `programs` and
    `guarantees`.
-2.  Any text may contain `placeholders`.  A `SystemFile` has those of its settings filled in already.
+2.  Any text may contain `placeholders`. A `SystemFile` has those of its settings filled in already.
 3.  All mistakes are reported together, each with its line.
 4.  `log_format = "NAME"` adds the patterns of `catalog/NAME/log.toml`, after the file's own.
 5.  A file in a run's folder gets no warnings: we copied it there.
-6.  A Compose file stands for a file whose only keys are `compose` and `name`.
+6.  A Compose file is treated as a system file whose only keys are `compose` and `name`.
 """
 
 from __future__ import annotations
@@ -26,8 +26,9 @@ from msgspec import Meta
 
 from onethrone.checker import catalog, synonyms
 from onethrone.harness import UsageError
-from onethrone.harness.common import provenance, toml
-from onethrone.harness.common.toml import Problem, out_of_range
+from onethrone.harness.filesystem import provenance
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Problem, out_of_range
 from onethrone.harness.systems import oldest_releases
 from onethrone.harness.systems.catalog import log_formats, name_of
 from onethrone.harness.systems.conformance import limit_problems
@@ -48,7 +49,8 @@ from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
 _NOT_ADDED = ("recognize", "decided_by", "standing_leader", "quorum", "sharded", "voter", "restarts_itself")
-"""The keys of `[imports]` that replace those of a `log_format`.  Products with the same library differ in them."""
+"""The keys of `[imports]` that override a `log_format` instead of extending it. Products sharing a format differ here.
+"""
 _EventName = Annotated[str, Meta(pattern=r"\A\w[\w -]{0,39}\Z")]
 _EventText = Annotated[str, Meta(pattern=r"\A[^\n]+\Z", max_length=TEXT_MAX_CHARS)]
 _EventLine = Annotated[tuple[_EventText, ...], Meta(min_length=1, max_length=TEXTS_MAX)]
@@ -56,28 +58,36 @@ _EventLines = Annotated[tuple[_EventLine, ...], Meta(min_length=1, max_length=LI
 
 
 def read(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> SystemFile:
-    """Read and validate a TOML system, with `settings` in place of their defaults.  Raises UsageError."""
+    """Reads and validates a system file, with `settings` in place of their defaults. Raises UsageError."""
     return parse(read_document(path), path, settings)
 
 
 def document_of(path: Path) -> toml.Document:
-    """Read a TOML system as it stands.  A Compose file is not opened.  Raises UsageError."""
+    """Returns the unvalidated TOML document of a system file. Raises UsageError.
+
+    For a Compose file, returns a document with only `compose` and `name`, without opening the file.
+    """
     if is_compose_file(path):
         return {"compose": path.name, "name": _name_of_compose_file(path)}
     return toml.read(path, noun="system file")
 
 
 def compose_file_of(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> Path | None:
-    """The Compose file that a system is or names; None if there is none, or the system's file cannot be read."""
+    """Returns the absolute path of the Compose file that `path` is or refers to.
+
+    Returns None if the system has no Compose file, or if its system file cannot be read.
+    """
     try:
         name = sources.compose_name(document_of(path), settings)
     except UsageError:
         return None
-    return (path.absolute() if is_compose_file(path) else sources.find(path, name)) if name else None
+    if not name:
+        return None
+    return path.absolute() if is_compose_file(path) else sources.find(path, name)
 
 
 def read_document(path: Path) -> toml.Document:
-    """Read a TOML system without validating it, and warn of doubtful placeholders.  Raises UsageError."""
+    """Reads a system file without validating it, and warns about likely typos in placeholders. Raises UsageError."""
     document = toml.with_canonical_keys(document_of(path), SystemFile)
     if not provenance.in_run(path):
         toml.warn(path, list(placeholders.misspelled(document, placeholders.defaults(document.get("settings"), []))))
@@ -85,17 +95,24 @@ def read_document(path: Path) -> toml.Document:
 
 
 def _name_of_compose_file(path: Path) -> str:
-    """What is special about the file's name.  For `compose.yaml` it is that of its folder, as with Compose."""
+    """Derives a system's name from the name of its Compose file, without the word "compose".
+
+    For a plain `compose.yaml`, the name is that of its folder, as in Docker Compose.
+    """
     own = re.sub(r"(docker[-_.]?)?compose", "", path.stem, flags=re.IGNORECASE)
     names = (re.sub(r"[^A-Za-z0-9_-]+", "-", text).strip("-_")[:24] for text in (own, path.absolute().parent.name))
     return next(filter(None, names), "compose")
 
 
 def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> SystemFile:
-    """Validate the document of the file `path`, with these settings.  Raises UsageError, with every mistake."""
+    """Validates the document of the file `path` with these settings, and returns it as a `SystemFile`.
+
+    Raises one UsageError that lists every mistake.
+    """
     problems: list[Problem] = []
     document = placeholders.with_settings(document, settings, problems)
-    system = _decode(document := _with_log_format(document, problems), problems)
+    document = _with_log_format(document, problems)
+    system = _decode(document, problems)
     system = msgspec.structs.replace(
         system,
         name=system.name or name_of(path),
@@ -106,14 +123,17 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
         guarantees={synonyms.resolve(name, catalog.guarantees()): value for name, value in system.guarantees.items()},
     )
     if images.image_of(system.programs) and "user" not in document:
-        system = msgspec.structs.replace(system, user="")
+        system = msgspec.structs.replace(system, user="")  # the default is the image's own user
     problems += [*_problems(system, document), *_pattern_problems(system, document), *guarantees.problems(system)]
-    toml.refuse(path, problems)
+    toml.raise_problems(path, problems)
     return system
 
 
 def read_for_import(path: Path) -> SystemFile:
-    """Read a TOML system, and validate only what an import uses: it needs no `start`.  Raises UsageError."""
+    """Reads a system file, and validates only what `onethrone import` uses, so `start` is optional.
+
+    Raises UsageError.
+    """
     problems: list[Problem] = []
     document = read_document(path)
     if "store" in document:
@@ -136,12 +156,15 @@ def read_for_import(path: Path) -> SystemFile:
         )
         problems.append(Problem("patterns", "leads", message))
     system = msgspec.structs.replace(system, name=system.name or name_of(path))
-    toml.refuse(path, [*problems, *name_problems(system.name), *_source_problems(system)])
+    toml.raise_problems(path, [*problems, *name_problems(system.name), *_invalid_pattern_problems(system)])
     return system
 
 
 def _with_log_format(document: toml.Document, problems: list[Problem]) -> toml.Document:
-    """The document, with the patterns of the `log_format` that it names (rule 4)."""
+    """Returns the document with the patterns of its built-in `log_format` added after its own.
+
+    An unknown format is appended to `problems`.
+    """
     name = document.get("log_format")
     if not (name and isinstance(name, str)):
         return document
@@ -149,18 +172,23 @@ def _with_log_format(document: toml.Document, problems: list[Problem]) -> toml.D
         problems.append(Problem("", "log_format", f"must be one of {', '.join(log_formats())}, not {name!r}"))
         return document
     base = _with_log_format(toml.read(log_formats()[name], noun="log format"), problems)
-    tables = {key: _merged(document.get(key, {}), base[key]) for key in ("patterns", "imports") if key in base}
+    tables = {
+        key: _merge_pattern_tables(document.get(key, {}), base[key]) for key in ("patterns", "imports") if key in base
+    }
     return document | tables
 
 
-def _merged(own: Any, base: dict[str, Any]) -> Any:
-    """A table with the alternatives of both.  An invalid one stays as it is."""
+def _merge_pattern_tables(own: Any, base: dict[str, Any]) -> Any:
+    """Merges a file's `[patterns]` or `[imports]` table (`own`) with that of a log format (`base`).
+
+    The file's own patterns come first. If `own` is not a table, it is returned unchanged, for validation to report.
+    """
     if not isinstance(own, dict):
         return own
     table = patterns.as_lists(own)
     for key, value in patterns.as_lists(base).items():
         if key == "symptoms":
-            table[key] = _merged(table.get(key, {}), value)
+            table[key] = _merge_pattern_tables(table.get(key, {}), value)
         elif key in _NOT_ADDED:
             table.setdefault(key, value)
         else:
@@ -169,6 +197,7 @@ def _merged(own: Any, base: dict[str, Any]) -> Any:
 
 
 def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
+    """Converts a document to a `SystemFile`, and appends unknown keys and values of the wrong type to `problems`."""
     if isinstance(document.get("members"), dict):
         problems.append(Problem("", "members", "commands for membership changes belong in the [membership] table"))
         document = {key: value for key, value in document.items() if key != "members"}
@@ -188,7 +217,10 @@ def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
 
 
 def decode_events(table: Mapping[str, Any], problems: list[Problem]) -> dict[str, EventLines]:
-    """The valid entries of `[events]`: a text, the texts of one line, or of several.  Others add to `problems`."""
+    """Returns the valid entries of `[events]` by name, and appends a problem to `problems` for each invalid entry.
+
+    An entry is one substring, a list of the substrings of one line, or one such list for each of several lines.
+    """
     events: dict[str, EventLines] = {}
     for name, entry in table.items():
         texts = [entry] if isinstance(entry, str) else entry
@@ -206,7 +238,7 @@ def decode_events(table: Mapping[str, Any], problems: list[Problem]) -> dict[str
 
 
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
-    """Copy a TOML system, and the files that it names with these settings.  Raises OSError."""
+    """Copies a system file to `target`, together with the files that it names with these settings. Raises OSError."""
     document = original = toml.read(source, noun="system file")
     if os.path.isabs(name := sources.compose_name(document, settings)):  # its copy gets a short name
         document = document | {"compose": os.path.basename(name)}
@@ -219,6 +251,7 @@ def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] 
 
 
 def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
+    """Yields the mistakes in a decoded system file, except for those in its patterns and guarantees."""
     yield from out_of_range(system)
     if system.assumed is not None:
         yield from out_of_range(system.assumed, "assumed")
@@ -260,6 +293,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
 
 
 def _start_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
+    """Yields the mistakes in how the file starts its servers: with `start`, an image, or a Compose file."""
     yield from images.problems(system.programs, system.log_files)
     if "compose" in document:
         yield from _compose_problems(system, document)
@@ -272,6 +306,7 @@ def _start_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Pr
 
 
 def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
+    """Yields the mistakes in a system file that has the key `compose`, such as keys that conflict with it."""
     if not is_compose_file(system.compose) or "\0" in system.compose:
         yield Problem("", "compose", "must be the path of a Compose file, ending in .yaml or .yml")
     for key in document.keys() & {"start", "user", "data_dir"}:
@@ -295,6 +330,7 @@ def _compose_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
 
 
 def _data_problems(system: SystemFile) -> Iterator[Problem]:
+    """Yields the mistakes in `data_dir` and `survives_power_cut`."""
     if system.data_dir.startswith("/") and (system.compose or images.image_of(system.programs)):
         return
     if system.survives_power_cut and not (system.data_dir or system.compose):
@@ -306,12 +342,13 @@ def _data_problems(system: SystemFile) -> Iterator[Problem]:
 
 
 def name_problems(name: str) -> Iterator[Problem]:
+    """Yields a problem if a system's name is too long or has invalid characters."""
     if not NAME.fullmatch(name):
         yield Problem("", "name", f"must consist of at most 31 letters, digits, '_' and '-', not {name!r}")
 
 
 def timeout_problems(shortest_timeouts: Mapping[str, Any], settings: Mapping[str, Any]) -> Iterator[Problem]:
-    """What is wrong with the table `shortest_timeouts`."""
+    """Yields a problem for each entry of `[shortest_timeouts]` that is not a valid minimum of a numeric setting."""
     for name, shortest in shortest_timeouts.items():
         if type(settings.get(name)) not in (int, float):
             yield Problem("shortest_timeouts", name, "[settings] has no numeric setting with this name")
@@ -323,6 +360,7 @@ def timeout_problems(shortest_timeouts: Mapping[str, Any], settings: Mapping[str
 
 
 def _threshold_problems(system: SystemFile) -> Iterator[Problem]:
+    """Yields a problem for each entry of `[lowest_thresholds]` that is not a valid minimum of a numeric setting."""
     for name, lowest in system.lowest_thresholds.items():
         if type(system.settings.get(name)) not in (int, float):
             yield Problem("lowest_thresholds", name, "[settings] has no numeric setting with this name")
@@ -337,16 +375,21 @@ def _threshold_problems(system: SystemFile) -> Iterator[Problem]:
 
 
 def null_characters(tables: Mapping[str, msgspec.Struct | None]) -> Iterator[Problem]:
-    """No command, user or path on a host can contain one."""
+    """Yields a problem for each string in these tables that has a null character, which no command or path can contain.
+
+    `tables` maps each table's name to the table, or to None if the file lacks it. Patterns are not checked.
+    """
     for name, table in tables.items():
-        for key, value in msgspec.structs.asdict(table).items() if table else ():
+        if not table:
+            continue
+        for key, value in msgspec.structs.asdict(table).items():
             texts = value if isinstance(value, tuple) else (value,)
             if key not in patterns.FIELDS and any(isinstance(text, str) and "\0" in text for text in texts):
                 yield Problem(name, key, "cannot contain a null character")
 
 
 def file_clashes(names: Collection[str], data_dir: str = "") -> Iterator[Problem]:
-    """The names of `[files]` that are also those of folders."""
+    """Yields a problem for each name in `[files]` that is also a folder, such as `data_dir` or a file's parent."""
     folders = {folder for name in (*names, data_dir) for folder in PurePosixPath(name).parents}
     folders.add(PurePosixPath(data_dir))
     for name in names:
@@ -355,6 +398,7 @@ def file_clashes(names: Collection[str], data_dir: str = "") -> Iterator[Problem
 
 
 def _store_problems(system: SystemFile) -> Iterator[Problem]:
+    """Yields the mistakes in the `[as_store]` table."""
     table = system.as_store
     for name in table.settings.keys() - system.settings.keys():
         yield Problem("as_store", "settings", f"{name!r} is not defined in [settings]")
@@ -373,6 +417,7 @@ def _store_problems(system: SystemFile) -> Iterator[Problem]:
 
 
 def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
+    """Yields the mistakes in the `[clients]` table, such as missing or conflicting commands."""
     yield from out_of_range(clients, "clients")
     if not all(0 < code < 256 for code in clients.not_written):
         yield Problem(
@@ -402,9 +447,10 @@ def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
 
 
 def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
+    """Yields a problem for each missing pattern or pattern command, and for each invalid pattern."""
     polled = bool(system.poll.by_key())
     if system.compose and not system.sources("follows", "no_leader", "steps_down"):
-        pass  # the reader of a known system may show who leads
+        pass  # no patterns are required: the log reader of a built-in system may show who leads
     elif "patterns" not in document and not polled:
         yield Problem(
             "",
@@ -423,10 +469,11 @@ def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[
         yield Problem(
             "", "stored", "needs a `command` that prints the state on disk, and an `epoch` or `votes` pattern"
         )
-    yield from _source_problems(system)
+    yield from _invalid_pattern_problems(system)
 
 
-def _source_problems(system: SystemFile) -> Iterator[Problem]:
+def _invalid_pattern_problems(system: SystemFile) -> Iterator[Problem]:
+    """Yields a problem for each invalid pattern in any table of the file, and for each unknown kind of symptom."""
     for kind in sorted(system.imports.symptoms.keys() - patterns.SYMPTOM_FIELDS.keys()):
         yield Problem("imports.symptoms", kind, f"unknown symptom (available: {', '.join(patterns.SYMPTOM_FIELDS)})")
     for name in ("patterns", "poll", "stored", "imports"):

@@ -1,7 +1,7 @@
-"""The tables `[services]` and `[replication]` of a TOML system: what runs beside the servers, and who decides for them.
+"""The `[services]` and `[replication]` tables of a TOML system: supporting services, and which coordinate failover.
 
-The model.  A service is one command, of which `count` copies run, each on a host of its own.  They share the file's
-`[programs]`, `[files]` and `user`.  They have no address until the lab exists, so everybody uses their DNS names.
+A service is one command, of which `count` copies run, each on a host of its own. They share the file's
+`[programs]`, `[files]` and `user`. They have no address until the lab exists, so everybody uses their DNS names.
 
     [services.etcd]                      # etcd1, etcd2 and etcd3
     count = 3
@@ -22,21 +22,21 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.replication import Replication
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.systems.toml_system import images
 from onethrone.harness.systems.toml_system.placeholders import BUILT_IN
 from onethrone.harness.systems.toml_system.tables import ServiceTable, SystemFile
 
 EVERY_SERVER = "servers"
-"""Among `coordinators`: a decider runs beside each server."""
+"""The entry of `coordinators` that means that a coordinator runs on each server's host."""
 
 _NAME = re.compile(r"[a-z]{2,30}")
 _HOST = re.compile(r"\w[\w.-]*", re.ASCII)
 
 
 def decode(table: Mapping[str, Any], problems: list[Problem]) -> dict[str, ServiceTable]:
-    """The entries of `[services]`, by name.  Each mistake adds to `problems`."""
+    """Returns the entries of `[services]` by name, and appends each mistake to `problems`."""
     decoded = {}
     for name, entry in table.items():
         if not _NAME.fullmatch(name) or name in (*BUILT_IN, EVERY_SERVER):
@@ -55,7 +55,7 @@ def decode(table: Mapping[str, Any], problems: list[Problem]) -> dict[str, Servi
 
 
 def problems(file: SystemFile) -> Iterator[Problem]:
-    """What is wrong with the two tables."""
+    """Yields the mistakes in the file's `[services]` and `[replication]` tables."""
     for name, table in file.services.items():
         yield from toml.out_of_range(table, f"services.{name}")
         if not table.start.strip() or "\0" in table.start:
@@ -67,33 +67,34 @@ def problems(file: SystemFile) -> Iterator[Problem]:
     if file.replication is not None:
         yield from toml.out_of_range(file.replication, "replication")
         known = [*file.services, EVERY_SERVER]
-        for name in () if file.compose else _words(file.replication.coordinators):
-            if name not in known:
-                yield Problem(
-                    "replication", "coordinators", f"each entry must be one of {', '.join(known)}, not {name!r}"
-                )
+        if not file.compose:  # with Compose, the coordinators are services of the Compose file
+            for name in _host_names(file.replication.coordinators):
+                if name not in known:
+                    yield Problem(
+                        "replication", "coordinators", f"each entry must be one of {', '.join(known)}, not {name!r}"
+                    )
 
 
-def copies(name: str, table: ServiceTable) -> list[str]:
-    """The names of a service's copies.
+def instance_names(name: str, table: ServiceTable) -> list[str]:
+    """Returns the host names of a service's instances.
 
-    >>> copies("etcd", ServiceTable(count=2)), copies("proxy", ServiceTable())
+    >>> instance_names("etcd", ServiceTable(count=2)), instance_names("proxy", ServiceTable())
     (['etcd1', 'etcd2'], ['proxy'])
     """
     return [name] if table.count is None else [f"{name}{number}" for number in range(1, table.count + 1)]
 
 
 def endpoints(file: SystemFile) -> dict[str, str]:
-    """The value of the placeholder that each service's name is."""
+    """Maps each service to the comma-separated `host:port` list of its instances, which is its placeholder's value."""
     return {
-        name: ",".join(f"{copy}:{table.port}" if table.port else copy for copy in copies(name, table))
+        name: ",".join(f"{copy}:{table.port}" if table.port else copy for copy in instance_names(name, table))
         for name, table in file.services.items()
     }
 
 
-def values_of_copies(name: str, table: ServiceTable) -> dict[str, dict[str, str]]:
-    """For each copy of a service, the values of the placeholders that mean that copy or its peers."""
-    names = copies(name, table)
+def instance_values(name: str, table: ServiceTable) -> dict[str, dict[str, str]]:
+    """Maps each instance of a service to the values of its own placeholders, such as `{host}` and `{peers}`."""
+    names = instance_names(name, table)
     own = {
         copy: dict.fromkeys(("host", "id", "address", "dns_name"), copy)
         | {"sid": str(index + 1), "index": str(index), "count": str(len(names))}
@@ -103,17 +104,25 @@ def values_of_copies(name: str, table: ServiceTable) -> dict[str, dict[str, str]
 
 
 def replication_of(file: SystemFile, hosts: Collection[str], *, attached: bool) -> Replication | None:
-    """The table `[replication]` for these servers, with the name of each decider.  An attached run has no services."""
+    """Returns the file's `[replication]` table with its coordinators expanded to host names, or None without one.
+
+    `hosts` are the hosts of the servers. An attached run starts no services, so they contribute no coordinators.
+    """
     if file.replication is None:
         return None
-    groups = {name: [] if attached else copies(name, table) for name, table in file.services.items()}
+    groups = {name: [] if attached else instance_names(name, table) for name, table in file.services.items()}
     groups[EVERY_SERVER] = list(hosts)
-    coordinators = tuple(one for name in _words(file.replication.coordinators) for one in groups.get(name, [name]))
+    coordinators = tuple(
+        host for name in _host_names(file.replication.coordinators) for host in groups.get(name, [name])
+    )
     return msgspec.structs.replace(
-        file.replication, coordinators=coordinators, ineligible=_words(file.replication.ineligible)
+        file.replication, coordinators=coordinators, ineligible=_host_names(file.replication.ineligible)
     )
 
 
-def _words(texts: Collection[str]) -> tuple[str, ...]:
-    """A setting may hold several names, or none."""
+def _host_names(texts: Collection[str]) -> tuple[str, ...]:
+    """Splits strings into the host names in them.
+
+    A string that comes from a setting may hold several names, or none.
+    """
     return tuple(word for text in texts for word in _HOST.findall(text))

@@ -1,11 +1,12 @@
-"""The table `[files]` of a TOML system, and how the files that it names with `from` travel with its runs.
+"""The `[files]` table of a TOML system, and how the files that it names with `from` are copied into a run's folder.
 
-A run's folder gets a copy of `thing.toml`, and beside it a folder `thing.files` with a copy of each such file.  That
-folder is searched first, so the TOML file needs no change, wherever its files came from.  It is ignored if it is itself
-a run: otherwise a pack named `thing.files.zip` could replace the files of your own `thing.toml`.
+A run's folder gets a copy of `thing.toml`, and a folder `thing.files` with a copy of each such file. That folder is
+searched first, so the TOML file needs no change, wherever its files came from. The folder is ignored if it is itself
+a run. Otherwise a pack named `thing.files.zip` could replace the files of your own `thing.toml`.
 
-Uploads stay behind, and so does a file that contains a secret (`harness.masking`).  The copy finds them through a note
-of the original's folder: `thing.files/@uploads`.  A pack has neither that note nor secret files (`harness.pack`).
+Uploads are not copied, and neither is a file that contains a secret (`harness.masking`). The copy of the system file
+finds them through `thing.files/@uploads`, which holds the path of the original folder. A pack contains neither that
+path nor secret files (`harness.pack`).
 """
 
 from __future__ import annotations
@@ -20,16 +21,20 @@ from typing import Any
 from urllib.parse import quote
 
 from onethrone.harness import masking
-from onethrone.harness.common import files, provenance, toml
-from onethrone.harness.common.toml import Problem
+from onethrone.harness.filesystem import files, provenance
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Problem
 from onethrone.harness.systems.toml_system import placeholders
 
 SUFFIX = ".files"
 ORIGIN, ORIGINAL = "@uploads", "@original"
-"""That note, and the one of `harness.plan.originals`.  The names of copies are percent-encoded, so none clashes."""
+"""The file with the original folder's path, and the file of `harness.plan.original_system`.
+
+The names of copies are percent-encoded, so none clashes.
+"""
 _PATH_BYTES_MAX = 4096
 BYTES_MAX = 1 << 20
-"""Maximum size of one file.  Larger ones are programs."""
+"""Maximum size of one file in `[files]`. Larger files must be uploads in `[programs]`."""
 JAVASCRIPT = (".js", ".mjs", ".cjs", ".ts", ".mts")
 _SECRET_NAME = re.compile(
     r"^\.|^id_[a-z]+\d*$|\.(env|key|pem|p12|pfx|ppk|jks|keystore|keytab|creds|tfvars|tfstate)$"
@@ -57,11 +62,14 @@ _PRIVATE_KEY = re.compile(
 )
 _SEARCHED_FILES_MAX = 5000
 _NOT_SEARCHED = ("node_modules", "site-packages", ".git", ".venv", "__pycache__")
-"""Folders of other people's code, whose tests are full of keys."""
+"""Folders that are not searched for secrets. They hold third-party code, whose tests are full of keys."""
 
 
 def decode(table: Mapping[str, Any], path: Path, problems: list[Problem]) -> dict[str, str | Path]:
-    """The valid entries of `[files]`.  Each other one adds to `problems`."""
+    """Returns the entries of `[files]` by name: each is the file's content, or the path to copy it from.
+
+    `path` is the system file. Each mistake, including a file that cannot be read, is appended to `problems`.
+    """
     entries: dict[str, str | Path] = {}
     for name, entry in table.items():
         if not is_below(name):
@@ -85,31 +93,31 @@ def decode(table: Mapping[str, Any], path: Path, problems: list[Problem]) -> dic
 
 
 def _source(entry: Any) -> str | None:
-    """The path in an entry `{ from = PATH }`; None for any other entry."""
+    """Returns the path in an entry `{ from = PATH }`, or None for any other entry."""
     source = entry["from"] if isinstance(entry, dict) and entry.keys() == {"from"} else None
     return source if isinstance(source, str) and "\0" not in source else None
 
 
 def names(document: toml.Document, settings: Mapping[str, placeholders.Value] | None = None) -> list[str]:
-    """The path of each file that `[files]` copies, as the document gives it.  The document may be invalid."""
+    """Returns the `from` path of each entry of `[files]`, as written in a document that may be invalid."""
     table = placeholders.with_settings(document, settings).get("files")
     return list(filter(None, map(_source, table.values()))) if isinstance(table, dict) else []
 
 
 def compose_name(document: toml.Document, settings: Mapping[str, placeholders.Value] | None = None) -> str:
-    """The path of the Compose file that a document names, as it gives it, or "".  The document may be invalid."""
+    """Returns the `compose` path as written in a document that may be invalid, or "" if there is none."""
     name = placeholders.with_settings(document, settings).get("compose")
     return name if isinstance(name, str) and "\0" not in name else ""
 
 
 def is_below(name: str) -> bool:
-    """Whether a path stays below the directory that it is relative to."""
+    """Returns True if `name` is a relative path that stays inside the directory that it is relative to."""
     path = PurePosixPath(name)
     return bool(path.parts) and not path.is_absolute() and ".." not in path.parts and "\0" not in name
 
 
 def may_be_secret(path: Path) -> bool:
-    """A guess, from its name and from a private key in it.  A certificate is no secret, whatever its name.
+    """Returns True if a file's name suggests a secret, or it contains a private key. Certificates never count.
 
     >>> [may_be_secret(Path(name)) for name in (".env", "prod.env", "secrets", "token.txt", "tokens.py", "app.yaml")]
     [True, True, True, True, False, False]
@@ -118,14 +126,14 @@ def may_be_secret(path: Path) -> bool:
 
 
 def has_secret_name(name: str) -> bool:
-    """Whether the name of a file or a folder suggests a secret.  Source code may only be about secrets."""
+    """Returns True if the name of a file or folder suggests a secret. Source code counts only if it is a dotfile."""
     if name.endswith(SOURCE_CODE):
         return name.startswith(".")
     return bool(_SECRET_NAME.search(name))
 
 
 def has_private_key(path: Path) -> bool:
-    """Whether a small file is or contains a private key.  Source code may only mention one, so it never counts."""
+    """Returns True if a small file contains a private key. Source code never counts, since it may only mention keys."""
     try:
         return not path.name.endswith(SOURCE_CODE) and bool(_PRIVATE_KEY.search(files.read(path, BYTES_MAX)))
     except (OSError, ValueError):
@@ -133,55 +141,71 @@ def has_private_key(path: Path) -> bool:
 
 
 def is_public_key(path: Path) -> bool:
-    """Whether a file has certificates or public keys, and no secret beside them."""
+    """Returns True if a file consists only of certificates or public keys, and comments."""
     rest, count = PUBLIC_KEY.subn("", text_of(path))
     # OpenSSL describes each certificate in front of it, and bundles have comments.
     return count > 0 and not re.sub(r"(?m)^(#|subject=|issuer=|Bag Attributes| +\w+: ).*", "", rest).strip()
 
 
 def secret_files(path: Path) -> Iterator[Path]:
-    """The files that may be secrets, of a file or below a folder.  Only the first few thousand are looked at."""
+    """Yields the files that may be secrets, at `path` or below it. Only the first few thousand files are checked."""
     is_secret_folder = path.name in SECRET_FOLDERS or path.parent.name in SECRET_FOLDERS
-    for file in itertools.islice(_own_files(path), _SEARCHED_FILES_MAX):
+    for file in itertools.islice(_files_to_search(path), _SEARCHED_FILES_MAX):
         if is_secret_folder or file.parent.name in SECRET_FOLDERS or may_be_secret(file):
             yield file
 
 
-def _own_files(path: Path) -> Iterator[Path]:
+def _files_to_search(path: Path) -> Iterator[Path]:
+    """Yields `path` if it is a file, or else the files below it, without folders such as `node_modules` and `.git`."""
     if os.path.isfile(path):
         yield path
-    for parent, folders, names in () if path.name in _NOT_SEARCHED else os.walk(path):
+    if path.name in _NOT_SEARCHED:
+        return
+    for parent, folders, names in os.walk(path):
         folders[:] = sorted(set(folders) - set(_NOT_SEARCHED))
         yield from (Path(parent, name) for name in sorted(names))
 
 
 def text_of(path: Path) -> str:
-    """The content of a small text file; empty for any other."""
+    """Returns the content of a small text file, or "" if the file is binary, too large or unreadable.
+
+    An empty file gives a newline, so that the result is truthy for every text file.
+    """
     with contextlib.suppress(OSError, UnicodeDecodeError):
         text = files.read(path, BYTES_MAX).decode()
-        return "" if "\0" in text else text or "\n"
+        if "\0" in text:
+            return ""
+        return text or "\n"
     return ""
 
 
 def folder_of(system_file: Path) -> Path:
-    """The folder with the copies that belong to a TOML system."""
+    """Returns the path of the folder `NAME.files`, which holds the copied files of the system file `NAME.toml`."""
     return system_file.parent / f"{system_file.stem}{SUFFIX}"
 
 
 def has_copies(system_file: Path) -> bool:
-    """Whether `folder_of` it exists, and is not somebody's run of that name."""
+    """Returns True if the system file's `NAME.files` folder exists, and is not a run that happens to have that name."""
     folder = folder_of(system_file)
     return os.path.isdir(folder) and not provenance.is_run(folder)
 
 
 def find(system_file: Path, source: str) -> Path:
-    """The absolute path of the file that `from = source` names.  It may not exist."""
+    """Returns the absolute path of the file that `from = source` names: its copy if there is one, or else the original.
+
+    The original may not exist.
+    """
     copied = copy_path(system_file, source)
-    return (copied if has_copies(system_file) and os.path.isfile(copied) else origin(system_file) / source).absolute()
+    if has_copies(system_file) and os.path.isfile(copied):
+        return copied.absolute()
+    return (origin(system_file) / source).absolute()
 
 
 def origin(system_file: Path) -> Path:
-    """The folder with the files that stayed behind.  On another machine, that is the folder of the copy."""
+    """Returns the absolute folder of the original system file, which has the files that were not copied.
+
+    If no such folder is recorded, or it does not exist on this machine, returns the folder of `system_file` itself.
+    """
     folder = ""
     with contextlib.suppress(OSError):
         if has_copies(system_file):
@@ -190,13 +214,19 @@ def origin(system_file: Path) -> Path:
 
 
 def note_origin(system_file: Path, target: Path) -> None:
-    """Let the copy `target` of a TOML system find the files that stay behind.  Raises OSError."""
+    """Records the original's folder for the copy `target`, so that it finds files that are not copied.
+
+    Raises OSError.
+    """
     folder_of(target).mkdir(exist_ok=True)
     files.write_atomically(folder_of(target) / ORIGIN, os.fsencode(origin(system_file)))
 
 
 def copy(sources: Iterable[str], system_file: Path, target: Path) -> None:
-    """Copy the files that a TOML system names, for its copy `target`.  Raises OSError."""
+    """Copies the files `sources` of a system file into the `NAME.files` folder of its copy `target`. Raises OSError.
+
+    A file that contains a secret is not copied. The original folder is recorded instead.
+    """
     for source in sources:
         folder_of(target).mkdir(exist_ok=True)
         content = files.read(find(system_file, source), BYTES_MAX)
@@ -207,5 +237,5 @@ def copy(sources: Iterable[str], system_file: Path, target: Path) -> None:
 
 
 def copy_path(system_file: Path, source: str) -> Path:
-    """Where the copy of a TOML system has its copy of this file."""
+    """Returns the path at which a copied system file keeps its copy of the file `source`."""
     return folder_of(system_file) / quote(source, safe="", errors="replace")

@@ -1,21 +1,21 @@
-"""What we know of one server's process: its role, leader, epoch and vote.
+"""Tracks the role, leader, epoch and votes of one server process, from its log lines and its polls.
 
-The model.  A line of the log, or the answer to a poll, is an `Update`.  It sets some fields and leaves the others.
+A line of the log, or the answer to a poll, is an `Update`. It sets some fields and leaves the others.
 
 The rules:
 
-1.  A higher epoch clears the leader and the role of leader, unless the same update sets them.  A restart clears all.
+1.  A higher epoch clears the leader and the role of leader, unless the same update sets them. A restart clears all.
 2.  `steps_down` ends a leadership, and leaves a known other leader alone.
-3.  Only an epoch that was named together with the leadership can convict.  A leader that names none gets the last
-    epoch of its log, unless that is known to be over or somebody else's.  Such an epoch is marked `epoch_inferred`.
-4.  A status may be read piece by piece, and pair one moment's role with another's epoch.  So a leader's epoch, and a
+3.  Only an epoch that was named together with the leadership can prove a violation. A leader that names no epoch gets
+    the last epoch in its log, unless that is known to be over or another server's. It is marked `epoch_inferred`.
+4.  A status may be read piece by piece, and pair one moment's role with another's epoch. So a leader's epoch, and a
     vote, count once two answers in a row agree: the role was then read between two readings of the same epoch.
-5.  An answer describes some instant of its poll.  If the log changed the state since the previous answer, the log may
-    be newer, and an answer that disagrees is dropped.  Any other answer corrects the log.
-6.  The log may lag behind the polls.  So with polls, a return to an epoch that the process has led is inferred too, and
+5.  An answer describes some instant of its poll. If the log changed the state since the previous answer, the log may
+    be newer, and an answer that disagrees is dropped. Any other answer corrects the log.
+6.  The log may lag behind the polls. So with polls, a return to an epoch that the process has led is inferred too, and
     a vote is dropped if the other source has shown one in a later epoch.
-7.  If an answer showed the role and the next shows none, the state is `assumed`.  It then accuses nobody.
-8.  A line may quote an epoch that is over.  It ends no role that was taken in a later epoch, and makes no leader.
+7.  If an answer showed the role and the next shows none, the state is `assumed`. It cannot prove a violation.
+8.  A line may quote an epoch that is over. It ends no role that was taken in a later epoch, and makes no leader.
     Only `leads` and `votes` always count: with an old epoch they are evidence against the server.
 
 Example: the log drops the line in which a leader steps down.
@@ -33,10 +33,10 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from onethrone.harness.systems.reports import GrantedEpoch, HostTime, StateReport, StoredState
-from onethrone.harness.systems.toml_system.patterns import INTERRUPTED, Captures, PatternSet, Text, integer
+from onethrone.harness.systems.toml_system.patterns import INTERRUPTED, Captures, PatternSet, Text, parse_epoch
 
 ROLE_KEYS = ("leads", "follows", "no_leader", "steps_down")
-"""The keys whose patterns show a role.  If several match one text, the first counts."""
+"""The keys whose patterns show a role. If several match one text, the first counts."""
 NAME_MAX = 200
 """Maximum number of characters of a server's name."""
 LEADERSHIPS_MAX = 1000
@@ -44,10 +44,10 @@ LEADERSHIPS_MAX = 1000
 VOTES_MAX = 100
 """Maximum number of votes that wait for the name of their candidate."""
 NO_VOTE = ("", "0", "-1", "none", "null", "nil")
-"""How systems store that they have not voted, unless a server has that name."""
+"""The values with which systems store that they have not voted, unless a server has that name."""
 
 Resolve = Callable[[str], str | None]
-"""Gives the id of the server that has a name, or None."""
+"""Takes a name, and returns the ID of the server that it refers to, or None."""
 
 _NOW = HostTime()
 _LOOKING = StateReport(_NOW, "LOOKING")
@@ -57,7 +57,7 @@ _INFERRED = {"epoch_inferred": True}
 
 @dataclass(frozen=True)
 class Update:
-    """What one line or one answer says.  Names are as the server wrote them.
+    """The information in one log line or in one poll's output. Server names are as the server wrote them.
 
     Attributes:
         keys: The keys of the patterns that matched.
@@ -67,7 +67,7 @@ class Update:
         vote: A vote that it cast.
         alias: A name of its own.
         error: The message of an error.
-        from_poll: Whether this is an answer.
+        from_poll: Whether this comes from a poll, and not from the log.
         interrupted: Whether the role comes from several lines, between which the state changed.
     """
 
@@ -83,11 +83,14 @@ class Update:
 
     @classmethod
     def of(cls, matches: Mapping[str, Captures], resolve: Resolve, *, from_poll: bool = False) -> Update:
-        """Combine the matches in one text.  Raises ValueError if an epoch is not a whole number."""
+        """Builds the update from the patterns that one text matched.
+
+        Raises ValueError if an epoch is not an integer.
+        """
         roles = [key for key in ROLE_KEYS if key in matches]
         named = matches.get("follows", {}).get("leader")
         if roles[:2] == ["follows", "no_leader"] and named is not None and resolve(named) is None:
-            del roles[0]  # as in "leader: none"
+            del roles[0]  # a text such as "leader: none" matches both patterns, and means `no_leader`
         captures = matches[roles[0]] if roles else {}
         vote = matches.get("votes", {})
         vote_epoch, candidate = _epoch(vote), _name(vote, "leader")
@@ -105,27 +108,31 @@ class Update:
 
     @property
     def highest_epoch(self) -> int:
-        """The higher of its epoch and the epoch of its vote; -1 if it has neither."""
+        """The higher of `epoch` and the epoch of `vote`, or -1 if there is neither."""
         return max(-1 if self.epoch is None else self.epoch, -1 if self.vote is None else self.vote.epoch)
 
 
 def _epoch(captures: Captures) -> int | None:
-    """A negative epoch is how some systems say that they have none.  Raises ValueError."""
-    epoch = integer(captures.get("epoch", "-1"))
+    """Returns the captured epoch, or None if it is missing or negative. Raises ValueError if it is not an integer.
+
+    Some systems log a negative epoch when they have none.
+    """
+    epoch = parse_epoch(captures.get("epoch", "-1"))
     return None if epoch < 0 else epoch
 
 
 def _name(captures: Captures, field: str) -> str | None:
+    """Returns the server name that was captured as `field`, truncated to NAME_MAX, or None if there is none."""
     return captures[field][:NAME_MAX] if field in captures else None
 
 
 @dataclass(frozen=True)
 class Visibility:
-    """What the patterns of a file can show.
+    """Which facts the patterns of a system file are able to show.
 
     Attributes:
         epochs: The epochs of leaders.
-        followers: That a server follows.  If not, a server that does not lead may always be following.
+        followers: That a server follows. If not, a server that does not lead may always be following.
         polled_roles: Roles in the answers to polls.
     """
 
@@ -134,12 +141,12 @@ class Visibility:
     polled_roles: bool
 
 
-class ServerState:
-    """Applies the updates of one process, in the order of its log.
+class ProcessStateTracker:
+    """Derives the state of one server process from its updates, which must be applied in the order of its log.
 
     Args:
         identity: The server's id.
-        resolve: Looks up names.  It may know more of them later.
+        resolve: Looks up names. It may know more of them later.
         visibility: What the file can show.
         fresh: Whether we see the process from its start, when it has no leader.
     """
@@ -151,7 +158,7 @@ class ServerState:
         self._fresh = fresh
         self._state: StateReport | None = None
         self.assumed = False
-        """Whether the polls have stopped showing a role, so that the state is only assumed (rule 7)."""
+        """Whether the polls have stopped showing a role, so that the state is only assumed."""
         self._polled = False
         """Whether the role was last set by a poll."""
         self._epoch = -1
@@ -179,7 +186,7 @@ class ServerState:
 
     @property
     def report(self) -> StateReport | None:
-        """The state, or None if nothing is known yet."""
+        """The current state as a report without a time, or None if nothing is known yet."""
         state = self._state
         if state is None:
             return None
@@ -189,7 +196,7 @@ class ServerState:
         return _FOLLOWING if state.role == "LOOKING" and not self._visibility.followers else state
 
     def apply_line(self, update: Update) -> None:
-        """Apply what a line of the log says."""
+        """Updates the state from a log line, and queues its vote. A line about an outdated epoch changes no role."""
         before = self._state
         self._log_epoch = max(self._log_epoch, update.highest_epoch)
         self._add_vote(update)
@@ -200,10 +207,14 @@ class ServerState:
             self._set(_LOOKING)
         if self._state != before or update.role not in (None, "steps_down"):
             self._polled = self.assumed = False
-        self._log_is_newer |= self._state != before
+        if self._state != before:
+            self._log_is_newer = True
 
     def _is_stale(self, line: Update) -> bool:
-        """Whether the line only quotes an epoch that is over (rule 8)."""
+        """Returns True if a line only mentions an epoch that is over, so that it must not change the role.
+
+        A `leads` line is never stale, because a leader in an old epoch may be a violation.
+        """
         state = self._state
         if line.role in (None, "leads") or line.epoch is None or line.interrupted or line.highest_epoch >= self._epoch:
             return False
@@ -211,14 +222,20 @@ class ServerState:
         return has_later_role or self._claims_lead(line)
 
     def apply_answer(self, update: Update) -> None:
-        """Apply what a poll says.  One that failed is an update that sets nothing."""
+        """Updates the state from a poll's output. A failed poll is passed as an update that sets nothing.
+
+        The answer is ignored if it contradicts a log line that changed the state since the previous poll. A vote or a
+        leader's epoch counts only once two answers in a row show it.
+        """
         log_is_newer, self._log_is_newer = self._log_is_newer, False
-        previous, self._answer = self._answer, update if update.keys else self._answer
+        previous = self._answer
+        if update.keys:
+            self._answer = update
         if update.vote == previous.vote:
             self._add_vote(update)
         if log_is_newer and not self._agrees(update):
             return
-        if update.role == "steps_down" and self._polled:  # what an earlier answer said is no part of this one
+        if update.role == "steps_down" and self._polled:  # do not keep the leader that an earlier answer named
             update = replace(update, role="no_leader")
         confirmed = self._claims_lead(previous) and previous.epoch == update.epoch
         self._apply(update, update.highest_epoch, confirmed=confirmed)
@@ -227,6 +244,7 @@ class ServerState:
         self.assumed = update.role is None and self._polled
 
     def _agrees(self, answer: Update) -> bool:
+        """Returns True if a poll's answer shows the same role and leader as the current state, and no older epoch."""
         state = self._state
         if state is None or 0 <= answer.highest_epoch < self._epoch:
             return False
@@ -237,6 +255,10 @@ class ServerState:
         return answer.role is not None and state.role == "LOOKING"
 
     def _apply(self, update: Update, highest_epoch: int, *, confirmed: bool = True) -> None:
+        """Moves to `highest_epoch` if that is newer, and then sets the role that the update shows.
+
+        `confirmed` is False if a leader's epoch comes from a single poll, and so cannot be trusted yet.
+        """
         if highest_epoch > self._epoch:
             self._epoch = highest_epoch
             self.highest_epoch = max(highest_epoch, self.highest_epoch or 0)
@@ -245,53 +267,68 @@ class ServerState:
         if update.role in ("leads", "follows") and update.epoch is not None:
             self._epoch = update.epoch
         if self._claims_lead(update):
-            self._lead(update, confirmed)
+            self._become_leader(update, confirmed)
         elif update.role == "follows":
-            self._follow(update)
+            self._become_follower(update)
         elif update.role == "no_leader" or (update.role == "steps_down" and not self._has_role("FOLLOWING")):
             self._set(_LOOKING)
 
     def _enter_epoch(self, update: Update) -> None:
-        """Clear the leader (rule 1), unless this is a leader without an epoch, which may be naming its own now."""
+        """Clears the known leader, or ends this server's leadership, because the process has entered a higher epoch.
+
+        The exception is a leader without an epoch. If the update has no role and no vote, its epoch becomes that
+        leader's.
+        """
         state = self._state
         if state is None or state.role == "LOOKING":
             return
         if state.role == "FOLLOWING":
             self._set(replace(_FOLLOWING, epoch=self._epoch))
         elif state.established and state.epoch is None and update.role is None and update.vote is None:
-            self._set(self._leading(self._epoch, inferred=True))
+            self._set(self._leader_state(self._epoch, inferred=True))
         else:
             self._set(_LOOKING)
 
-    def _lead(self, update: Update, confirmed: bool) -> None:
+    def _become_leader(self, update: Update, confirmed: bool) -> None:
+        """Makes this server the leader, with the update's epoch if that is `confirmed`.
+
+        If the update has no epoch, one is inferred from the log where possible. With an unconfirmed epoch, or a
+        `follows` line that names the server itself, a new leadership is not marked as established.
+        """
         epoch, state = update.epoch, self._state
         if epoch is not None and confirmed:
-            returns = self._visibility.polled_roles and epoch in self._led_epochs
-            report = self._leading(epoch, inferred=returns)
-            if not returns and epoch in self._led_epochs and epoch < self._log_epoch:
+            # If polls have already shown the end of this leadership, the log may only be lagging behind them.
+            may_be_late = self._visibility.polled_roles and epoch in self._led_epochs
+            report = self._leader_state(epoch, inferred=may_be_late)
+            if not may_be_late and epoch in self._led_epochs and epoch < self._log_epoch:
                 report = replace(report, extra={"seen_epoch": self._log_epoch})
             self._set(report)
         elif state is not None and state.role == "LEADING" and self._continues(state, update):
             return
         elif not self._visibility.epochs:
-            self._set(self._leading(None, inferred=False))
-        elif epoch is not None or update.role == "follows":  # a torn status, or gossip about an earlier leadership
+            self._set(self._leader_state(None, inferred=False))
+        elif epoch is not None or update.role == "follows":  # an inconsistent status, or an outdated message
             self._set(StateReport(_NOW, "LEADING", self._identity, established=None))
         else:
             usable = self._spent_epoch < self._log_epoch == self._epoch
-            self._set(self._leading(self._log_epoch if usable else None, inferred=True))
+            self._set(self._leader_state(self._log_epoch if usable else None, inferred=True))
 
     @staticmethod
     def _continues(state: StateReport, update: Update) -> bool:
-        """Whether an update without a confirmed epoch adds nothing to this state of a leader."""
+        """Returns True if an update without a confirmed epoch only repeats the leadership in `state`."""
         if update.epoch is not None:
             return state.epoch in (None, update.epoch)
         return bool(state.established) or update.role == "follows"
 
-    def _leading(self, epoch: int | None, *, inferred: bool) -> StateReport:
+    def _leader_state(self, epoch: int | None, *, inferred: bool) -> StateReport:
+        """Returns the state of this server as an established leader. `inferred` marks the epoch as a guess."""
         return StateReport(_NOW, "LEADING", self._identity, epoch, True, extra=_INFERRED if inferred else {})
 
-    def _follow(self, update: Update) -> None:
+    def _become_follower(self, update: Update) -> None:
+        """Makes this server a follower of the update's leader, unless a log line only repeats part of the known state.
+
+        If the leader's name is unknown, the update is kept for `review_leader`.
+        """
         leader, state = self._leader(update), self._state
         if state is not None and state.role == "FOLLOWING" and not update.from_poll:
             same = leader in (None, state.leader) and update.epoch in (None, state.epoch)
@@ -301,6 +338,7 @@ class ServerState:
         self._unresolved = update if update.leader is not None and self._resolve(update.leader) is None else None
 
     def _set(self, state: StateReport) -> None:
+        """Replaces the state, and records which epochs are used up and which this server has finished leading."""
         before, self._state, self._unresolved = self._state, state, None
         if before is not None and before.role == "LEADING" and before.epoch is not None:
             self._spent_epoch = max(self._spent_epoch, before.epoch)
@@ -313,18 +351,26 @@ class ServerState:
             self._leads_epoch = epoch
 
     def _has_role(self, role: str) -> bool:
+        """Returns True if the state is known and has this role, such as "FOLLOWING"."""
         return self._state is not None and self._state.role == role
 
     def _leader(self, update: Update) -> str | None:
-        """The id of the leader that an update names, or else its name."""
-        return None if update.leader is None else self._resolve(update.leader) or update.leader
+        """Returns the ID of the update's leader, the raw name if that is unknown, or None if it names no leader."""
+        if update.leader is None:
+            return None
+        return self._resolve(update.leader) or update.leader
 
     def _claims_lead(self, update: Update) -> bool:
+        """Returns True if an update says that this server leads, or that it follows itself."""
         return update.role == "leads" or (update.role == "follows" and self._leader(update) == self._identity)
 
     # ---- votes, and names that become known later ----
 
     def _add_vote(self, update: Update) -> None:
+        """Queues the update's vote for `take_votes`, unless it repeats the previous vote from the same source.
+
+        The vote is also dropped if the other source (log or polls) has already shown a vote in a later epoch.
+        """
         vote, other = update.vote, self._last_votes.get(not update.from_poll)
         if vote is None or vote == self._last_votes.get(update.from_poll):
             return
@@ -335,16 +381,16 @@ class ServerState:
             self._votes.append(vote)
 
     def review_leader(self) -> None:
-        """Look up the leader's name again, if it was unknown."""
+        """Looks up the leader's name again if it was unknown, and updates the state if it is known now."""
         update = self._unresolved
         if update is not None and self._resolve(update.leader or "") is not None:
             self._apply(update, -1, confirmed=not update.from_poll)
 
     def take_votes(self, *, all_named: bool) -> Iterator[GrantedEpoch | str]:
-        """The new votes in their order, each with its candidate's id.
+        """Removes the queued votes and yields them in order, each with the ID of its candidate.
 
-        A vote for an unknown name waits, and so do those behind it.  Once there are no more names to come
-        (`all_named`), or too many votes wait, the name is given in its place.
+        A vote for an unknown name stays in the queue, and so do the votes behind it. If no more names will be learned
+        (`all_named`), or if the queue is full, the unknown name is yielded as a string instead of the vote.
         """
         while self._votes:
             vote = self._votes[0]
@@ -352,34 +398,42 @@ class ServerState:
             if candidate is None and not all_named and len(self._votes) < VOTES_MAX:
                 return
             self._votes.popleft()
-            yield (vote.leader or "") if candidate is None else GrantedEpoch(vote.epoch, candidate)
+            if candidate is None:
+                yield vote.leader or ""
+            else:
+                yield GrantedEpoch(vote.epoch, candidate)
 
 
 def stored_state(patterns: PatternSet, text: str, resolve: Resolve) -> StoredState:
-    """The epoch and the vote in what a server left on its disk.  The last match of each counts.
+    """Returns the epoch and the vote in `text`, the output of the `[stored]` command. The last match of each counts.
 
-    The text is matched line by line, and as a whole if it is a JSON document of several lines or no line matches.
-    A last line without its end may be a torn write, so it cannot lower an epoch.
+    The text is matched line by line, and as a whole if it is a JSON document or if no line matches. A last line without
+    a newline may be a torn write, so it cannot lower an epoch.
     """
     patterns.reset()
     *lines, rest = text.split("\n")
     by_line: dict[str, Captures] = {}
     for line in lines:
         by_line |= patterns.match_line(line.removesuffix("\r"))
-    for key, captures in (patterns.match_line(rest) if rest else {}).items():
+    in_last_line = patterns.match_line(rest) if rest else {}
+    for key, captures in in_last_line.items():
         with contextlib.suppress(ValueError):
             if (_epoch(captures) or 0) >= (_epoch(by_line.get(key, {})) or 0):
                 by_line[key] = captures
     whole = patterns.match_answer(text)
     is_document = len(Text(text).documents) == 1 and text.lstrip().startswith("{")
+    matches = (by_line | whole) if is_document else (whole | by_line)  # the right operand takes precedence
     with contextlib.suppress(ValueError):
-        update = Update.of(by_line | whole if is_document else whole | by_line, resolve)
+        update = Update.of(matches, resolve)
         return StoredState(update.epoch, granted=_stored_vote(update, resolve) if patterns.has("votes") else None)
     return StoredState()
 
 
 def _stored_vote(disk: Update, resolve: Resolve) -> GrantedEpoch | None:
-    """A disk that shows its epoch, and no vote, holds none.  A vote for an unknown name says nothing."""
+    """Returns the vote that is stored on disk, or None if the output does not show it or names an unknown server.
+
+    If the disk shows that the server has not voted in its epoch, the result has that epoch and no leader.
+    """
     if disk.vote is None:
         return None if disk.epoch is None else GrantedEpoch(disk.epoch, None)
     name = disk.vote.leader or ""

@@ -1,4 +1,4 @@
-"""The plug-in behind a TOML system: `onethrone run --system ./thing.toml`."""
+"""The system plug-in that runs a system file, as in `onethrone run --system ./thing.toml`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import msgspec
 from onethrone.checker.replication import Replication
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.systems import oldest_releases
 from onethrone.harness.systems.attached import WHERE, ConfiguredServers, RunningServer
 from onethrone.harness.systems.container_on_host import DATA_DIR
@@ -75,13 +75,13 @@ from onethrone.nemesis.faults import FAULT_TYPES
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 STEPS_PROGRAM = "steps_on_host.py"
 STEP_DOWN_S = 15.0
-"""Seconds after which `step_down` is killed.  The injector stops waiting for its answer earlier."""
+"""Seconds after which `step_down` is killed. The injector stops waiting for its answer earlier."""
 
 NO_CLOCK = "the system file sets `skew_clock = false`"
 
 
 def load_class(path: Path) -> type[System]:
-    """Build the plug-in class for a TOML system.  Its docstring is the file's first comment.  Raises UsageError."""
+    """Builds the plug-in class for a system file. Its docstring is the file's first comment. Raises UsageError."""
     document = read_document(path)
     file = parse(document, path)
     description = first_comment(path) or file.title
@@ -97,7 +97,8 @@ def load_class(path: Path) -> type[System]:
             if "minority" in values and ensemble.nodes:
                 values["minority"] = (len(ensemble.initial_nodes) - 1) // 2
             assumed = getattr(settings, "ASSUMED", None)
-            written = document | {"refusals": {}} if assumed else document  # the settings in force are not a choice
+            # The user did not choose the effective settings of attached servers, so `[refusals]` does not apply.
+            written = document | {"refusals": {}} if assumed else document
             try:
                 configured = with_settings(file, partial(parse, written, path), values)
             except UsageError:
@@ -109,18 +110,14 @@ def load_class(path: Path) -> type[System]:
             super().__init__(configured, ensemble, attached=hasattr(settings, "ASSUMED"))
 
         def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-            """Implements `SupportsAttach`.  Without [in_force], the file has the configuration."""
-            assumed = in_force.of_attached(self._file, servers)
-            for host, server in () if self._file.in_force.command else servers.items():
-                if missing := sorted({*self._file.ports} - server.listens):
-                    raise UsageError(
-                        f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on "
-                        f"port {missing[0]}",
-                        where=WHERE,
-                        remedy="Specify the unit, container or process that runs the server, or correct `ports` "
-                        f"in {path}.",
-                    )
-            # Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program.
+            """Returns the configuration of attached servers, from `[in_force]` or the file.
+
+            Implements `SupportsAttach`.
+            """
+            assumed = in_force.read_attached_settings(self._file, servers)
+            if not self._file.in_force.command:
+                _require_listening(servers, self._file.ports, path)
+            # Marks servers that a run attaches to. They count as started from the beginning, and outlive our program.
             running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,), namespace={"ASSUMED": assumed})
             sids = {host: sid for sid, host in enumerate(servers, 1)}
             settings = running(**self._settings | assumed.settings)
@@ -131,17 +128,33 @@ def load_class(path: Path) -> type[System]:
         __doc__ = description
 
         def releases(self) -> tuple[str, ...]:
-            """Implements `Versioned`."""
-            program = programs.versioned(document, path, self._file.settings)
+            """Returns the supported releases that the setting `version` can select. Implements `Versioned`."""
+            program = programs.versioned_program(document, path, self._file.settings)
             return oldest_releases.supported(type(self), releases_of(program)) if program else ()
 
-    return WithReleases if programs.versioned(document, path, file.settings) else FromFile
+    return WithReleases if programs.versioned_program(document, path, file.settings) else FromFile
+
+
+def _require_listening(servers: Mapping[str, RunningServer], ports: Collection[int], path: Path) -> None:
+    """Raises UsageError unless every attached server listens on all `ports` of the system file `path`."""
+    for host, server in servers.items():
+        if missing := sorted({*ports} - server.listens):
+            raise UsageError(
+                f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on "
+                f"port {missing[0]}",
+                where=WHERE,
+                remedy=f"Specify the unit, container or process that runs the server, or correct `ports` in {path}.",
+            )
 
 
 def settings_class(
     system: str, defaults: Mapping[str, Any], timeouts: Mapping[str, float], thresholds: Mapping[str, Threshold]
 ) -> type[msgspec.Struct]:
-    """The `Settings` of a file with this name, from its `settings`, `shortest_timeouts` and `lowest_thresholds`."""
+    """Builds the `Settings` struct for the system named `system`, with one field for each entry of `defaults`.
+
+    `timeouts` has the minimum of each setting that `--speedup` shortens. `thresholds` marks those that
+    `--low-thresholds` lowers.
+    """
     hints: dict[str, Any] = {name: type(default) for name, default in defaults.items()}
     hints |= {name: Annotated[hints[name], Timeout(shortest)] for name, shortest in timeouts.items()}
     hints |= {name: Annotated[hints[name], mark] for name, mark in thresholds.items()}
@@ -150,15 +163,21 @@ def settings_class(
 
 
 class _HasSettings(Protocol):
+    """A parsed system file or lease file."""
+
     @property
-    def settings(self) -> Mapping[str, Any]: ...
+    def settings(self) -> Mapping[str, Any]:
+        """The value of each setting, by name."""
 
 
 File = TypeVar("File", bound=_HasSettings)
 
 
 def with_settings(file: File, parse_with: Callable[[Mapping[str, Any]], File], values: Mapping[str, Any]) -> File:
-    """The file, which is valid with its defaults, with these settings.  Raises UsageError."""
+    """Returns the file parsed again with `parse_with(values)`, or `file` itself if `values` change no setting.
+
+    `file` is valid with its defaults, so a UsageError from parsing it again points the user to the changed values.
+    """
     changed = [f"{name} = {value!r}" for name, value in values.items() if value != file.settings[name]]
     try:
         return parse_with(values) if changed else file
@@ -170,13 +189,13 @@ def with_settings(file: File, parse_with: Callable[[Mapping[str, Any]], File], v
 
 
 def first_comment(path: Path) -> str:
-    """The first line of a file if it is a comment, or else ""."""
+    """Returns the text of the comment on a file's first line, or "" if that line is not a comment."""
     line = files.read(path, files.PLAN_BYTES_MAX).decode(errors="replace").partition("\n")[0]
     return line.lstrip("# ").strip() if line.startswith("#") else ""
 
 
 class TomlSystem:
-    """The system that a file describes.  With `attached`, its servers are already running."""
+    """The system under test that a system file describes. With `attached`, its servers are already running."""
 
     Settings: Any = None
     _create_names: Callable[..., NameIndex] = NameIndex
@@ -197,23 +216,24 @@ class TomlSystem:
                 self.names.learn(host, name)
 
     def _member(self, host: str) -> str:
-        """The name of a host's server in `[assumed]`."""
+        """Returns the name under which the `[assumed]` table lists the server on a host."""
         return host
 
     def _hosts_of(self, members: Collection[str]) -> tuple[str, ...]:
+        """Returns the hosts of the servers that have these names in the `[assumed]` table."""
         return tuple(host for host in self._nodes if self._member(host) in members)
 
     @property
     def polls(self) -> bool:
-        """Whether a server's state is polled."""
+        """Whether the file has a `[poll]` command that reports each server's state."""
         return bool(self._file.poll.command)
 
-    def guarantee_needs(self) -> dict[str, str]:
-        """See `guarantees.needs`."""
-        return guarantees.needs(self._file)
+    def guarantee_needs(self) -> dict[str, str | None]:
+        """Maps each guarantee that a file can opt into to something that this file lacks to check it, or to None."""
+        return guarantees.missing_requirements(self._file)
 
     def unstated(self) -> dict[str, str]:
-        """The optional keys that the file lacks, each with what runs miss without it."""
+        """Maps each useful optional key that the file leaves out to what runs cannot test without it."""
         file = self._file
         keys: dict[str, tuple[object, str]] = {
             "step_down": (file.step_down, "graceful step-downs are not tested"),
@@ -228,6 +248,7 @@ class TomlSystem:
         return {} if file.compose else {key: loss for key, (value, loss) in keys.items() if not value}
 
     def profile(self) -> Profile:
+        """Returns the system's guarantees, timing, ports and clients, as the file declares them."""
         file = self._file
         # Servers that are already running are of whatever release their owner installed.
         settings = {key: value for key, value in file.settings.items() if not (self._attached and key == "version")}
@@ -235,7 +256,7 @@ class TomlSystem:
         if file.clients is not None:
             ports.append(ServerPort(file.clients.port, peers=False))
         recovery_s = guarantees.spec_of(file, "convergence").deadline_s or 0.0
-        run_s = max(RUN_S, round(3 * (recovery_s + file.detect_s)))  # room for a storm and two recovery phases
+        run_s = max(RUN_S, round(3 * (recovery_s + file.detect_s)))  # for the fault phase and two recovery phases
         return Profile(
             file.name,
             guarantees.specs_of(file),
@@ -268,6 +289,7 @@ class TomlSystem:
         )
 
     def _replication(self) -> Replication | None:
+        """Returns the `[replication]` table with host names and with what was detected on the servers, or None."""
         own = services.replication_of(self._file, self._ensemble.initial_nodes, attached=self._attached)
         if own is None or self._file.assumed is None:
             return own
@@ -278,14 +300,18 @@ class TomlSystem:
         return msgspec.structs.replace(own, ineligible=ineligible, coordinators=coordinators)
 
     def _services(self) -> Iterator[ServerSpec]:
-        """Each copy of each of `[services]`.  Their placeholders are those of server 1, unless they have their own."""
+        """Yields a `ServerSpec` for each instance of each entry of `[services]`.
+
+        A placeholder that an instance does not define itself has the value that it has on server 1.
+        """
         servers = {host: self._values(host) for host in self._ensemble.initial_nodes}
         for name, table in self._file.services.items():
             shared = next(iter(servers.values()), {}) | {"servers": table.servers.values_on("", servers)["peers"]}
-            for own in services.values_of_copies(name, table).values():
+            for own in services.instance_values(name, table).values():
                 yield self._service(table.start, shared | own)
 
     def _service(self, start: str, values: Mapping[str, str]) -> ServerSpec:
+        """Returns the `ServerSpec` of one service instance, which runs `start` with these placeholder values."""
         file, directory = self._file, next((node.directory for node in self._nodes.values()), "")
 
         def configuration() -> bytes:
@@ -304,6 +330,7 @@ class TomlSystem:
         )
 
     def _clients(self) -> ClientSpec | None:
+        """Returns the clients that the `[clients]` table describes, or None if the file has no such table."""
         clients = self._file.clients
         if clients is None:
             return None
@@ -319,17 +346,25 @@ class TomlSystem:
         )
 
     def server(self, host: str) -> ServerSpec:
+        """Returns how to run and observe the server on a host.
+
+        An attached server gets a poller if the file needs one.
+        """
         server = self._server(host)
         is_polled = self._attached and (self.polls or self._file.ready)
         return replace(server, poller=self._poller._server(host)) if is_polled else server
 
     def _server(self, host: str) -> ServerSpec:
+        """Returns the `ServerSpec` that runs the file's commands on a host, without a separate poller."""
         file, values, directory = self._file_on(host), self._values(host), self._nodes[host].directory
         argv = ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
         container, folder = self._container(host), f"{directory}/{commands_on_host.WORKING_DIRECTORY}"
-        data_dir = self._data_dir(host) and str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, self._data_dir(host)))
+        data_dir = self._data_dir(host)
+        if data_dir:
+            data_dir = str(PurePosixPath(commands_on_host.WORKING_DIRECTORY, data_dir))
         if container and not data_dir and (file.data_dir or container.working_dir != folder):
             data_dir = DATA_DIR
+        version_checks = [release for release in file.oldest_releases if release.command]
         exits = [replace(table.designed_exit(), line=fill(table.line, values)) for table in file.exits]
         return ServerSpec(
             identity=values["id"],
@@ -362,30 +397,37 @@ class TomlSystem:
             unwrap=partial(unwrap, with_output=any(map(file.log_patterns.get, ROLE_KEYS))),
             shell_commands=self._shell_commands(host),
             startup=Startup(depends_on=dict.fromkeys(self._service_names(), "service_started")),
-            version_checks=() if container or self._attached else [one for one in file.oldest_releases if one.command],
+            version_checks=() if container or self._attached else version_checks,
         )
 
     def _service_names(self) -> list[str]:
-        """The copies of the services that the servers' `start` or `[files]` name."""
+        """Returns the service instances that a server depends on: those that `start` or `[files]` refers to."""
+        if self._attached:
+            return []
         file = self._file
         texts = " ".join([file.start, *(entry for entry in file.files.values() if isinstance(entry, str))])
-        used = (
-            {} if self._attached else {name: table for name, table in file.services.items() if f"{{{name}}}" in texts}
-        )
-        return [copy for name, table in used.items() for copy in services.copies(name, table)]
+        used = {name: table for name, table in file.services.items() if f"{{{name}}}" in texts}
+        return [copy for name, table in used.items() for copy in services.instance_names(name, table)]
 
     @cached_property
     def _events(self) -> dict[str, EventLines]:
+        """The log events that can trigger faults: those in `[events]`, plus those derived from `[patterns]`."""
         return from_patterns(self._file.log_patterns) | self._file.events
 
     def _file_on(self, host: str) -> SystemFile:
-        """The file as it applies to a host.  A server that joins finds a cluster, so it does not help to make one."""
+        """Returns the system file as it applies to one host.
+
+        A server that joins an existing cluster uses the `start` command of `[membership]`, and runs neither `init` nor
+        `join`.
+        """
         file = self._file
         if file.membership is None or host not in (*self._ensemble.spares, *self._ensemble.joined):
             return file
         return msgspec.structs.replace(file, start=file.membership.start or file.start, init="", join="")
 
     def _membership(self) -> Reconfiguration | None:
+        """Returns how to make membership changes, or None if the file has no `[membership]` or the run is attached."""
+
         def argv(host: str, command: str, within_s: float) -> list[str]:
             return [*self._step(host, "run", within_s), command]
 
@@ -394,25 +436,30 @@ class TomlSystem:
         return MemberCommands(self._file.membership, self.names, self._values, argv).reconfiguration()
 
     def _container(self, host: str) -> Container | None:
-        """The container of a host's server.  It runs `start`, or its own command if that is empty."""
+        """Returns the container for a host's server, or None if the file has no image or the run is attached."""
         file, directory = self._file, self._nodes[host].directory
         container = images.container_of(file.programs, file.user, directory, uses_folder=self._uses_folder)
         return None if self._attached else container
 
     @property
     def _uses_folder(self) -> bool:
-        """Whether the file has anything in the working directory."""
+        """Whether the file keeps anything in the working directory: files, logs, the output of `init`, or data."""
         file = self._file
         return bool(file.files or file.log_files or file.init or (file.data_dir and not file.data_dir.startswith("/")))
 
     def _data_dir(self, host: str) -> str:
-        """Empty if it is a path in the container."""
+        """Returns a host's data directory, relative to the working directory.
+
+        Empty if unset or inside the container.
+        """
         return "" if self._file.data_dir.startswith("/") else fill(self._file.data_dir, self._values(host))
 
     def _programs(self) -> list[Program]:
+        """Returns the programs in `[programs]`, without the image if the servers are attached."""
         return [program for program in self._file.programs.values() if not (self._attached and program.image)]
 
     def _parser(self, host: str, create: Callable[..., PatternLogParser] = PatternLogParser) -> PatternLogParser:
+        """Returns a new parser for the log of a host's server. A subclass passes its own parser class as `create`."""
         file = self._file
         return create(
             host,
@@ -426,12 +473,13 @@ class TomlSystem:
         )
 
     def _pattern_set(self, table: str, sources: Mapping[str, Patterns], host: str) -> PatternSet:
+        """Compiles the patterns `sources` with a host's placeholder values. Error messages name them as `table`."""
         values = self._values(host)
         return PatternSet(table, sources, lambda text, quote: fill(text, values, quote))
 
     @cached_property
     def _poller(self) -> TomlSystem:
-        """The same system with a server that does nothing, so that only the polls run."""
+        """A copy of this system whose server only sleeps. It runs the polls and health checks of attached servers."""
         file = self._file
         only_polls = msgspec.structs.replace(
             file,
@@ -447,6 +495,7 @@ class TomlSystem:
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
     def _unsupported_faults(self, has_container: bool) -> Mapping[str, str]:
+        """Maps each fault type that cannot be used with this system to the reason."""
         file = self._file
         reasons = {} if file.skew_clock else {"clock": NO_CLOCK}
         if self._assumed.no_restart:
@@ -455,7 +504,9 @@ class TomlSystem:
                 for name, fault_type in FAULT_TYPES.items()
                 if fault_type.effect == "down"
             }
-        if (self.polls or file.ready or file.after_start) if has_container else file.user == "root":
+        runs_commands = bool(self.polls or file.ready or file.after_start)
+        commands_look_like_clients = runs_commands if has_container else file.user == "root"
+        if commands_look_like_clients:
             how = "in the server's container" if has_container else "as root"
             why = (
                 f"the system file's commands run {how}, so their connections cannot be told apart from client "
@@ -465,7 +516,7 @@ class TomlSystem:
         return reasons
 
     def _configuration(self, host: str) -> dict[str, Any]:
-        """What our programs on a host need to know."""
+        """Returns the content of a host's `commands.json`: its commands and files, with the placeholders filled in."""
         file, values = self._file_on(host), self._values(host)
         address = self._nodes[host].client_address
         return {
@@ -495,32 +546,37 @@ class TomlSystem:
         }
 
     def _own_ports(self, host: str) -> list[int]:
-        """The ports by which a script knows an attached server from others on its host (`onethrone.on_host`)."""
+        """Returns the ports by which `onethrone.on_host` tells an attached server from others on the same host."""
         own = self._assumed.client_ports.get(host)
         others = set(self._assumed.client_ports.values())
         return [port for port in (own, *self._file.ports) if port and (port == own or port not in others)]
 
     def _shell_commands(self, host: str) -> dict[str, str]:
-        """The file's commands for a host, by their keys.  An unknown address is `<n1>`."""
+        """Returns a host's shell commands for display, by their keys in the file.
+
+        An unknown address is shown as `<n1>`.
+        """
         nodes = {name: replace(node, address=node.address or f"<{name}>") for name, node in self._nodes.items()}
-        file, values = (
-            self._file_on(host),
-            _placeholders(self._file, nodes, host, self._ensemble.members_for(host), self._client_ports),
-        )
+        file = self._file_on(host)
+        values = _placeholders(self._file, nodes, host, self._ensemble.members_for(host), self._client_ports)
         commands = {key: getattr(file, key) for key in SERVER_COMMANDS}
-        del commands["join" if host == next(iter(nodes)) else "init"]
+        del commands["join" if host == next(iter(nodes)) else "init"]  # server 1 runs `init`, the others `join`
         commands |= {"[poll] command": file.poll.command, "[stored] command": file.stored.command}
-        for key in ("command", *clients_on_host.OPERATIONS) if file.clients else ():
-            commands[f"[clients] {key}"] = getattr(file.clients, key)
-        for key in ("list", *KEYS.values()) if self._membership() else ():
-            commands[f"[membership] {key}"] = getattr(file.membership, key)
+        if file.clients:
+            for key in ("command", *clients_on_host.OPERATIONS):
+                commands[f"[clients] {key}"] = getattr(file.clients, key)
+        if self._membership():
+            for key in ("list", *KEYS.values()):
+                commands[f"[membership] {key}"] = getattr(file.membership, key)
         return {key: fill(command, values).strip() for key, command in commands.items() if command}
 
     def _init_commands(self, host: str, within_s: float) -> Sequence[Sequence[str]]:
+        """Returns the argv of each of a host's initialization steps: `ready`, `init` or `join`, and `initialized`."""
         steps = ("ready", "init" if host == next(iter(self._nodes)) else "join", "initialized")
         return [self._step(host, step, within_s) for step in steps]
 
     def _step(self, host: str, step: str, within_s: float) -> list[str]:
+        """Returns the argv that runs one step of `steps_on_host` on a host, with a time limit of `within_s` seconds."""
         directory = self._nodes[host].directory
         return ["python3", "-B", f"{directory}/{STEPS_PROGRAM}", f"{directory}/{COMMANDS}", step, f"{within_s:g}"]
 
@@ -531,7 +587,11 @@ class TomlSystem:
         return {host: self._assumed.client_ports.get(self._member(host), usual) for host in self._nodes}
 
     def _values(self, host: str, members: Collection[str] = ()) -> dict[str, str]:
-        """The values of a host's placeholders.  The default `members` are those that its server starts with."""
+        """Returns the values of a host's placeholders, by name.
+
+        `members` are the hosts that `{peers}` lists. By default, they are the members that the host's server starts
+        with.
+        """
         members = members or self._ensemble.members_for(host)
         values = _placeholders(self._file, self._nodes, host, members, self._client_ports)
         if host in self._ensemble.joined:  # server 1 may have left, or be the one that joins
@@ -543,7 +603,10 @@ class TomlSystem:
 def _placeholders(
     file: SystemFile, nodes: Mapping[str, Node], host: str, members: Collection[str], ports: Mapping[str, int]
 ) -> dict[str, str]:
-    """The values of the placeholders on this host, which need not be one of the `members`."""
+    """Returns the values of all placeholders on `host`, which need not be one of the `members` that `{peers}` lists.
+
+    `ports` has the client port of each host.
+    """
 
     def own(name: str) -> dict[str, str]:
         values = _node_values(nodes, name) | {"client_port": str(ports[name])}
@@ -554,7 +617,7 @@ def _placeholders(
 
 
 def _node_values(nodes: Mapping[str, Node], host: str) -> dict[str, str]:
-    """The values of the placeholders that `id` may use."""
+    """Returns the values of a host's basic placeholders, such as `{host}` and `{address}`, which `id` may use."""
     node = nodes[host]
     return {
         "host": host,
@@ -569,10 +632,13 @@ def _node_values(nodes: Mapping[str, Node], host: str) -> dict[str, str]:
 
 
 def filled_events(events: Mapping[str, EventLines], values: Mapping[str, str]) -> dict[str, EventLines]:
-    """The table `[events]`, with these values for its placeholders."""
+    """Returns the events with their placeholders replaced by these values."""
     return {name: [[fill(text, values) for text in line] for line in lines] for name, lines in events.items()}
 
 
 def file_content(entry: str | Path, values: Mapping[str, str]) -> str:
-    """The content of an entry of `[files]`.  Bytes that are not UTF-8 are escaped, so that JSON can carry them."""
+    """Returns the content of an entry of `[files]`: an inline text with its placeholders filled in, or a file as it is.
+
+    Bytes that are not valid UTF-8 are escaped as surrogates, so that JSON can carry them.
+    """
     return fill(entry, values) if isinstance(entry, str) else entry.read_bytes().decode(errors="surrogateescape")

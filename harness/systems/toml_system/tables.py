@@ -1,4 +1,4 @@
-"""The format of a TOML system.  docs/system-files.md describes every key.
+"""The format of a TOML system. docs/system-files.md describes every key.
 
 id = "{host}"                                 # how the servers refer to each other
 start = "thingd --me {id} --peers {peers}"    # runs for as long as the server does
@@ -28,7 +28,7 @@ from msgspec import Meta
 from onethrone.checker.replication import Replication
 from onethrone.checker.schema import KnownLimit, LookupTimes
 from onethrone.checker.vocabulary import Word
-from onethrone.harness.common import durations
+from onethrone.harness.formats import durations
 from onethrone.harness.systems.interface import BOOT_DEADLINE_S, DesignedExit, Port
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.thresholds import Threshold
@@ -37,10 +37,10 @@ from onethrone.harness.systems.toml_system.placeholders import fill
 
 Texts = tuple[str, ...]
 Patterns = tuple[Any, ...]
-"""Alternatives.  Once the file is valid, each is a `patterns.Source`."""
+"""The alternative patterns of one key. Once the file is validated, each is a `patterns.Source`."""
 
 SERVER_COMMANDS = ("start", "ready", "init", "join", "after_start", "step_down")
-"""The keys of the top level that are shell commands."""
+"""The top-level keys whose values are shell commands."""
 
 
 class PeersTable(msgspec.Struct, frozen=True):
@@ -50,7 +50,10 @@ class PeersTable(msgspec.Struct, frozen=True):
     separator: str = ","
 
     def values_on(self, host: str, by_host: Mapping[str, dict[str, str]]) -> dict[str, str]:
-        """The values of the placeholders on a host: its own in `by_host` if it is there, and those two."""
+        """Returns the placeholder values of `host` from `by_host`, if it has any, plus `{peers}` and `{others}`.
+
+        `{peers}` lists all hosts in `by_host`, and `{others}` lists all except `host`.
+        """
         peers = {name: fill(self.format, values) for name, values in by_host.items()}
         others = (peer for name, peer in peers.items() if name != host)
         lists = {"peers": self.separator.join(peers.values()), "others": self.separator.join(others)}
@@ -84,7 +87,7 @@ class PatternsTable(msgspec.Struct, frozen=True):
     error: Patterns = ()
 
     def by_key(self) -> dict[str, Patterns]:
-        """The keys that have patterns."""
+        """Returns the patterns of each key that has any."""
         return {key: getattr(self, key) for key in patterns.FIELDS if getattr(self, key)}
 
 
@@ -142,7 +145,7 @@ class ImportsTable(PatternsTable, frozen=True):
     """The log formats of the systems that can coordinate this system's failover, such as a DCS."""
 
     def by_key(self) -> dict[str, Patterns]:
-        """The keys that have patterns, and then the kinds of symptom that have."""
+        """Returns the patterns of each key that has any, followed by the patterns of each kind of symptom."""
         keys = (*patterns.FIELDS, *patterns.IMPORT_FIELDS)
         symptoms = {kind: tuple(self.symptoms[kind]) for kind in patterns.SYMPTOM_FIELDS if kind in self.symptoms}
         return {key: getattr(self, key) for key in keys if getattr(self, key)} | symptoms
@@ -156,7 +159,7 @@ class StoredTable(msgspec.Struct, frozen=True):
     votes: Patterns = ()
 
     def by_key(self) -> dict[str, Patterns]:
-        """The keys that have patterns."""
+        """Returns the patterns of each key that has any."""
         return {key: getattr(self, key) for key in ("epoch", "votes") if getattr(self, key)}
 
 
@@ -237,7 +240,7 @@ class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     line: str = ""
 
     def designed_exit(self) -> DesignedExit:
-        """Raises ValueError."""
+        """Converts this entry to a `DesignedExit`. Raises ValueError if it is invalid."""
         return DesignedExit(faults=self.faults, status=self.status, line=self.line)
 
 
@@ -374,33 +377,33 @@ class SystemFile(msgspec.Struct, frozen=True):
 
     @property
     def thresholds(self) -> dict[str, Threshold]:
-        """The marks for the settings in `lowest_thresholds`."""
+        """The `Threshold` annotation for each setting in `lowest_thresholds`."""
         return {name: Threshold(lowest, self.thresholds_since) for name, lowest in self.lowest_thresholds.items()}
 
     @property
     def poll_patterns(self) -> dict[str, Patterns]:
-        """The patterns for answers.  A `[poll]` without any takes those of `[patterns]`, except `error`."""
+        """The patterns for a poll's output. A `[poll]` table without patterns uses `[patterns]`, except `error`."""
         if own := self.poll.by_key():
             return own
         return {key: sources for key, sources in self.patterns.by_key().items() if self.poll.command and key != "error"}
 
     @property
     def log_patterns(self) -> dict[str, Patterns]:
-        """The patterns for the server's own lines."""
+        """The patterns for the server's log lines: those in `[patterns]` that `[poll]` does not use."""
         taken = () if self.poll.by_key() else self.poll_patterns
         return {key: sources for key, sources in self.patterns.by_key().items() if key not in taken}
 
     def sources(self, *keys: str) -> list[Any]:
-        """The patterns of these keys, from both tables."""
+        """Returns all patterns for these keys, from both `[patterns]` and `[poll]`."""
         return [source for table in (self.patterns, self.poll) for key in keys for source in getattr(table, key)]
 
     def deadline_s(self, guarantee: str) -> float | None:
-        """The claimed bound of a promise in seconds, or None if it is not claimed with one."""
+        """Returns the deadline that the file declares for a guarantee, in seconds, or None if it declares none."""
         return declared_s(self.guarantees.get(guarantee))
 
 
 def declared_s(value: Any) -> float | None:
-    """The seconds in a value of `[guarantees]`, or None if it is no bound."""
+    """Converts a value of `[guarantees]`, such as "10s" or 10, to seconds. Returns None if it is not a duration."""
     if isinstance(value, str):
         return durations.seconds(value)
     return float(value) if type(value) in (int, float) and 0 < value < 1e9 else None

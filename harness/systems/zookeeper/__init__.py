@@ -1,1 +1,1 @@
-"""Apache ZooKeeper as the system under test, and the settings and files that our own server shares with it."""
+"""Apache ZooKeeper as the system under test, and the settings and files that the built-in server shares with it."""

@@ -31,8 +31,11 @@ MAIN = ".QuorumPeerMain"
 Config = dict[str, str]
 
 
-def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-    """Implements `SupportsAttach`."""
+def read_ensemble(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+    """Reads the ensemble's members, timeouts, ports and current states from its running servers.
+
+    Raises UsageError if the hosts do not match the configured members, or if their logs cannot be parsed.
+    """
     configs = {host: config_of(server) for host, server in servers.items()}
     sids = {host: _sid(servers[host], config) for host, config in configs.items()}
     first, config = next(iter(configs.items()))
@@ -54,7 +57,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         _check_listens(server, int(members[sids[host]]["election"]))
     _check_logs(servers)
     groups = [_group(first, key, value, hosts) for key, value in config.items() if key.startswith("group.")]
-    weighted = {_natural(key[7:]): key for key in config if key.startswith("weight.")}
+    weighted = {_parse_non_negative(key[7:]): key for key in config if key.startswith("weight.")}
     weights = {host: _number(first, config, weighted[sid], 1) for host, sid in sids.items() if sid in weighted}
     return ConfiguredServers(
         settings,
@@ -71,7 +74,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
 
 
 def timing(server: RunningServer, config: Config) -> dict[str, Any]:
-    """A server's timeouts, as settings.  Raises UsageError."""
+    """Returns a server's timeouts, by the names of Onethrone's settings. Raises UsageError if one is not a number."""
     host = server.host
     return {
         "tick_ms": _number(host, config, "tickTime", 3000),
@@ -82,7 +85,7 @@ def timing(server: RunningServer, config: Config) -> dict[str, Any]:
 
 
 def _check_members(first: str, members: Mapping[int, Mapping[str, str]], sids: Mapping[str, int]) -> None:
-    """Raise UsageError unless the hosts are exactly the members that the host `first` is configured with."""
+    """Raises UsageError unless the hosts are exactly the members in the configuration of the host `first`."""
     hosts = {sid: host for host, sid in sids.items()}
     for host, sid in sids.items():
         if hosts[sid] != host:
@@ -102,6 +105,7 @@ def _check_members(first: str, members: Mapping[int, Mapping[str, str]], sids: M
 
 
 def _check_listens(server: RunningServer, port: int) -> None:
+    """Raises UsageError unless the server's process listens on this election port."""
     if port not in server.listens:
         raise UsageError(
             f"{server.host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on the "
@@ -112,7 +116,7 @@ def _check_listens(server: RunningServer, port: int) -> None:
 
 
 def config_of(server: RunningServer) -> Config:
-    """`zoo.cfg` with its dynamic part."""
+    """Reads a server's `zoo.cfg` and its dynamic configuration. Raises UsageError if it is not an ensemble member."""
     if not any(argument.endswith(MAIN) for argument in server.argv):
         program = server.argv[0][:60]
         raise UsageError(
@@ -132,12 +136,13 @@ def config_of(server: RunningServer) -> Config:
 
 
 def _properties(server: RunningServer) -> Config:
-    """The options that a server was given as system properties, by their names in `zoo.cfg`."""
+    """Returns the server's `-Dzookeeper.*` system properties, by their names in `zoo.cfg`."""
     pairs = (word.removeprefix(PROPERTY).partition("=") for word in server.argv if word.startswith(PROPERTY))
     return {key: value for key, _, value in pairs}
 
 
 def _read(server: RunningServer, path: str) -> Config:
+    """Reads a Java properties file from the server's host. Raises UsageError if it cannot be parsed."""
     try:
         return {entry.key.strip(): entry.trimmed for entry in properties.parse(server.read(path), path)}
     except ConfigError as error:
@@ -145,48 +150,53 @@ def _read(server: RunningServer, path: str) -> Config:
 
 
 def _sid(server: RunningServer, config: Config) -> int:
+    """Reads the server's ID from its `myid` file. Raises UsageError if the content is not an ID."""
     path = f"{config.get('dataDir', '')}/myid"
     text = server.read(path).decode("utf-8", "replace").strip()
-    if (sid := _natural(text)) is None:
+    if (sid := _parse_non_negative(text)) is None:
         raise UsageError(f"{server.host}: {path} contains {text[:20]!r}, which is not a server ID", where=WHERE)
     return sid
 
 
 def _member(host: str, key: str, value: str) -> tuple[int, dict[str, str]]:
-    sid, match = _natural(key[7:]), _SERVER.fullmatch(value)
+    """Parses a `server.N` entry into the server ID and its address, ports and role. Raises UsageError."""
+    sid, match = _parse_non_negative(key[7:]), _SERVER.fullmatch(value)
     if sid is None or match is None:
         raise UsageError(f"{host}: cannot parse {key}={value[:80]}", where=WHERE)
     return sid, match.groupdict(default="")
 
 
 def _group(host: str, key: str, value: str, hosts: Mapping[int, str]) -> list[str]:
+    """Returns the hosts in a `group.N` entry. Raises UsageError if it lists a server ID that is not in `hosts`."""
     members = []
     for text in properties.split(value, ":"):
-        if (sid := _natural(text)) is None or sid not in hosts:
+        if (sid := _parse_non_negative(text)) is None or sid not in hosts:
             raise UsageError(f"{host}: {key} names {text[:20]!r}, which is not a server of the ensemble", where=WHERE)
         members.append(hosts[sid])
     return members
 
 
-def _natural(text: str) -> int | None:
-    """The number as Java reads it; None if the text is not a number, or a negative one."""
+def _parse_non_negative(text: str) -> int | None:
+    """Parses an integer as Java does. Returns None if the text is not a number, or is negative."""
     number = properties.number(text, LONG)
     return None if number is None or number < 0 else number
 
 
 def _number(host: str, config: Config, key: str, default: int) -> int:
+    """Returns a key's non-negative integer value, or `default` if it is not set. Raises UsageError if it is invalid."""
     text = config.get(key) or str(default)
-    if (number := _natural(text)) is None:
+    if (number := _parse_non_negative(text)) is None:
         raise UsageError(f"{host}: {key}={text[:20]} is not a number", where=WHERE)
     return number
 
 
 def _query_state(server: RunningServer, sid: int, port: int) -> StateReport | None:
+    """Asks the server for its role with `srvr`. Returns None if the response does not show a role."""
     return srvr.parse(server.query(port, srvr.WORD), str(sid))
 
 
 def _check_logs(servers: Mapping[str, RunningServer]) -> None:
-    """Raise UnreadableLog unless the parser knows the layout of every server's log.
+    """Raises UnreadableLog unless the parser knows the layout of every server's log.
 
     The first states of a run come from `srvr`, so an unreadable log would otherwise go unnoticed until after a fault.
     """

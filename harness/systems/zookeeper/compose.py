@@ -1,17 +1,18 @@
-"""ZooKeeper in a Compose file."""
+"""Reads the settings of ZooKeeper servers that run in a Compose file."""
 
 import re
 
-from onethrone.harness.systems.compose.knowledge import Knowledge, Servers, unknown
+from onethrone.harness.systems.compose.knowledge import Knowledge, Servers, without_deadlines
 from onethrone.harness.systems.toml_system.tables import AssumedTable
 from onethrone.harness.systems.zookeeper import attach
 from onethrone.harness.systems.zookeeper.release import SERVER_NAMES
 
 
 def _inspect(servers: Servers, _: object) -> AssumedTable:
-    configured = attach.configured(servers)
+    """Reads the longest timeouts and the ports from running servers, and whether the built-in clients can connect."""
+    configured = attach.read_ensemble(servers)
     if configured.groups:
-        return unknown("the ensemble uses hierarchical quorums")
+        return without_deadlines("the ensemble uses hierarchical quorums")
     configs = {name: attach.config_of(server) for name, server in servers.items()}
     unsynced = any(config.get("forceSync") == "no" for config in configs.values()) or any(
         "-Dzookeeper.forceSync=no" in server.argv for server in servers.values()

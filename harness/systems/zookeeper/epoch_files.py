@@ -1,4 +1,4 @@
-"""The files in which ZooKeeper and our own server store their epochs."""
+"""The files in which ZooKeeper and the built-in server store their epochs."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ ACCEPTED, CURRENT = "data/version-2/acceptedEpoch", "data/version-2/currentEpoch
 
 
 def read(files: Mapping[str, bytes]) -> Iterator[StoredState]:
-    """Each file holds one number in ASCII.  A missing file may not have been written yet, so its epoch is unknown.
+    """Yields the accepted and current epochs that a server has on disk, given the files' contents by path.
 
-    No file records to whom an epoch was granted.
+    If a file is missing, its epoch is unknown, because it may not have been written yet. The files do not record which
+    leader an epoch was granted to.
     """
     yield StoredState(_epoch(files.get(ACCEPTED)), _epoch(files.get(CURRENT)))
 
 
 def _epoch(content: bytes | None) -> int | None:
+    """Returns the decimal number on a file's first line, or None if the file is missing or has no valid number."""
     line = (content or b"").partition(b"\n")[0].strip()
     return int(line) if line.isdigit() and len(line) < 20 else None
 

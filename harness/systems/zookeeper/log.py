@@ -1,6 +1,6 @@
 """Parses the log of Apache ZooKeeper, 3.4 to 3.9.
 
-The model.  ZooKeeper does not report its transitions, but it logs them, and with four of its loggers turned up the log
+ZooKeeper has no API that reports its state changes, but it logs them. At the log levels that a run sets, the log
 has everything that a `state` op holds (protocol section 8):
 
 ========================================  =============================================================================
@@ -21,12 +21,12 @@ line                                      meaning
 `Shutdown called. For the reason R`       why a leader ended; a follower's reason is its exception's first line
 ========================================  =============================================================================
 
-The first report of a process is its own first vote: from then on it can take part.  A JVM boots for up to ten
-seconds before that.  An observer sends itself no vote, so its first report is its first role.
+A process first reports when it casts its first vote, because only then can it take part. The JVM may boot for up to ten
+seconds before that. An observer does not send itself a vote, so it first reports when it gets a role.
 
-What is not known is null: after a start, the accepted epoch until the first LEADERINFO.  The epochs in the acks of
-others are not known either: their zxids are in the evidence as `acked_zxids`, and only our own pair is in `epoch_acks`.
-`established` is true from the line on that completes three things: the phase is synchronization (ZooKeeper enters it
+Unknown values are null, such as the accepted epoch between a start and the first LEADERINFO. The epochs in other
+servers' acks are unknown too: the evidence has their zxids in `acked_zxids`, and only our own pair in `epoch_acks`.
+`established` becomes true as soon as three conditions hold: the phase is synchronization (ZooKeeper enters it
 when a quorum has acknowledged the epoch), the epoch is known, and the acks of a quorum of voters (or `Have quorum`)
 were logged.  Threads log in any order, so this is up to some milliseconds after the fact.
 
@@ -34,7 +34,7 @@ A leader's threads (`LearnerHandler-/address:port` and `Sender-/address:port`) o
 lines from a connection of the previous leadership, and a NEWLEADER whose epoch is not above every epoch that this
 server has led.  `Have quorum` comes from the leader's own thread, and always counts.
 
-Changes of membership.  When its own role or its leader changes, a server takes its next role without an election.  The
+Membership changes. When its own role or its leader changes, a server takes its next role without an election.  The
 line about that still has the phase of the old role, as in `leading - broadcast` before it has led at all.  So the first
 role after a logged end of the last one is in discovery, whatever its line says.
 
@@ -48,14 +48,13 @@ Layouts.  `parse_record` takes a line apart, and we need its message, its thread
 the package and inner classes.  `tests/harness/systems/zookeeper/logs/` has samples.  Up to 3.5.9 the log has no phases,
 only `FOLLOWING`, so a follower's phase is unknown.  Without the TRACE lines its epoch is unknown.
 
-A kill cuts a line, and the next process appends to it.  Such a line has a second time and level inside.  It is
+A kill can truncate a line, and the next process appends to it.  Such a line has a second time and level inside.  It is
 unreadable: we cannot tell which process wrote which part.  So is a line whose message quotes a log (a client may choose
 a znode's path).  In either case we use nothing from it.
 
-Time.  A line carries the wall clock that the JVM sees, cut to a millisecond: what happened lies within the millisecond
-after it.  The report's `wall_ns` is the middle of that, its `error_ns` half a millisecond; whoever maps the host's
-wall clock to the run's adds the error of that mapping.  While a clock fault is in force on the server, `wall_ns` is the
-skewed clock's, and only the time at which the line was read bounds it.
+Time. A line has the JVM's wall clock time, rounded down to a millisecond. The report's `wall_ns` is the middle of that
+millisecond, and its `error_ns` is half a millisecond. The code that converts host time to run time adds its own error.
+During a clock fault, `wall_ns` comes from the skewed clock, and the only reliable limit is when the line was read.
 """
 
 from __future__ import annotations
@@ -93,7 +92,7 @@ _ROLE_LINE = re.compile(r"\b(?:LOOKING|FOLLOWING|LEADING|OBSERVING)\b")
 _NESTED_LINE = re.compile(
     rf"{_TIME}(?:(?: \[myid:\d*\])? - +[A-Z]+ +\[|\]? (?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL) )",
 )
-"""The beginning of a line, where none should begin."""
+"""Matches the start of a log line. Inside another line, it shows that the line is corrupted."""
 _CLASS = re.compile(r"(?:^|[\s:(.\[])([A-Z][a-z]\w*|[A-Z]+[a-z]\w*)(?:\$[\w$]+)?(?:[@:]\d+)?(?=[\])]?:?(?:\s|$))")
 _THREAD_NAMED_LAST = re.compile(r"\) \[.*")
 _CONNECTION = re.compile(r"(?:LearnerHandler|Sender)-([^\s@]*:\d+)\b")
@@ -158,7 +157,7 @@ class ZooKeeperLog:
         self._follows_packet = False
 
     def parse(self, line: str) -> Iterator[ServerReport]:
-        """Implements `LogParser`."""
+        """Returns the reports for one log line."""
         # We need the TRACE level for the epochs, but it also logs a dozen lines for each write.  These take a shortcut,
         # or the controller falls behind.  The first of a series does not, since it may complete an error before it.
         packet = _REPLICATION_LINE.fullmatch(line)
@@ -192,6 +191,7 @@ class ZooKeeperReader:
         self._reset()
 
     def _reset(self) -> None:
+        """Forgets all state of the previous process."""
         self._role: Role = "LOOKING"
         self._phase: str | None = "election"
         self._has_role = False
@@ -202,7 +202,7 @@ class ZooKeeperReader:
         self._leader: int | None = None
         self._accepted: int | None = None
         self._on_disk: int | None = None
-        """The accepted epoch, while the disk surely holds no higher one."""
+        """The accepted epoch, or None if the disk may hold a higher one that was not logged."""
         self._granted: GrantedEpoch | None = None
         self._current: int | None = None
         self._last_zxid: int | None = None
@@ -225,7 +225,7 @@ class ZooKeeperReader:
         """The version that the server has logged, until a report has carried it."""
 
     def read(self, record: Record, at: HostTime) -> Iterator[ServerReport]:
-        """Implements `MessageReader`."""
+        """Yields the errors, process starts and state changes in one log record, or reports it as unreadable."""
         if is_damaged(record):
             self._on_disk = None
             yield UnreadableLine(
@@ -244,13 +244,14 @@ class ZooKeeperReader:
                 yield error
 
     def read_replication(self, source: str, message: str, context: str) -> None:
-        """Reads the trace of a packet that replicates a write.  It can move the last zxid, but changes no state."""
+        """Reads the trace line of a packet that replicates a write. It only updates the last zxid."""
         if source == "Learner":
             self._class_learner(message, context)
         else:
             self._class_learnerhandler(message, context)
 
     def _read_entry(self, record: Record, at: HostTime) -> Iterator[ServerReport]:
+        """Reads the first line of a log entry. Yields the previous entry's error, and any start or new state."""
         self._exception_follows = False
         source, message = logging_class(record.context), record.message
         if error := self._errors.entry(at, (record.level or "").upper(), source, message, record.line):
@@ -263,14 +264,14 @@ class ZooKeeperReader:
             yield state
 
     def _apply(self, source: str, record: Record) -> bool:
-        """Apply the rule for the class that logged a message.  Returns whether there is one."""
+        """Passes a message to the `_class_*` method for the Java class `source`. Returns False if there is none."""
         rule = getattr(self, f"_class_{source.lower()}", None)
         if rule is not None:
             rule(record.message, record.context)
         return rule is not None
 
     def _state(self, at: HostTime) -> StateReport | None:
-        """A report, if the state has changed."""
+        """Returns a report of the current state, or None if there is nothing new to report."""
         value = self._value()
         if value is None:
             return None
@@ -281,14 +282,17 @@ class ZooKeeperReader:
     # ---- one rule per class that logs ----------------------------------------------------------------------------
 
     def _class_zookeeperserver(self, message: str, context: str) -> None:
+        """Handles a message from ZooKeeperServer, which logs the version."""
         if logged := VERSION.match(message):
             self._version = {"version": logged[1]}
 
     def _class_zkdatabase(self, message: str, context: str) -> None:
+        """Handles a message from ZKDatabase, which logs the last zxid that it loaded from disk."""
         if loaded := _LOADED.match(message):
             self._last_zxid = _signed(loaded["zxid"])
 
     def _class_quorumpeer(self, message: str, context: str) -> None:
+        """Handles a message from QuorumPeer: a change of role or phase, or a missing epoch file."""
         if message in _ROLE_LOST:
             self._role_lost(message)
         elif message == "LOOKING":
@@ -304,6 +308,7 @@ class ZooKeeperReader:
             self._peer_state(ROLES[message.lower()], None)  # up to 3.5.9; later versions have logged it already
 
     def _class_fastleaderelection(self, message: str, context: str) -> None:
+        """Records the vote in a message from FastLeaderElection, if the server is in an election."""
         notification = notification_in(message)
         if notification is None or notification["mine"] != "LOOKING" or self._role != "LOOKING":
             return
@@ -321,6 +326,7 @@ class ZooKeeperReader:
                 self._current, self._last_zxid = vote["epoch"], vote["zxid"]
 
     def _class_learner(self, message: str, context: str) -> None:
+        """Handles a follower's or observer's message: finding or losing its leader, or a traced packet."""
         if message in _ROLE_LOST:
             self._role_lost(message)
         elif connected := _CONNECTED.match(message):
@@ -340,6 +346,10 @@ class ZooKeeperReader:
     _class_follower = _class_observer = _class_learner  # the default layout names the calling class, not the logger
 
     def _class_learnerhandler(self, message: str, context: str) -> None:
+        """Handles a leader's message about one follower: an ack, or a packet that the leader sent.
+
+        Messages from connections of the previous leadership are ignored.
+        """
         connection = connection_in(context)
         if connection in self._learners_before:
             return
@@ -359,6 +369,7 @@ class ZooKeeperReader:
                 self._last_zxid = _signed(packet["zxid"])
 
     def _class_leader(self, message: str, context: str) -> None:
+        """Handles a message from Leader: why it shut down, or that it has a quorum of supporters."""
         if message.startswith("Shutdown called. For the reason "):
             self._role_ended = True
             reason = message.removeprefix("Shutdown called. For the reason ")
@@ -367,7 +378,8 @@ class ZooKeeperReader:
         elif quorum := QUORUM.match(message):
             sids = {int(sid) for sid in re.findall(r"\d+", quorum["sids"] or "")}
             self._newleader_acks |= sids
-            self._phase = self._phase and "synchronization"
+            if self._phase:  # old releases log no phases
+                self._phase = "synchronization"
             self._quorum_logged = True
             self._lead(_signed(quorum["zxid"]) >> 32)
             self._last_zxid = _signed(quorum["zxid"])
@@ -375,15 +387,18 @@ class ZooKeeperReader:
     # ---- transitions ---------------------------------------------------------------------------------------------
 
     def _role_lost(self, message: str) -> None:
+        """Records that an exception ended the server's role. The next line is added to the reason."""
         self._reason = message
         self._exception_follows = self._role_ended = True
 
     def _reconfigured(self, role: Role) -> None:
+        """Moves to a new role without an election, as happens after a membership change."""
         self._looking()
         self._peer_state(role, "discovery")
         self._reason = "the members changed"
 
     def _looking(self) -> None:
+        """Moves to the role LOOKING, and clears the leader, epoch and acks of the previous role."""
         self._has_role, self._role_ended = True, False
         if self._role == "LEADING":
             self._previous_epoch = max(self._previous_epoch, self._epoch or 0)
@@ -399,6 +414,7 @@ class ZooKeeperReader:
         self._quorum_logged = self._established = False
 
     def _peer_state(self, role: Role, phase: str | None) -> None:
+        """Moves to this role and phase, and updates the epochs that they imply. `phase` is None if not logged."""
         if role == "LOOKING":
             self._looking()
             return
@@ -421,6 +437,7 @@ class ZooKeeperReader:
             self._reason = "UPTODATE came"
 
     def _elected(self, role: str) -> None:
+        """Ends an election with the server in `role`: infers the leader from the votes, and saves them as evidence."""
         leading = [v["leader"] for sid, v in self._votes.items() if v["state"] == "LEADING" and v["leader"] == sid]
         ours = None if self._vote is None else self._vote["leader"]
         if role == "LEADING":
@@ -437,11 +454,13 @@ class ZooKeeperReader:
         self._reason = "a quorum voted so"
 
     def _accept(self, epoch: int) -> None:
+        """Records that an epoch is accepted on disk. If it is certainly new, it counts as a vote for the leader."""
         if self._on_disk is not None and epoch > self._on_disk and self._leader is not None:
             self._granted = GrantedEpoch(epoch, str(self._leader))
         self._on_disk = self._accepted = max(epoch, self._accepted or 0)
 
     def _lead(self, epoch: int) -> None:
+        """Records that the server leads this epoch, and marks it as established once a quorum has acknowledged it."""
         self._epoch = epoch
         self._accept(epoch)
         if self._phase not in ("synchronization", "broadcast") and not self._quorum_logged:
@@ -460,10 +479,14 @@ class ZooKeeperReader:
             self._reason = "a quorum acknowledged the epoch"
 
     def _votes_for_us(self) -> list[int]:
+        """Returns the IDs of the servers whose latest vote is for this server."""
         return [sid for sid, vote in self._votes.items() if vote["leader"] == self._sid]
 
     def _value(self) -> dict[str, Any] | None:
-        """The value of a `state` op if anything but the last zxid changed since the last one."""
+        """Returns the value of a `state` op, and clears the pending evidence, reason and version.
+
+        Returns None if only the last zxid has changed, or if the server does not take part in elections yet.
+        """
         value = {
             "sid": self._sid,
             "role": self._role,
@@ -486,35 +509,38 @@ class ZooKeeperReader:
         return {**value, "last_zxid": self._last_zxid, "evidence": evidence, "reason": reason, **version}
 
 
-def unknown_layout(lines: Sequence[str]) -> str:
-    """A sample of these last lines of a log if their layout is unknown; empty if it is known, or there is no line.
+def unknown_layout(lines: Sequence[str]) -> str | None:
+    """Returns a sample line if these log lines have an unknown layout, or None if it is known or there are none.
 
     The latest lines about a role decide, since the layout may have changed.  The log of a quiet server has none, and
     then any line in a known layout is enough.
     """
     deciding = [line for line in lines if _ROLE_LINE.search(line)][-3:] or lines
-    return "" if any(map(_has_known_layout, deciding)) else sample_line(deciding)
+    if any(map(_has_known_layout, deciding)):
+        return None
+    return sample_line(deciding) or None
 
 
 def _has_known_layout(line: str) -> bool:
+    """Returns True if the line has a timestamp, a level and a logging class that the parser can find."""
     record = parse_record(line)
     return record.time is not None and record.level is not None and bool(logging_class(record.context))
 
 
 def is_entry(record: Record) -> bool:
-    """Whether a record begins an entry of the log.  The lines of a stack trace do not."""
+    """Returns True if a record starts a log entry. The lines of a stack trace do not."""
     return bool(record.level or record.context) or (record.time is not None and not _TRACE_LINE.match(record.message))
 
 
 def is_damaged(record: Record) -> bool:
-    """Whether a record has the beginning of another line inside."""
+    """Returns True if another log line starts in the middle of this record."""
     if record.fields:
         return False
     return _NESTED_LINE.search(record.line, 2 if record.line.startswith("[") else 1) is not None
 
 
 def trace_lines(record: Record) -> Sequence[str]:
-    """The lines of a stack trace in a record: the record itself, or a field of its JSON."""
+    """Returns the stack trace lines in a record: its own text if it continues an entry, or a field of its JSON."""
     if not record.fields:
         return () if is_entry(record) else (record.message,)
     traces = (trace for name in _TRACE_FIELDS if isinstance(trace := record.fields.get(name), str))
@@ -523,7 +549,7 @@ def trace_lines(record: Record) -> Sequence[str]:
 
 @lru_cache(maxsize=1024)
 def logging_class(context: str) -> str:
-    """The class that logged a line, without its package and inner classes.  Empty if the layout omits it.
+    """Returns the class that logged a line, without package and inner classes, or "" if the layout omits it.
 
     >>> logging_class("[myid:1] - [WorkerReceiver[myid=1]:o.a.z.s.q.FastLeaderElection$Messenger$WorkerReceiver@391]")
     'FastLeaderElection'
@@ -535,30 +561,30 @@ def logging_class(context: str) -> str:
 
 
 def connection_in(context: str) -> str:
-    """The address and port of the follower that a leader's thread serves.  Empty for any other thread."""
+    """Returns the address and port of the follower that a leader's thread serves, or "" for any other thread."""
     match = _CONNECTION.search(context, 0, CONTEXT_MAX)
     return match[1] if match else ""
 
 
 def notification_in(message: str) -> re.Match[str] | None:
-    """The vote in a message, in the wording of any release."""
+    """Matches an election notification (a vote) in the wording of any release. Returns None for other messages."""
     return _NOTIFICATION.match(message) or _NOTIFICATION_TO_3_5.match(message)
 
 
 def _signed(text: str) -> int:
-    """A hexadecimal number of 64 bits, two's complement, as ZooKeeper prints its longs."""
+    """Parses a 64-bit hexadecimal number in two's complement, which is how ZooKeeper prints longs."""
     number = int(text, 16)
     return number - (1 << 64) if number >= 1 << 63 else number
 
 
 # ---- reported errors -------------------------------------------------------------------------------------------------
 
-DAMAGE = (
+CORRUPTION_MESSAGES = (
     (re.compile(r"Current zxid \S+ is <= "), "write out of order"),
     (re.compile(r"\S+\(highestZxid\) > \S+\(next log\)"), "transaction out of order in the log at a start"),
     (re.compile(r"First digest mismatch on txn"), "digest mismatch"),
 )
-"""By the start of the message.  The first is a WARN, the others are ERROR lines."""
+"""Messages that show data corruption, each with its error signature. The first is a WARN, and the others are ERRORs."""
 
 _EXCEPTION = re.compile(r"(?:[\w$]+\.)+(?P<name>[\w$]*(?:Exception|Error))\b")
 _FRAME = re.compile(r"\s*at (?:[\w.@-]+/)?org\.apache\.(?:zookeeper|jute)\.(?:\w+\.)*(?P<method>[\w$]+\.[\w$<>]+)\(")
@@ -591,8 +617,8 @@ class ErrorDetector:
     *   an ERROR or FATAL entry that has no exception;
     *   the WARN entry about a transaction log that is written out of order.
 
-    The *signature* is the exception and the innermost ZooKeeper method in its trace, a phrase for known damage
-    (`DAMAGE`), or else the logging class and its message, with N for every number.
+    The *signature* is the exception and the innermost ZooKeeper method in its trace, a phrase for known corruption
+    (`CORRUPTION_MESSAGES`), or else the logging class and its message, with N for every number.
 
     Example: the lines
 
@@ -608,19 +634,19 @@ class ErrorDetector:
         self._errors = ErrorLimiter()
 
     def entry(self, at: HostTime, level: str, source: str, message: str, line: str) -> ReportedError | None:
-        """Take the first line of an entry.  Any error that is returned belongs to the previous entry."""
+        """Starts a new log entry. Returns the error in the previous entry, if it had one."""
         previous, self._entry = self._entry, _Entry(at, level, source, message, line)
         if previous is None or previous.harmless:
             return None
         if previous.exception:
             return self._report(previous, f"{previous.exception} in {previous.source}")
-        damage = next((phrase for pattern, phrase in DAMAGE if pattern.match(previous.message)), None)
-        if damage or previous.level in ("ERROR", "FATAL"):
-            return self._report(previous, damage or without_numbers(f"{previous.source}: {previous.message}"))
+        corruption = next((phrase for pattern, phrase in CORRUPTION_MESSAGES if pattern.match(previous.message)), None)
+        if corruption or previous.level in ("ERROR", "FATAL"):
+            return self._report(previous, corruption or without_numbers(f"{previous.source}: {previous.message}"))
         return None
 
     def continuation(self, text: str) -> ReportedError | None:
-        """Take a line that continues the current entry."""
+        """Reads a stack trace line of the current entry. Returns an error at the first frame in ZooKeeper's code."""
         entry = self._entry
         if entry is None or entry.harmless:
             return None
@@ -637,4 +663,5 @@ class ErrorDetector:
         return self._report(entry, f"{entry.exception} in {frame['method']}")
 
     def _report(self, entry: _Entry, signature: str) -> ReportedError | None:
+        """Returns the error report for an entry, or None if the limit on repeated errors suppresses it."""
         return next(iter(self._errors.report(entry.at, signature, entry.line)), None)

@@ -1,6 +1,6 @@
-"""Reads a ZooKeeper log that no run wrote: at level INFO, of an unknown ensemble, and perhaps without its start.
+"""Reads ZooKeeper logs from outside a run: at level INFO, from an unknown ensemble, and possibly only an excerpt.
 
-The model.  The rules are those of `harness.systems.zookeeper.log`.  What a run knows beforehand comes from the log:
+The rules are the same as in `harness.systems.zookeeper.log`. What a run knows in advance is inferred from the log:
 
 *   **The server's id** is in the names of its threads, in `[myid:2]`, and in a few messages.
 *   **The voters** are the servers whose votes it has logged.  There may be more, so a leader counts as established only
@@ -89,7 +89,7 @@ _DELAYS: dict[SymptomKind, re.Pattern[str]] = {
 
 
 class ZooKeeperFormat:
-    """Implements `LogFormat`."""
+    """The `LogFormat` for ZooKeeper logs at level INFO."""
 
     name = run_as = "zookeeper"
     title = "ZooKeeper"
@@ -97,22 +97,26 @@ class ZooKeeperFormat:
     has_epochs = standing_leader = True
 
     def recognizes(self, record: Record) -> bool:
+        """Returns True if the record's message, thread or class is typical of ZooKeeper."""
         return bool(_OWN_CONTEXT.search(record.context) or _OWN_MESSAGE.match(record.message))
 
     def writer(self, record: Record) -> str | None:
+        """Returns the ID of the server that logged this record, or None if the record does not show it."""
         return _writer(record)
 
     def reader(self, identity: str) -> _Reader:
+        """Returns a new reader for the log of the server with this ID."""
         return _Reader(identity)
 
 
 def _writer(record: Record) -> str | None:
+    """Returns the logging server's ID from a record's thread name, message or `myid` field, or None."""
     match = _THREAD_ID.search(record.context) or _MESSAGE_ID.match(record.message) or _MDC_ID.search(record.context)
     return match[1] if match else None
 
 
 class _States(log.ZooKeeperReader):
-    """The states of a server whose ensemble is unknown.  Reports have only what needs no other server's id."""
+    """Tracks the state of a server whose ensemble is unknown, and tolerates missing lines."""
 
     def __init__(self, identity: str) -> None:
         super().__init__(int(identity) if re.fullmatch("[0-9]{1,10}", identity) else _UNKNOWN_SID, Quorum(()), {})
@@ -127,12 +131,15 @@ class _States(log.ZooKeeperReader):
 
     @property
     def is_serving(self) -> bool:
+        """True if the server is in the broadcast phase, in which it serves clients."""
         return self._phase == "broadcast"
 
     def identify(self, sid: int) -> None:
+        """Sets the server's own ID, once the log has revealed it."""
         self._sid = sid
 
     def _reset(self) -> None:
+        """Forgets all state of the previous process."""
         super()._reset()
         self._last_state = None
         self._led_before = False
@@ -142,6 +149,10 @@ class _States(log.ZooKeeperReader):
         self._missed_lines = False
 
     def _apply(self, source: str, record: Record) -> bool:
+        """Updates the state from a message, inferring role changes whose own lines are missing.
+
+        Returns False if no rule applies. The rule is chosen by the message's text, since the layout may omit the class.
+        """
         message = record.message
         rule = _RULES.match(message)
         if rule is None:
@@ -166,35 +177,45 @@ class _States(log.ZooKeeperReader):
         return super()._apply(str(rule.lastgroup), record)
 
     def _new_role(self, message: str) -> Role | None:
-        """The role that a message implies, if the line that states it is missing."""
-        is_news = not self._has_role or ("ELECTION TOOK" if self._role == "LOOKING" else "New election") in message
+        """Returns the role that a message implies if the line that announces that role is missing, or else None."""
+        sign_of_change = "ELECTION TOOK" if self._role == "LOOKING" else "New election"
+        is_news = not self._has_role or sign_of_change in message
         return _implied_role(message) if is_news else None
 
     def _class_fastleaderelection(self, message: str, context: str) -> None:
+        """Records a vote, unless votes from SERVERS_MAX servers are already recorded."""
         if len(self._votes) < SERVERS_MAX:
             super()._class_fastleaderelection(message, context)
 
     def _peer_state(self, role: Role, phase: str | None) -> None:
+        """Moves to this role and phase. If the server had a different role, it goes through LOOKING first."""
         if self._role not in ("LOOKING", role):
             self._looking()  # lines are missing
         self._led_before = role == "LEADING" and (self._led_before or (not self._has_role and phase == "broadcast"))
         super()._peer_state(role, phase)
 
     def _elected(self, role: str) -> None:
+        """Ends an election, and infers the leader on the assumption that the logged votes include all voters."""
         self._quorum = Quorum(self._votes)
         super()._elected(role)
         self._quorum = Quorum(())
         if role != "LEADING" and self._leader in (None, self._sid):
             candidates = {vote["leader"] for vote in self._votes.values()} - {self._sid}
             ours = self._vote["leader"] if self._vote else None
-            self._leader = ours if ours in candidates else candidates.pop() if len(candidates) == 1 else None
+            if ours in candidates:
+                self._leader = ours
+            elif len(candidates) == 1:
+                self._leader = candidates.pop()
+            else:
+                self._leader = None
 
-    def may_be_cut(self, record: Record) -> bool:
-        """Whether a line that lacks its end names an epoch that may lack a digit."""
+    def may_be_truncated(self, record: Record) -> bool:
+        """Returns True if a possibly truncated "Have quorum" line has an epoch so low that it may lack a digit."""
         quorum = log.QUORUM.fullmatch(record.message) if record.maybe_cut and not record.fields else None
         return quorum is not None and (self._current is None or int(quorum["zxid"], 16) >> 32 <= self._current)
 
     def _state(self, at: HostTime) -> StateReport | None:
+        """Returns a report of the current state, or None if it is unchanged or no role is known yet."""
         leads = self._role == "LEADING"
         state = StateReport(
             HostTime(),
@@ -220,13 +241,14 @@ class _States(log.ZooKeeperReader):
 
 
 def _implied_role(message: str) -> Role | None:
+    """Returns the role that a server must have in order to log this message, or None if it implies no role."""
     if notification := log.notification_in(message):
         return log.ROLES.get(notification["mine"].lower())
     return next((role for role, pattern in _IMPLIED_ROLES.items() if pattern.match(message)), None)
 
 
 class _Reader:
-    """Implements `MessageReader`."""
+    """The `MessageReader` for one ZooKeeper server's log. It finds states, symptoms and server IDs."""
 
     def __init__(self, identity: str) -> None:
         self._identity = identity
@@ -243,7 +265,8 @@ class _Reader:
         self._symptoms = SymptomLimiter()
 
     def read(self, record: Record, at: HostTime) -> Iterator[ServerReport | Symptom | ServerNames]:
-        if self._states.may_be_cut(record):
+        """Yields the reports, symptoms and server names in one log record."""
+        if self._states.may_be_truncated(record):
             yield UnreadableLine(record.line[:LINE_MAX], "the line may be truncated")
             return
         if _ONLY_A_LEADER.match(record.message):
@@ -262,6 +285,7 @@ class _Reader:
                 yield from self._symptoms.report(Symptom(at, "lost-quorum", exception))
 
     def _names(self, record: Record) -> Iterator[ServerNames]:
+        """Yields the server's own ID and version, and the IDs of its peers, as a record reveals them."""
         if self._sid is None and (sid := _writer(record)):
             self._sid = sid
             self._states.identify(int(sid))
@@ -280,11 +304,13 @@ class _Reader:
             yield from self._member(learner[1])
 
     def _member(self, sid: str) -> Iterator[ServerNames]:
+        """Yields a peer's ID the first time that it appears, unless the ID is implausible."""
         if sid not in self._peers and sid != self._sid and 0 <= int(sid) <= SID_MAX and len(self._peers) < SERVERS_MAX:
             self._peers.add(sid)
             yield ServerNames((sid,))
 
     def _symptom(self, record: Record, at: HostTime) -> Symptom | None:
+        """Returns the symptom in a record, or None. A failure is held back until the next line gives its cause."""
         message = record.message
         if peer := _PEER_FAILED.match(message):
             self._failure = Symptom(at, "peer-lost", message, peer[1]) if int(peer[1]) <= SID_MAX else None
@@ -306,6 +332,10 @@ class _Reader:
         return None
 
     def _explain_failure(self, exception: str) -> list[Symptom]:
+        """Returns the symptom for the held-back failure, classified by the `exception` line that followed it.
+
+        `exception` is "" if none followed. The list is empty if no failure is pending, or if it is harmless.
+        """
         failure, self._failure = self._failure, None
         if failure is None:
             return []

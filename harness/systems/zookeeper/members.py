@@ -1,8 +1,8 @@
 """Lists and changes ZooKeeper's members ("ZooKeeper Dynamic Reconfiguration" in its manual).
 
-The model.  A step is an incremental `reconfig`, and a learner is an observer.  The four-letter word `conf` shows the
-configuration that a server has committed, while it serves.  Servers write each configuration into a file of their own,
-and rewrite `zoo.cfg` to name that file.
+Each membership change is an incremental `reconfig`, and a learner is an observer.  The four-letter word `conf` shows
+the configuration that a server has committed, while it serves.  Servers write each configuration into a file of their
+own, and rewrite `zoo.cfg` to name that file.
 
 The procedure: start the server with the members and itself in `zoo.cfg`, and add it.  Until then it follows without a
 vote.  So does a server that was removed, until it is stopped.  A leader that is removed names its successor.
@@ -38,18 +38,20 @@ exec "$@"
 
 
 class ZooKeeperMembers:
-    """The requests about members, to the servers' client port."""
+    """Lists and changes the ensemble's members through a server's client port."""
 
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble) -> None:
         self._settings = settings
         self._ensemble = ensemble
 
     def reconfiguration(self) -> Reconfiguration:
+        """Returns the interface through which a run makes membership changes."""
         return Reconfiguration(
             self.members, self.change, joins_as=("voter", "learner"), enabled=self._ensemble.changes_members
         )
 
     def members(self, server: ServerAccess) -> Members:
+        """Asks a server for the voters and observers. Raises OutcomeUnknown if it gives no reliable answer."""
         response = queries.request(server.connect(self._settings.client_port), "conf", server.deadline_s)
         if not re.search(r"^version=\w+", response, re.MULTILINE):  # the last line
             raise OutcomeUnknown(f"the server did not list its members: {response.strip()[:80]}")
@@ -63,6 +65,7 @@ class ZooKeeperMembers:
         return Members(voters, learners)
 
     def change(self, server: ServerAccess, step: MemberChange) -> None:
+        """Sends a `reconfig` request that removes a member, or makes it a voter or an observer."""
         deadline, node = time.monotonic() + server.deadline_s, self._ensemble.nodes[step.host]
         with before_sending():
             client = ZooKeeperClient.connect(server.connect(self._settings.client_port), server.deadline_s)
@@ -74,12 +77,13 @@ class ZooKeeperMembers:
                 client.reconfig(joining=self._line(step.host, step.action == "add-learner"), deadline_s=left_s)
 
     def join_wrapper(self, host: str) -> tuple[str, ...]:
-        """Lets a server restart before it has been added, as an operator would.
+        """Returns a command prefix that lets a joining server restart before it has been added.
 
-        It has by then stored the members without itself, and would exit with "My id 4 not in the peer list".  So it
-        gets its own line back, as an observer's, which changes no quorum.
+        By then, the server has stored a configuration without itself, and would exit with "My id 4 not in the peer
+        list". The prefix adds the server back as an observer, as an operator would. This does not change any quorum.
         """
         return ("sh", "-c", _KEEP_OWN_LINE, self._line(host, observes=True))
 
     def _line(self, host: str, observes: bool) -> str:
+        """Returns the `server.N=...` configuration line for a host, including its client address."""
         return server_line(self._settings, self._ensemble.nodes[host], observes, with_client=True)

@@ -1,4 +1,4 @@
-"""Which ZooKeeper runs: Debian's, which the hosts have installed, or any release, copied to them.
+"""Chooses which ZooKeeper to run: Debian's package on the hosts, or any release that is copied to them.
 
 `jars` in the settings is a folder on the controller: a release as Apache's archive unpacks it (`lib/*.jar`, and up to
 3.4 `*.jar` beside it), or any folder that holds such jars.  Each run copies them, so every host runs the same ones, and
@@ -49,7 +49,7 @@ DEBIAN = tuple(
         "commons-cli",
     )
 )
-"""Named one by one: a wildcard brings four SLF4J bindings, and which one wins (one of them logs nothing) is random."""
+"""Debian's JAR files. A wildcard would include four SLF4J bindings, and the one that logs nothing might win."""
 
 DEBIAN_VERSION = "3.8.0"
 
@@ -120,6 +120,7 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
         return self.jars.replace(_PLACEHOLDER, self.version)
 
     def problems(self) -> Sequence[str]:
+        """Returns a message for each invalid setting, such as a reserved flag or an unusable `jars` folder."""
         problems = [*super().problems(), *flag_problems(self.flags, _RESERVED_FLAGS)]
         try:
             keys = [entry.key.strip() for entry in properties.parse(self.config.encode(errors="replace"), "config")]
@@ -143,7 +144,7 @@ class InvalidRelease(ValueError):
 
 
 @dataclass(frozen=True)
-class Release:
+class ZooKeeperRelease:
     """The jars of a release, and its version."""
 
     jars: tuple[Path, ...]
@@ -151,8 +152,8 @@ class Release:
 
 
 @cache
-def release(folder: str) -> Release:
-    """The release in a folder.  Raises InvalidRelease."""
+def release(folder: str) -> ZooKeeperRelease:
+    """Returns the JAR files and version of the release in a folder. Raises InvalidRelease if it cannot be run."""
     path = Path(folder)
     if not path.is_absolute():
         raise InvalidRelease(f"must be an absolute path, such as {os.path.abspath(folder)}")
@@ -176,11 +177,11 @@ def release(folder: str) -> Release:
         raise InvalidRelease(
             f"{folder} has no logging backend (one of {', '.join(_LOGGERS)}), so the servers would not log anything"
         )
-    return Release(jars, next(iter(servers.values())))
+    return ZooKeeperRelease(jars, next(iter(servers.values())))
 
 
 def _version(jar: Path) -> str | None:
-    """ZooKeeper's version if the jar holds its server, or else None."""
+    """Returns ZooKeeper's version (or "unknown") if this JAR file contains the server, or else None."""
     try:
         with zipfile.ZipFile(jar) as archive:
             if _SERVER not in archive.namelist():

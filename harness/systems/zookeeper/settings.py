@@ -1,4 +1,4 @@
-"""The settings that ZooKeeper and our own server share, the bounds that follow from them, and `zoo.cfg`."""
+"""The settings that ZooKeeper and the built-in server share, the deadlines that follow from them, and `zoo.cfg`."""
 
 from __future__ import annotations
 
@@ -41,13 +41,14 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
     client_port: Port = 2181
 
     def problems(self) -> Sequence[str]:
+        """Returns an error message if the three ports are not all different."""
         if len({self.quorum_port, self.election_port, self.client_port}) != 3:
             return ["quorum_port, election_port and client_port must all be different"]
         return []
 
     @property
     def timing(self) -> dict[str, int]:
-        """The settings that are recorded in a run's history."""
+        """The timeout settings by name, as they are recorded in a run's history."""
         names = ("tick_ms", "init_limit", "sync_limit", "max_notification_interval_ms")
         return {name: getattr(self, name) for name in names}
 
@@ -59,22 +60,25 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
 
     @property
     def ports(self) -> tuple[ServerPort, ...]:
-        """Where a server listens."""
+        """The quorum, election and client ports that each server listens on."""
         peer_ports = (self.quorum_port, self.election_port)
         return (*map(ServerPort, peer_ports), ServerPort(self.client_port, peers=False))
 
     @property
     def detection_s(self) -> float:
-        """A follower abandons its leader `sync_limit` ticks after the last ping."""
+        """The seconds after the last ping at which a follower abandons its leader: `sync_limit` ticks."""
         return self.sync_limit * self.tick_ms / 1000
 
     @property
     def detect_s(self) -> float:
-        """By then every follower has done so; half a second is for a busy host."""
+        """The seconds within which every follower notices a dead leader, allowing 0.5 s for a busy host."""
         return self.detection_s + 0.5
 
     def deadlines(self) -> tuple[GuaranteeSpec, GuaranteeSpec]:
-        """The bounds of `convergence` and `stepping-down`; the modules of these promises in `checker` say why."""
+        """Returns the guarantees `convergence` and `stepping-down`, with deadlines derived from the timeouts.
+
+        The modules for these guarantees in `checker` explain the formulas.
+        """
         ticks = 3 * self.init_limit + self.sync_limit
         step_ticks = max(self.init_limit, self.sync_limit) + 2
         return (
@@ -94,14 +98,14 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
 
 
 def server_line(settings: ZooKeeperSettings, node: Node, observes: bool, *, with_client: bool) -> str:
-    """A member's line in a configuration.  `reconfig` wants the address for clients in it."""
+    """Returns a member's `server.N=...` line. `with_client` adds the client address, which `reconfig` requires."""
     peers = f"{node.peer_name}:{settings.quorum_port}:{settings.election_port}"
     client = f";{node.address if node.address.startswith('127.') else '0.0.0.0'}:{settings.client_port}"
     return f"server.{node.sid}={peers}:{'observer' if observes else 'participant'}{client if with_client else ''}"
 
 
 def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, extra: Mapping[str, str]) -> bytes:
-    """A server's `zoo.cfg`, with the keys of `extra`; section 7 of the protocol gives their meanings."""
+    """Returns the content of a server's `zoo.cfg`, including the keys in `extra`. See section 7 of the protocol."""
     node = ensemble.nodes[host]
     lines = [
         f"tickTime={settings.tick_ms}",
@@ -110,9 +114,10 @@ def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, extra: M
         f"dataDir={escaped(node.directory)}/data",
         f"clientPort={settings.client_port}",
         f"fastleader.maxNotificationInterval={settings.max_notification_interval_ms}",
-        *([f"snapCount={settings.snap_count}"] if settings.snap_count else []),
-        *(f"{key}={value}" for key, value in extra.items()),
     ]
+    if settings.snap_count:
+        lines.append(f"snapCount={settings.snap_count}")
+    lines += [f"{key}={value}" for key, value in extra.items()]
     if node.address.startswith("127."):
         # Several servers share this host's ports, each on a loopback address of its own.
         lines.append(f"clientPortAddress={node.address}")

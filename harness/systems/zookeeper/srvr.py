@@ -14,7 +14,7 @@ _LEARNERS: dict[str, Role] = {"follower": "FOLLOWING", "observer": "OBSERVING"}
 
 
 def parse(response: str, identity: str) -> StateReport | None:
-    """The state of the server with this id, or None if the response has none, as when `srvr` is not allowed.
+    """Returns the state in a `srvr` response from server `identity`, or None if it has none (`srvr` may be disabled).
 
     A leader's last zxid starts with its epoch.  A follower's may be from the previous epoch.
     """

@@ -55,7 +55,7 @@ their files are far smaller than its snapshot, and ours are preallocated."""
 _JVM = (
     "-Xms32m",
     "-Xmx128m",
-    "-XX:TieredStopAtLevel=1",  # starting costs half; nothing here runs long enough for the second compiler to pay
+    "-XX:TieredStopAtLevel=1",  # halves the startup cost; runs are too short to benefit from the second compiler
     "-XX:-UsePerfData",  # it would leave a file in /tmp after a kill
     "-Duser.timezone=UTC",
     "-Dzookeeper.jmx.log4j.disable=true",
@@ -101,10 +101,11 @@ class ZooKeeper:
             self._settings = msgspec.structs.replace(settings, max_notification_interval_ms=NOTIFICATION_INTERVAL_MS)
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-        """Implements `SupportsAttach`."""
-        return attach.configured(servers)
+        """Reads the members and timeouts of servers that are already running (`SupportsAttach`)."""
+        return attach.read_ensemble(servers)
 
     def profile(self) -> Profile:
+        """Returns the guarantees, timing, clients and ports of ZooKeeper with these settings."""
         return Profile(
             "zookeeper",
             (
@@ -139,13 +140,14 @@ class ZooKeeper:
 
     @property
     def _version(self) -> dict[str, str]:
-        """The version of the user's jars, if there are any and they are valid."""
+        """`{"version": ...}` for the user's JAR files, or an empty dict if there are none or they are invalid."""
         try:
             return {"version": release(self._jars).version} if self._jars else {}
         except InvalidRelease:
             return {}
 
     def server(self, host: str) -> ServerSpec:
+        """Returns how to install, start and observe the ZooKeeper server on this host."""
         sid, jars = self._ensemble.nodes[host].sid, release(self._jars).jars if self._jars else ()
         debian = [] if jars else [Program(DEBIAN[0], debian="zookeeper")]
         changes = members.ZooKeeperMembers(self._settings, self._ensemble)
@@ -177,20 +179,23 @@ class ZooKeeper:
 
     @staticmethod
     def log_format() -> ZooKeeperFormat:
-        """Implements `SupportsImport`."""
+        """Returns the format for reading ZooKeeper logs from outside a run (`SupportsImport`)."""
         return ZooKeeperFormat()
 
     def _status(self, identity: str, connect: Connect, deadline_s: float) -> list[StateReport]:
+        """Asks a server for its role with `srvr`. Returns one report, or none if the response shows no role."""
         response = queries.request(connect(self._settings.client_port), srvr.WORD, deadline_s)
         state = srvr.parse(response, identity)
         return [] if state is None else [state]
 
     def _events(self) -> Mapping[str, EventLines]:
+        """Returns the log lines that mark each trigger event. Releases that log no phases support fewer events."""
         if _WITHOUT_PHASES.match(self._version.get("version", "")):
             return {event: _EVENTS[event] for event in ("looking", "elected", "snapshot")}
         return _EVENTS
 
     def _config(self, host: str) -> bytes:
+        """Returns the content of a host's `zoo.cfg`, with the user's `config` lines at the end."""
         extra = {
             "admin.enableServer": "false",
             "preAllocSize": "128" if self._settings.snap_count else "1024",  # KiB; by default each log takes 64 MiB
@@ -202,6 +207,7 @@ class ZooKeeper:
         return zoo_cfg(self._settings, self._ensemble, host, extra) + config  # the last value of a key counts
 
     def _command(self, host: str, jars: Sequence[Path]) -> Command:
+        """Returns the Java command that starts the server, using `jars`, or Debian's JAR files if that is empty."""
         directory = self._ensemble.nodes[host].directory
         paths = [f"{directory}/jars/{jar.name}" for jar in jars] or DEBIAN
         classpath = ":".join([directory, *paths])

@@ -37,7 +37,7 @@ from onethrone.harness.systems.reports import ReportedError
 FOLDER = "data/version-2"
 FILE_MAX_BYTES = 64 << 20
 DIGEST_VERSION = 2
-"""Of 3.6 to 3.9 (`DigestCalculator.DIGEST_VERSION`)."""
+"""The digest version of ZooKeeper 3.6 to 3.9 (`DigestCalculator.DIGEST_VERSION`)."""
 
 OUT_OF_ORDER = "transaction out of order in the log on disk"
 WRONG_CHECKSUM = "transaction with a wrong checksum in the log on disk"
@@ -65,12 +65,12 @@ class Transaction:
     intact: bool
     """Its checksum is right."""
     content: int
-    """A checksum of what it does; the same transaction has the same, wherever it was logged."""
+    """A checksum of the transaction without its digest. It is the same on every server that logged it."""
     digest: int | None
 
 
 def transactions(data: bytes) -> Iterator[Transaction]:
-    """The entries of a log file, up to its end or to a truncated entry.  Raises NotATransactionLog."""
+    """Yields the transactions in a log file, up to its end or a truncated entry. Raises NotATransactionLog."""
     if not data[: _HEADER.size].strip(b"\0"):
         return  # the server was killed before it wrote the header
     if len(data) < _HEADER.size:
@@ -99,13 +99,13 @@ def transactions(data: bytes) -> Iterator[Transaction]:
 
 @dataclass
 class DataFolders:
-    """The data of all servers of a run."""
+    """Checks the data folders of a run's servers, and compares their transactions with each other."""
 
     contents: dict[int, tuple[int, int | None]] = field(default_factory=dict)
-    """By zxid, what the transaction does, and its digest."""
+    """The content checksum and digest that were first seen for each zxid."""
 
     def errors(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
-        """The errors of each host, each kind once with its count.  Raises OSError."""
+        """Yields (host, error) for each kind of problem in each host's folder, with a count. Raises OSError."""
         for host, folder in folders.items():
             counts: Counter[str] = Counter()
             first: dict[str, str] = {}
@@ -116,6 +116,7 @@ class DataFolders:
                 yield host, ReportedError(None, signature, first[signature], count)
 
     def _server_problems(self, folder: Path) -> Iterator[tuple[str, str]]:
+        """Yields (signature, detail) for each problem in one server's transaction logs and epoch files."""
         logs = [(int(name[1], 16), path) for path in folder.iterdir() if (name := _LOG_NAME.fullmatch(path.name))]
         highest = -1
         for _, path in sorted(logs):
@@ -135,6 +136,10 @@ class DataFolders:
             yield EPOCHS, f"currentEpoch is {current}, acceptedEpoch is {accepted}"
 
     def _transaction_problems(self, transaction: Transaction, highest: int) -> Iterable[tuple[str, str]]:
+        """Returns (signature, detail) for each problem with a transaction, and records it in `contents`.
+
+        `highest` is the highest zxid that the same server logged before it.
+        """
         if not transaction.intact:
             return [(WRONG_CHECKSUM, f"{transaction.zxid:#x}")]
         problems = [(OUT_OF_ORDER, f"{transaction.zxid:#x} after {highest:#x}")] if transaction.zxid <= highest else []
@@ -147,7 +152,7 @@ class DataFolders:
 
 
 def _epoch(path: Path) -> int | None:
-    """None if the file is missing or unreadable."""
+    """Returns the number in an epoch file, or None if the file is missing or unreadable."""
     try:
         with path.open("rb") as file:
             text = file.read(32)

@@ -1,1 +1,1 @@
-"""Faults of clocks: those that one server reads, and the host's own."""
+"""Clock faults: skewing the clocks that one server reads, and shifting the host's real clock."""

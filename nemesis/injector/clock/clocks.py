@@ -1,20 +1,23 @@
-"""A server's clock, skewed without touching the host's.
+"""Skews a server's clock without touching the host's clock.
 
-The model.  Each fault has an *error*: what the clock has gained or lost through it.  A jump has its whole error at
-once.  Of the faults that change the rate, the latest is in force, and its error grows.  The wall clock is wrong by the
-sum of the errors.  Every process of the server gets that skew in its vDSO (`nemesis.injector.clock.vdso`).
+Each fault has an *error*: the time that the clock has gained or lost because of it. A jump has its whole error at once.
+Of the faults that change the rate, only the latest is in effect, and its error grows. The wall clock is off by the sum
+of the errors. Every process of the server gets that skew in its vDSO (`nemesis.injector.clock.vdso`).
 
 The rules:
 
 1.  Nothing touches a server before its first clock fault, and no clock fault sends it a signal.
-2.  When a fault ends, the wall clock loses its error, as when NTP steps it.
-3.  The monotonic clock moves with the wall clock, but never backwards: it keeps what it has gained until the server
-    starts again.  With `"clock": "wall"` it stays true, and the wall clock may also jump back.
-4.  A fault is refused if it is not safe for one of the server's programs (`nemesis.injector.clock.timed_waits`), unless
-    that one only supervises others.  So is a fault of a shell script, whose `date` exits before we could skew it.
-5.  A change counts when a reading shows lead and rate: the server's own, or that of a probe with a copy of its rows.
+2.  When a fault ends, the wall clock loses that fault's error, as when NTP steps it.
+3.  The monotonic clock moves with the wall clock, but never backward: it keeps what it has gained until the server
+    restarts. With `"clock": "wall"` the monotonic clock is not skewed, and the wall clock may also jump back.
+4.  A fault is refused if it is unsafe for one of the server's programs (`nemesis.injector.clock.timed_waits`), unless
+    that program only supervises others. It is also refused for a shell script, whose `date` exits before we could skew
+    it.
+5.  A change is verified by reading the clock's offset and rate, from the server itself or from a probe process that has
+    a copy of its skew.
 
-Example: a jump of 20 s puts both clocks 20 s ahead.  Afterwards the wall clock is right, and the other stays ahead.
+Example: a jump of 20 s puts both clocks 20 s ahead. Afterward the wall clock is right, and the monotonic clock stays
+ahead.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ SCRIPT_PROGRAMS = {"sh", "ash", "dash", "bash", "zsh", "busybox", "sleep"}
 
 
 class FakeClock:
-    """One server's clock.  `on_unsupported` gets the reason when a program is left out."""
+    """One server's skewed clock. `on_unsupported` is called with the reason when a program cannot be skewed."""
 
     def __init__(self, mode: str, on_unsupported: Callable[[str], None]) -> None:
         self.mode = mode  # "monotonic" (both clocks are skewed) or "wall"
@@ -47,15 +50,20 @@ class FakeClock:
         self.processes: dict[linux.Identity, vdso.SkewedProcess] = {}
         self.is_watched = False
         self._errors_ns: dict[str, int] = {}
-        """By fault, at `skew.since`."""
+        """Each fault's error at the time `skew.since`."""
         self._on_unsupported = on_unsupported
         self._why_left_out = ""
-        """The latest reason, which also holds while the server is down."""
+        """Why the server cannot be skewed, or "". Kept so that it applies while the server is down."""
 
-    def set(self, fault_id: str, change: dict[str, Any], processes: Sequence[linux.Process]) -> None:
-        """Begin a fault of a server with these processes.  Raises Refused."""
+    def set(self, fault_id: str, change: dict[str, Any], processes: Sequence[linux.ProcessInfo]) -> None:
+        """Adds a clock fault, and recomputes the skew. Call `spread` to apply the skew to the processes.
+
+        Raises Refused if `change` is invalid, and Unsupported if one of the server's `processes` cannot be skewed
+        safely.
+        """
         check_change(change, self.mode)
-        if why := _why_unsupported(processes, self.mode == "wall") if processes else self._why_left_out:
+        why = _why_unsupported(processes, self.mode == "wall") if processes else self._why_left_out
+        if why:
             self._leave_out(why)
             raise Unsupported("skipped, because " + why)
         self._why_left_out = ""
@@ -64,54 +72,57 @@ class FakeClock:
             self._errors_ns[fault_id] = round(change["offset_ms"] * 1e6) if change["change"] == "jump" else 0
 
     def undo(self, fault_id: str) -> None:
+        """Removes a fault and its error, and recomputes the skew. Call `spread` to apply it to the processes."""
         with self._changing():
             self.faults.pop(fault_id, None)
             self._errors_ns.pop(fault_id, None)
 
     def leap(self) -> None:
-        """A strobing clock comes up to where it would be, and stops again."""
+        """Makes a strobing clock catch up with where it would be without the strobe. It then stands still again."""
         with self._changing():
             self._errors_ns[self._in_force()] = 0
 
     def started(self) -> None:
-        """The server has started again, so its monotonic clock has no past."""
+        """Resets the lead that the monotonic clock kept from past faults, because the server has restarted."""
         self.skew = self.skew._replace(kept=0)
 
     def strobe_ms(self) -> float | None:
-        """How long the clock stops before it leaps, if a strobe is in force."""
+        """Returns the period of the strobe that is in effect, in milliseconds, or None if there is none."""
         return self.faults.get(self._in_force(), {}).get("period_ms")
 
-    def spread(self, processes: Sequence[linux.Process]) -> list[int]:
-        """Give the server's processes the skew.  Returns those to try again."""
+    def spread(self, processes: Sequence[linux.ProcessInfo]) -> list[int]:
+        """Applies the current skew to the server's processes. Returns the pids that must be retried."""
         known, self.processes, missed = self.processes, {}, []
         for process in processes:
             skewed = known.get(process.identity) or vdso.SkewedProcess(process.identity, self.mode == "wall")
             self.processes[process.identity] = skewed
             try:
-                missed += [] if skewed.apply(self.skew, install=bool(self.faults)) else [process.pid]
+                if not skewed.apply(self.skew, install=bool(self.faults)):
+                    missed.append(process.pid)
             except Unsupported as error:
                 if process.identity in known and not _only_supervises(process, processes):
                     self._leave_out(str(error))
         return missed
 
-    def confirm(self, processes: Sequence[linux.Process]) -> None:
-        """After the end of a fault, check that none of these processes still has its skew.  Raises Refused."""
+    def confirm(self, processes: Sequence[linux.ProcessInfo]) -> None:
+        """Verifies that none of these processes still has the skew of a fault that has ended. Raises Refused."""
         for process in processes:
             skewed = self.processes.get(process.identity) or vdso.SkewedProcess(process.identity, self.mode == "wall")
             skewed.confirm(self.skew)
 
     def _leave_out(self, why: str) -> None:
+        """Records why the server cannot be skewed, and reports it unless a reason is already recorded."""
         if not self._why_left_out:
             self._on_unsupported(why)
         self._why_left_out = why
 
     def _in_force(self) -> str:
-        """The fault that sets the rate; empty if there is none."""
+        """Returns the id of the latest fault that changes the clock's rate, or "" if there is none."""
         return next((fault for fault in reversed(self.faults) if self.faults[fault]["change"] != "jump"), "")
 
     @contextlib.contextmanager
     def _changing(self) -> Generator[None, None, None]:
-        """Bring the errors up to date before a change of the faults, and the skew after it."""
+        """Wraps a change to the faults: updates their errors before it, and recomputes the skew after it."""
         now, old = time.time_ns(), self.skew
         if fault := self._in_force():
             self._errors_ns[fault] += old.lead_at(now) - old.lead
@@ -121,29 +132,34 @@ class FakeClock:
         self.skew = vdso.Skew(now, lead, rate, old.kept + max(0, old.lead_at(now) - lead))
 
 
-def _why_unsupported(processes: Sequence[linux.Process], wall_only: bool) -> str:
-    """Why the clocks of these processes cannot be skewed; empty if they can (rule 4)."""
+def _why_unsupported(processes: Sequence[linux.ProcessInfo], wall_only: bool) -> str | None:
+    """Returns why these processes' clocks cannot be skewed safely, or None if they can.
+
+    A process that only supervises others is ignored. `wall_only` means that the monotonic clock will not be skewed.
+    """
     for process in processes:
         try:
             vdso.SkewedProcess(process.identity, wall_only).check()
         except Unsupported as error:
             if not _only_supervises(process, processes):
                 return str(error)
-    return (
-        "the server is a shell script, which reads the time through short-lived programs"
-        if _is_script(processes)
-        else ""
-    )
+    if _is_script(processes):
+        return "the server is a shell script, which reads the time through short-lived programs"
+    return None
 
 
-def _only_supervises(process: linux.Process, processes: Sequence[linux.Process]) -> bool:
+def _only_supervises(process: linux.ProcessInfo, processes: Sequence[linux.ProcessInfo]) -> bool:
+    """Returns True if the process has a child among `processes`, and only waits for signals and children."""
     with contextlib.suppress(OSError):
         return any(other.parent == process.pid for other in processes) and timed_waits.only_supervises(process.pid)
     return False
 
 
-def _is_script(processes: Sequence[linux.Process]) -> bool:
-    """Whether the server has run for two seconds, and only shells have lasted for one."""
+def _is_script(processes: Sequence[linux.ProcessInfo]) -> bool:
+    """Returns True if the server looks like a shell script.
+
+    That is the case if it has run for two seconds, and only shells and `sleep` have lived longer than one second.
+    """
     now_s, tick_s = time.clock_gettime(time.CLOCK_BOOTTIME), 1 / os.sysconf("SC_CLK_TCK")
     ages_s = {process.pid: now_s - process.started * tick_s for process in processes}
     lasting = {linux.program_name(pid) for pid, age_s in ages_s.items() if age_s > 1}
@@ -151,14 +167,14 @@ def _is_script(processes: Sequence[linux.Process]) -> bool:
 
 
 def check_change(change: dict[str, Any], mode: str) -> None:
-    """Raises Refused."""
-    bounds = {"jump": ("offset_ms", 1, 86_400_000), "skew": ("rate", 0.5, 10), "strobe": ("period_ms", 10, 10_000)}
+    """Raises Refused unless `change` is a valid clock fault. Only the mode "wall" allows a backward jump."""
+    ranges = {"jump": ("offset_ms", 1, 86_400_000), "skew": ("rate", 0.5, 10), "strobe": ("period_ms", 10, 10_000)}
     name = change.get("change")
     if name == "freeze":
         return
-    if name not in bounds:
+    if name not in ranges:
         raise Refused("change: %r is not one of jump, skew, strobe, freeze" % (name,))
-    field, low, high = bounds[name]
+    field, low, high = ranges[name]
     value = change.get(field)
     if isinstance(value, bool) or not isinstance(value, (int, float)):
         raise Refused("a clock %s needs a number for %s" % (name, field))
@@ -172,8 +188,8 @@ def check_change(change: dict[str, Any], mode: str) -> None:
 # ---- reading the clock back ----------------------------------------------------------------------------------------
 
 
-class Reading(NamedTuple):
-    """What the server's clocks read between two true instants, all in nanoseconds."""
+class ClockReading(NamedTuple):
+    """The server's wall and monotonic clocks, read between the true wall times `before` and `after`, in nanoseconds."""
 
     before: int
     after: int
@@ -189,10 +205,10 @@ for line in sys.stdin:
 """
 
 
-def probe(skewed: linux.Identity, gap_s: float) -> Generator[float, None, list[Reading]]:
-    """Two readings by a process of our own with the clocks of this one.  Yields seconds to wait.
+def probe(skewed: linux.Identity, gap_s: float) -> Generator[float, None, list[ClockReading]]:
+    """Returns two clock readings, `gap_s` apart, from a new helper process with the same skew as `skewed`.
 
-    Raises ProcessLookupError if that one is gone.
+    Yields seconds to wait. Raises ProcessLookupError if `skewed` is gone, and Refused if the helper fails.
     """
     process = subprocess.Popen(
         [sys.executable, "-S", "-E", "-c", _PROBE],
@@ -201,7 +217,7 @@ def probe(skewed: linux.Identity, gap_s: float) -> Generator[float, None, list[R
     )
     assert process.stdin is not None
     assert process.stdout is not None
-    readings: list[Reading] = []
+    readings: list[ClockReading] = []
     try:
         until = time.monotonic() + DEADLINES.scaled(5)
         yield from _read_line(process.stdout.fileno(), until)
@@ -213,7 +229,7 @@ def probe(skewed: linux.Identity, gap_s: float) -> Generator[float, None, list[R
             process.stdin.write(b"\n")
             process.stdin.flush()
             reply = json.loads((yield from _read_line(process.stdout.fileno(), until)))
-            readings.append(Reading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
+            readings.append(ClockReading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
     except ProcessLookupError:
         raise
     except (OSError, ValueError) as error:
@@ -227,6 +243,7 @@ def probe(skewed: linux.Identity, gap_s: float) -> Generator[float, None, list[R
 
 
 def _read_line(descriptor: int, until: float) -> Generator[float, None, bytes]:
+    """Reads a line from the descriptor, yielding while it waits. Raises OSError at EOF or at the time `until`."""
     text = b""
     while not text.endswith(b"\n"):
         if select.select([descriptor], [], [], 0)[0]:
@@ -241,10 +258,11 @@ def _read_line(descriptor: int, until: float) -> Generator[float, None, bytes]:
     return text
 
 
-def verify_readings(readings: list[Reading], clock: FakeClock, source: str) -> dict[str, Any]:
-    """The evidence of two readings.  Raises Refused when they do not show the skew that is in force.
+def verify_readings(readings: list[ClockReading], clock: FakeClock, source: str) -> dict[str, Any]:
+    """Checks that two readings show the clock's intended offset and rate, and returns the evidence.
 
-    A strobing clock leaps between two readings, so it is checked by how far it is behind: by a period at most.
+    Raises Refused if they do not. `source` says who took the readings. A strobing clock may leap between two readings,
+    so it is only checked to be at most one period behind.
     """
     first, second = readings
     true_gap = (second.before + second.after - first.before - first.after) / 2

@@ -1,27 +1,26 @@
-"""A process's clocks and deadlines, skewed by a little code in its vDSO.
+"""Skews a process's clocks and deadlines by injecting a little machine code into its vDSO.
 
-The model.  The kernel maps a small library, the vDSO, into each process, and programs ask it for the time.  We write
-CODE into unused bytes at the end of one process's copy, and lead its calls of `clock_gettime`, `gettimeofday` and
-`time` there (`nemesis.injector.clock.process_memory`).  CODE asks the kernel for the true time, and converts it with a
-row:
+The kernel maps a small library, the vDSO, into each process, and programs ask it for the time. We write CODE into
+unused bytes at the end of one process's copy, and redirect its calls of `clock_gettime`, `gettimeofday` and `time`
+there (`nemesis.injector.clock.process_memory`). CODE asks the kernel for the true time, and converts it with that
+clock's *row* in a table:
 
     version | since, base, rate (for each of the clocks 0 to 7) | waits | CODE       time = base + (true - since) * rate
 
-The `waits` are the functions that take a deadline (`nemesis.injector.clock.timed_waits`).  Their calls pass through
-CODE too, which converts the deadline back to true time.  If the skewed clock has not reached it by then, the wait goes
-on.
+The `waits` are the functions that take a deadline (`nemesis.injector.clock.timed_waits`). Their calls also pass through
+CODE, which converts the deadline back to true time. If the skewed clock has not reached the deadline by then, the wait
+continues.
 
 The rules:
 
-1.  The rows change under a sequence lock, as the kernel's own do: CODE tries again while the version is odd, or has
-    changed.  The version also tells which skew the rows hold.
-2.  No monotonic clock runs backwards: its row begins at no less than what the process reads at that instant.
-3.  The first rows are true, with version 0.  They stay so until every thread has left the functions that it may have
-    entered just before, or it could read a true time after a skewed one.
-4.  A fork inherits all this, and an `exec` loses it.  Otherwise it stays for the life of the process.
+1.  The rows change under a sequence lock, as the kernel's own do: CODE retries while the version is odd or has changed.
+    The version also identifies the skew in the rows.
+2.  No monotonic clock runs backward: its new row starts at no less than what the process reads at that instant.
+3.  The first rows give the true time, and have version 0. They stay until every thread has left the original functions,
+    because a thread could otherwise read a true time after a skewed one.
+4.  A fork inherits all this, and an `exec` loses it. Otherwise it stays for the life of the process.
 
-Limits.  CODE is for x86-64.  A wait for a length of time takes true time, and no change of the clock shortens a wait
-that has begun.
+Limitations: CODE is for x86-64. A relative timeout takes true time, and no clock change shortens a wait that has begun.
 """
 
 from __future__ import annotations
@@ -58,7 +57,7 @@ CODE = bytes.fromhex(
 ENTRIES = {"clock_gettime": 0, "gettimeofday": 40, "time": 76}
 """Where each function begins in CODE."""
 STUBS = range(182, 278, 4)
-"""The same for each of the waits."""
+"""Where the entry point for each redirected wait function begins in CODE."""
 
 CLOCKS, WALL_CLOCKS, CPU_CLOCKS = range(8), (0, 5), (2, 3)
 ROW, ONE = struct.Struct("<qqq"), 1 << 32
@@ -71,9 +70,10 @@ CODE_AT = WAITS_AT + len(STUBS) * WAIT.size
 
 
 class Skew(NamedTuple):
-    """From the true wall time `since` on, the wall clock is `lead` ahead, and gains (rate - 1) for every second.
+    """How a server's clocks differ from the true ones. Times are in nanoseconds.
 
-    The monotonic clock is ahead by `kept` more, which past faults have left.  Times are in nanoseconds.
+    At the true wall time `since`, the wall clock is `lead` ahead, and it then gains (rate - 1) seconds per second. The
+    monotonic clock is ahead by a further `kept`, which is left over from past faults.
     """
 
     since: int = 0
@@ -82,11 +82,12 @@ class Skew(NamedTuple):
     kept: int = 0
 
     def lead_at(self, now: int) -> int:
+        """Returns how many nanoseconds the skewed wall clock is ahead at the true wall time `now`."""
         return self.lead + round((now - self.since) * (self.rate - 1))
 
 
 class Layout(NamedTuple):
-    """The vDSO of this kernel: its ELF header, the offset of our data, and by offset of a function, that of ours."""
+    """This kernel's vDSO: its ELF header, the offset of our data, and our replacement for each function offset."""
 
     header: bytes
     data: int
@@ -94,7 +95,7 @@ class Layout(NamedTuple):
 
 
 class Vdso:
-    """The vDSO of one process.  Every method raises OSError once the process is gone."""
+    """The vDSO of one process. Every method raises OSError once the process is gone."""
 
     def __init__(self, memory: Memory) -> None:
         self.memory, self._start = memory, _addresses(memory).start
@@ -104,15 +105,17 @@ class Vdso:
 
     @property
     def has_code(self) -> bool:
+        """Whether our code is installed in this vDSO."""
         return self.memory.read(self._data + CODE_AT, len(CODE)) == CODE
 
     @property
     def is_skewed(self) -> bool:
+        """Whether our code is installed and has been given a skew, even one that has since been reset."""
         return self.has_code and any(self.table[:VERSION_BYTES])
 
     @property
     def table(self) -> bytes:
-        """The version and the rows."""
+        """The raw bytes of the version and of the row for each clock."""
         return self.memory.read(self._data, WAITS_AT)
 
     @table.setter
@@ -120,7 +123,10 @@ class Vdso:
         self.memory.write(self._data, table)
 
     def install(self) -> None:
-        """Write CODE, and lead the calls to it.  A second call catches the pointers that were being looked up."""
+        """Writes CODE with unskewed rows unless it is there, and redirects the clock and wait functions to it.
+
+        Calling this again catches the pointers that the program was looking up during the first call.
+        """
         memory = self.memory
         if not self.has_code:
             functions = timed_waits.functions(memory).items()
@@ -137,7 +143,10 @@ class Vdso:
         memory.redirect([self._start, *timed_waits.c_libraries(memory).values()], targets)
 
     def update(self, skew: Skew, wall_only: bool) -> None:
-        """Rule 1.  The lock is the lowest byte of the version."""
+        """Writes the rows for this skew under the sequence lock, unless the process already has that skew.
+
+        The lock is the lowest byte of the version. With `wall_only`, the monotonic clocks are not skewed.
+        """
         old, version = self.table, _version_of(skew)
         if not old.startswith(version):
             self.memory.write(self._data, b"\1")
@@ -146,27 +155,30 @@ class Vdso:
 
 
 class SkewedProcess:
-    """What we remember of a process while we skew it."""
+    """Applies a clock skew to one process, and keeps track of the progress between attempts."""
 
     def __init__(self, process: linux.Identity, wall_only: bool) -> None:
         self._process, self._wall_only = process, wall_only
         self.is_skewed = False
         self._was_ever_skewed = False
         self._busy: dict[int, int] = {}
-        """Rule 3: the threads that have not slept since, each with its CPU time then."""
-        self._earlier: set[timed_waits.Wait] = set()
+        """The threads that have not slept since we installed CODE, each with its CPU ticks at that time."""
+        self._earlier: set[timed_waits.UnconvertedWait] = set()
         """The waits that began under the true clock."""
-        self._suspects: set[timed_waits.Wait] = set()
+        self._suspects: set[timed_waits.UnconvertedWait] = set()
         self._has_escaped = False
 
     def check(self) -> None:
-        """Raises Unsupported if a skew is not safe for its program."""
+        """Raises Unsupported if the process's program cannot be skewed safely."""
         with contextlib.suppress(ProcessLookupError), _opened(self._process) as vdso:
             if not vdso.has_code and (why := timed_waits.why_unsupported(vdso.memory, self._wall_only)):
                 raise Unsupported("%s %s" % (linux.program_name(self._process.pid), why))
 
     def apply(self, skew: Skew, install: bool) -> bool:
-        """Give it this skew; without `install`, only if it has one.  False: try again.  Raises Unsupported."""
+        """Applies the skew to the process. Returns False if it is not ready yet, so the caller must retry.
+
+        Without `install`, only a process that is already skewed is updated. Raises Unsupported.
+        """
         self.is_skewed = False
         with contextlib.suppress(ProcessLookupError), _opened(self._process) as vdso:
             if vdso.is_skewed or (install and self._prepare(vdso)):
@@ -175,7 +187,7 @@ class SkewedProcess:
         return self.is_skewed or not (install and linux.alive(self._process))
 
     def confirm(self, skew: Skew) -> None:
-        """If its clock is skewed at all, give it this skew and read that back.  Raises Refused."""
+        """Updates an already skewed process to this skew, and verifies that. Raises Refused on failure."""
         pid = self._process.pid
         try:
             with contextlib.suppress(ProcessLookupError), _opened(self._process) as vdso:
@@ -188,38 +200,46 @@ class SkewedProcess:
                 raise Refused("the clock of process %d may still be skewed: %s" % (pid, error)) from None
 
     def _prepare(self, vdso: Vdso) -> bool:
-        """Rule 3.  A thread has moved on once it sleeps, or has computed for more than a clock tick."""
+        """Installs our code if needed. Returns True once no thread can still be in an original clock function.
+
+        A thread has left those functions once it sleeps, or has used more than two clock ticks of CPU time.
+        """
         pid = self._process.pid
         if not vdso.has_code:
             self.check()
             vdso.install()
             self._busy = _busy_threads(pid)
         ticks = _busy_threads(pid)
-        self._busy = {one: then for one, then in self._busy.items() if one in ticks and ticks[one] <= then + 2}
+        self._busy = {
+            thread: before for thread, before in self._busy.items() if thread in ticks and ticks[thread] <= before + 2
+        }
         if not self._busy:
             vdso.install()
-            self._earlier = set(timed_waits.unconverted(vdso.memory))
+            self._earlier = set(timed_waits.unconverted_waits(vdso.memory))
         return not self._busy
 
     def newly_escaped(self) -> bool:
-        """True the first time that two calls in a row see the same skewed deadline that was not converted."""
+        """Returns True, only once, when the process waits for a skewed deadline that we did not convert.
+
+        Two calls in a row must see the same wait.
+        """
         if self._has_escaped:
             return False
         before, self._suspects = self._suspects, set()
         with contextlib.suppress(Refused, ProcessLookupError), _opened(self._process) as vdso:
-            waits = set(timed_waits.unconverted(vdso.memory)) - self._earlier if vdso.is_skewed else set()
+            waits = set(timed_waits.unconverted_waits(vdso.memory)) - self._earlier if vdso.is_skewed else set()
             self._suspects = {wait for wait in waits if wait.is_on_wall_clock or not self._wall_only}
         self._has_escaped = bool(before & self._suspects)
         return self._has_escaped
 
 
 def _version_of(skew: Skew) -> bytes:
-    """The first bytes of a table that has this skew."""
+    """Returns the version bytes of a table with this skew: its hash, made even to mean "unlocked"."""
     return struct.pack("<q", hash(skew) & ~1)
 
 
 def heal(processes: Iterable[linux.Identity]) -> None:
-    """For the watchdog: let the clocks of these processes run ordinarily."""
+    """Resets the skew of these processes, and ignores failures. The watchdog uses this after the daemon has died."""
     for process in processes:
         with contextlib.suppress(Refused, ProcessLookupError), _opened(process) as vdso:
             if vdso.is_skewed:
@@ -227,7 +247,10 @@ def heal(processes: Iterable[linux.Identity]) -> None:
 
 
 def copy(source: linux.Identity, probe: linux.Identity) -> None:
-    """Give a probe that waits for its input the clocks of another process.  Raises like `_opened`."""
+    """Gives the idle process `probe` the same clock skew as the process `source`.
+
+    Raises ProcessLookupError if either is gone or `source` is not skewed, and Unsupported if a vDSO cannot be changed.
+    """
     with _opened(source) as original, _opened(probe) as vdso:
         if not original.is_skewed:
             raise ProcessLookupError(source.pid)  # it runs another program by now
@@ -238,7 +261,10 @@ def copy(source: linux.Identity, probe: linux.Identity) -> None:
 
 @contextlib.contextmanager
 def _opened(process: linux.Identity) -> Iterator[Vdso]:
-    """Raises Unsupported if its vDSO cannot be changed, and ProcessLookupError if it has exited or is in an `exec`."""
+    """Opens the vDSO of a process for reading and writing.
+
+    Raises Unsupported if it cannot be changed, and ProcessLookupError if the process has exited or is in an `exec`.
+    """
     try:
         with open("/proc/%d/mem" % process.pid, "r+b", buffering=0) as file:
             if not linux.alive(process):
@@ -254,7 +280,10 @@ def _opened(process: linux.Identity) -> Iterator[Vdso]:
 
 
 def _rows(skew: Skew, wall_only: bool, old_rows: bytes) -> bytes:
-    """The rows for a skew from now on (rule 2)."""
+    """Returns the packed rows that give each clock this skew from now on.
+
+    A monotonic clock never starts below what it reads under `old_rows`, so it cannot run backward.
+    """
     rows = []
     for clock, (since, base, rate) in zip(CLOCKS, ROW.iter_unpack(old_rows)):
         if clock in CPU_CLOCKS or (wall_only and clock not in WALL_CLOCKS):
@@ -269,11 +298,12 @@ def _rows(skew: Skew, wall_only: bool, old_rows: bytes) -> bytes:
 
 
 def _busy_threads(pid: int) -> dict[int, int]:
-    """The threads that sleep in no system call, each with its CPU time in clock ticks."""
-    return {one: linux.cpu_ticks(pid, one) for one, call in timed_waits.system_calls(pid).items() if not call}
+    """Returns the CPU time in clock ticks, by thread id, of each thread that is not blocked in a system call."""
+    return {thread: linux.cpu_ticks(pid, thread) for thread, call in timed_waits.system_calls(pid).items() if not call}
 
 
 def _addresses(memory: Memory) -> range:
+    """Returns the address range of the process's vDSO. Raises ProcessLookupError if it has none."""
     with open("/proc/%d/maps" % memory.pid, "rb") as maps:
         for line in maps:
             if line.endswith(b" [vdso]\n"):
@@ -283,7 +313,10 @@ def _addresses(memory: Memory) -> range:
 
 @functools.lru_cache(maxsize=None)
 def _layout() -> Layout:
-    """From our own vDSO.  Only debuggers read what follows its first segment."""
+    """Works out from our own vDSO where our data and code fit. Raises Unsupported if they do not.
+
+    They go after the first segment, which is safe because only debuggers read that part.
+    """
     if os.uname().machine != "x86_64":
         raise Unsupported("clocks can be skewed only on x86-64")
     with open("/proc/self/mem", "rb", buffering=0) as file:

@@ -1,1 +1,1 @@
-"""A server's files: their syncs, their space, and what a power cut or a fault leaves of them."""
+"""Disk faults: slow or failing syncs, a full disk, corrupted files, and writes that are lost in a power cut."""

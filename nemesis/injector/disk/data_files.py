@@ -1,14 +1,14 @@
-"""A server's data directory as files: copied, emptied, filled from a copy, truncated, or changed by one bit.
+"""File operations on a server's data directory: copy it, empty it, restore it, truncate a file or flip a bit.
 
 The rules:
 
-1.  The directory lies below the run's own folder, and no part of the way there is a link.  Links in it are copied and
-    deleted as links.  A file with a second name is never changed, and another file system in it is refused.
-    A running server may put a link in place of a folder, so a copy checks the way to each entry again.
-2.  The files that the run installed there, such as `myid`, are no data: nothing here copies, changes or deletes them.
-3.  A copy keeps owners, modes, times and holes.  It has at most FILES_MAX files and BYTES_MAX bytes of content.
-4.  Servers allocate their logs in advance, so a file's *content* ends at its last byte that is not zero.
-5.  Long work yields between chunks, so the daemon stays responsive.
+1.  The directory is inside the run's own folder, and no part of its path is a symlink. Symlinks in it are copied and
+    deleted as links. A file with several hard links is never changed, and a mount point in the directory is refused. A
+    running server may replace a folder with a symlink, so a copy checks the path of each entry again.
+2.  Files that the run installed there, such as `myid`, are not data: nothing here copies, changes or deletes them.
+3.  A copy keeps owners, modes, times and holes. It has at most FILES_MAX files and BYTES_MAX bytes of content.
+4.  Servers preallocate their logs, so a file's *content* ends at its last nonzero byte.
+5.  Long operations yield between chunks, so the daemon stays responsive.
 
 Example: `truncate` with 10 bytes shortens a log of 64 MB, of which 5,000 bytes are written, to 4,990 bytes.
 """
@@ -33,8 +33,8 @@ PASSES_MAX = 50
 """Maximum number of times that the files of a running server are compared with their copy."""
 RECENT_FILES = 3
 """By default a fault hits one of this many files that the server wrote last."""
-CUT_MAX_BYTES = 4096
-"""By default a truncation cuts at most this much: a few records of a log."""
+TRUNCATION_MAX_BYTES = 4096
+"""By default a truncation removes at most this many bytes: a few records of a log."""
 NAMED_MAX = 5
 """Maximum number of files that an error or the evidence names."""
 SCRATCH = ("*.tmp", "*.lock", "*.pid", "lock", "*.out", "metrics*")
@@ -46,7 +46,7 @@ Steps = Generator[float, None, None]
 
 
 class DataDirectory:
-    """The data of one server.  `definition` is the `data` of a start request.  Methods raise Refused and OSError."""
+    """The data of one server. `definition` is the `data` of a start request. Methods raise Refused and OSError."""
 
     def __init__(self, run_folder: str, definition: object) -> None:
         if not isinstance(definition, dict) or not isinstance(definition.get("path"), str):
@@ -62,15 +62,18 @@ class DataDirectory:
         self._installed = {os.path.relpath(path, name) for path in definition.get("installed", ())}
 
     def listing(self) -> Listing:
-        """Everything in it that is data."""
+        """Returns the folders, files and symlinks in the directory, except for files that the run installed."""
         return {name: status for name, status in _walk(self.path) if name not in self._installed}
 
     def has_installed(self, name: str) -> bool:
-        """Whether this is a file that the run installed, or a folder with one."""
+        """Returns True if the relative path is a file that the run installed, or a folder with one."""
         return any((path + "/").startswith(name + "/") for path in self._installed)
 
     def copy_to(self, copy: str) -> Generator[float, None, bool]:
-        """Make a copy.  Returns whether it shows one instant: a running server may never stop writing."""
+        """Copies the data to the folder `copy`, repeating for changed files until nothing changes.
+
+        Returns True if the copy is consistent, and False if a running server kept writing for PASSES_MAX passes.
+        """
         shutil.rmtree(copy, ignore_errors=True)
         os.makedirs(copy, 0o700)
         copied: Listing = {}
@@ -79,14 +82,14 @@ class DataDirectory:
             changed = changes(copied, listing)
             if not changed:
                 return True
-            stale = [name for name in changed if name in copied and not _stays(name, copied, listing)]
+            stale = [name for name in changed if name in copied and not _is_folder_in_all(name, copied, listing)]
             _delete(copy, {name: copied[name] for name in stale})
             yield from _copy(self.path, copy, {name: listing[name] for name in changed if name in listing})
             copied = listing
         return False
 
     def empty(self) -> Listing:
-        """Delete the data, and read back that it is gone.  Returns the files that were there."""
+        """Deletes the data, verifies that it is gone, and returns the regular files that were there."""
         listing = self.listing()
         needed = set(filter(self.has_installed, listing))
         _delete(self.path, {name: status for name, status in listing.items() if name not in needed})
@@ -96,7 +99,7 @@ class DataDirectory:
         return files_in(listing)
 
     def fill_from(self, copy: str) -> Generator[float, None, list[str]]:
-        """Replace the data with a copy, and read that back.  Returns the files that differed."""
+        """Replaces the data with the folder `copy`, verifies that, and returns the files that differed."""
         before, wanted = self.empty(), dict(_walk(copy))
         yield from _copy(copy, self.path, wanted)
         after = files_in(self.listing())
@@ -105,10 +108,10 @@ class DataDirectory:
         return changes(before, after)
 
     def choose(self, pattern: str | None, rng: random.Random) -> tuple[str, int]:
-        """A file to damage, and the length of its content.
+        """Picks a non-empty file to corrupt, and returns its name and the length of its content.
 
-        With a pattern it is the matching file that was written last.  Otherwise it is one of the RECENT_FILES, by the
-        size of their content: most often the server's log.
+        With a pattern, picks the matching file that was written last. Otherwise picks one of the RECENT_FILES at
+        random, weighted by content length, which most often gives the server's log.
         """
         listing = files_in(self.listing())
         names = [name for name, status in listing.items() if status.st_nlink == 1 and _matches(name, pattern)]
@@ -116,7 +119,8 @@ class DataDirectory:
         for name in sorted(names, key=lambda name: (-listing[name].st_mtime_ns, name)):
             if len(lengths) < (1 if pattern else RECENT_FILES):
                 length = _content_length(os.path.join(self.path, name))
-                lengths.update({name: length} if length else {})
+                if length:
+                    lengths[name] = length
         if not lengths:
             present = ", ".join(sorted(listing)[:NAMED_MAX]) + (", ..." if len(listing) > NAMED_MAX else "")
             wanted = " that matches %r" % pattern if pattern else ""
@@ -125,19 +129,21 @@ class DataDirectory:
         return name, lengths[name]
 
     def truncate(self, request: dict[str, Any], rng: random.Random) -> dict[str, Any]:
-        """Cut the end off a file's content.  Returns the evidence."""
+        """Removes the last `bytes` (by default a random number) of a file's content. Returns the evidence."""
         name, length = self.choose(request.get("file"), rng)
-        cut = min(length, int(request.get("bytes") or round(min(length, CUT_MAX_BYTES) ** rng.random())))
+        # The default is log-uniform, so that a few bytes are lost as often as a few records.
+        wanted = request.get("bytes") or round(min(length, TRUNCATION_MAX_BYTES) ** rng.random())
+        removed = min(length, int(wanted))
         with opened(os.path.join(self.path, name), os.O_WRONLY) as descriptor:
             before = os.fstat(descriptor).st_size
-            os.ftruncate(descriptor, length - cut)
+            os.ftruncate(descriptor, length - removed)
             after = os.fstat(descriptor).st_size
-        if after != length - cut:
-            raise Refused("%s has %d bytes after it was truncated to %d" % (name, after, length - cut))
-        return {"file": name, "cut_bytes": cut, "size_before": before, "size_after": after}
+        if after != length - removed:
+            raise Refused("%s has %d bytes after it was truncated to %d" % (name, after, length - removed))
+        return {"file": name, "cut_bytes": removed, "size_before": before, "size_after": after}
 
     def flip(self, request: dict[str, Any], rng: random.Random) -> dict[str, Any]:
-        """Flip one bit of a file's content.  Returns the evidence."""
+        """Flips one bit in a file, at the request's `offset` and `bit` or at random. Returns the evidence."""
         name, length = self.choose(request.get("file"), rng)
         with opened(os.path.join(self.path, name), os.O_RDWR) as descriptor:
             offset = offset_in(name, length, request) if "offset" in request else _used_byte(descriptor, length, rng)
@@ -151,7 +157,10 @@ class DataDirectory:
 
 
 def offset_in(name: str, length: int, request: dict[str, Any]) -> int:
-    """The `offset` of a request, from the start of a file with this much content.  Raises Refused."""
+    """Returns the request's `offset` in a file with `length` bytes of content. Raises Refused if it is outside.
+
+    A negative offset counts from the end. `name` is only for the error message.
+    """
     offset = int(request.get("offset", 0))
     if not -length <= offset < length:
         raise Refused("offset: %d is outside %s, which has %d bytes of content" % (offset, name, length))
@@ -159,12 +168,12 @@ def offset_in(name: str, length: int, request: dict[str, Any]) -> int:
 
 
 def files_in(listing: Listing) -> Listing:
-    """Only the regular files."""
+    """Returns only the regular files in a listing."""
     return {name: status for name, status in listing.items() if stat.S_ISREG(status.st_mode)}
 
 
 def changes(before: Listing, after: Listing) -> list[str]:
-    """The paths that were added, deleted or written, each folder before its entries."""
+    """Returns the paths that were added, deleted or modified between two listings, each folder before its entries."""
 
     def version(listing: Listing, name: str) -> object:
         status = listing.get(name)
@@ -174,14 +183,17 @@ def changes(before: Listing, after: Listing) -> list[str]:
 
 
 def _sizes(listing: Listing) -> dict[str, int]:
+    """Returns the size in bytes of each entry in a listing."""
     return {name: status.st_size for name, status in listing.items()}
 
 
-def _stays(name: str, *listings: Listing) -> bool:
+def _is_folder_in_all(name: str, *listings: Listing) -> bool:
+    """Returns True if `name` is a folder in every one of the listings."""
     return all(name in listing and stat.S_ISDIR(listing[name].st_mode) for listing in listings)
 
 
 def _matches(name: str, pattern: str | None) -> bool:
+    """Returns True if the path or its base name matches the glob. Without a pattern, all but SCRATCH files match."""
     base = os.path.basename(name)
     if pattern:
         return fnmatchcase(name, pattern) or fnmatchcase(base, pattern)
@@ -189,7 +201,10 @@ def _matches(name: str, pattern: str | None) -> bool:
 
 
 def _walk(root: str) -> Iterator[tuple[str, os.stat_result]]:
-    """Follows no link.  Leaves out sockets and pipes, and whatever a running server deletes meanwhile."""
+    """Yields the relative path and status of each folder, file and symlink below `root`, without following symlinks.
+
+    Skips entries that are deleted meanwhile. Raises Refused for a mount point, or for more than FILES_MAX entries.
+    """
     count = 0
     for folder, folders, files in os.walk(root):
         for path in (os.path.join(folder, name) for name in folders + files):
@@ -206,8 +221,8 @@ def _walk(root: str) -> Iterator[tuple[str, os.stat_result]]:
                 yield os.path.relpath(path, root), status
 
 
-def _below(root: str, name: str) -> str:
-    """The real path of an entry.  Raises FileNotFoundError if a link lies on the way to it."""
+def _safe_path(root: str, name: str) -> str:
+    """Returns the absolute path of `name` below `root`. Raises FileNotFoundError if it leads through a symlink."""
     path = os.path.join(os.path.realpath(root), name)
     if os.path.realpath(os.path.dirname(path)) != os.path.dirname(path):
         raise FileNotFoundError(path)
@@ -215,16 +230,22 @@ def _below(root: str, name: str) -> str:
 
 
 def _delete(root: str, listing: Listing) -> None:
+    """Deletes the listed entries below `root`, including the content of folders, and skips those that are gone."""
     for name in sorted(listing, reverse=True):
         with contextlib.suppress(FileNotFoundError):
-            (shutil.rmtree if stat.S_ISDIR(listing[name].st_mode) else os.unlink)(_below(root, name))
+            path = _safe_path(root, name)
+            if stat.S_ISDIR(listing[name].st_mode):
+                shutil.rmtree(path)
+            else:
+                os.unlink(path)
 
 
 def _copy(source: str, target: str, listing: Listing) -> Steps:
+    """Copies the listed entries from `source` to `target` with their attributes. Raises Refused beyond BYTES_MAX."""
     budget = BYTES_MAX
     for name, status in listing.items():
         with contextlib.suppress(FileNotFoundError):  # the server has deleted it, which the next pass notices
-            old, new = _below(source, name), _below(target, name)
+            old, new = _safe_path(source, name), _safe_path(target, name)
             if stat.S_ISDIR(status.st_mode):
                 os.makedirs(new, exist_ok=True)
             elif stat.S_ISLNK(status.st_mode):
@@ -235,7 +256,7 @@ def _copy(source: str, target: str, listing: Listing) -> Steps:
 
 
 def set_attributes(path: str, status: os.stat_result) -> None:
-    """Give a new entry the owner, the mode and the times of its original."""
+    """Gives the entry at `path` the owner, mode and times in `status`. A symlink gets only the owner."""
     created = os.lstat(path)
     if (created.st_uid, created.st_gid) != (status.st_uid, status.st_gid):
         os.lchown(path, status.st_uid, status.st_gid)
@@ -245,7 +266,7 @@ def set_attributes(path: str, status: os.stat_result) -> None:
 
 
 def _copy_file(source: str, target: str, budget: int) -> Generator[float, None, int]:
-    """Returns the number of bytes written."""
+    """Copies a file as a sparse file, and returns the bytes written. Raises Refused if they exceed `budget`."""
     written = 0
     with opened(source, os.O_RDONLY) as old, opened(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as new:
         if os.readlink("/proc/self/fd/%d" % old) not in (source, source + " (deleted)"):
@@ -266,7 +287,7 @@ def _copy_file(source: str, target: str, budget: int) -> Generator[float, None, 
 
 
 def chunks(descriptor: int, size: int, offset: int = 0) -> Iterator[int]:
-    """The offsets of the chunks that are not holes, from `offset` up to `size`."""
+    """Yields the start offsets of the file's chunks (CHUNK_BYTES each) between `offset` and `size`, skipping holes."""
     while offset < size:
         try:
             offset = os.lseek(descriptor, offset, os.SEEK_DATA)
@@ -280,6 +301,7 @@ def chunks(descriptor: int, size: int, offset: int = 0) -> Iterator[int]:
 
 
 def _content_length(path: str) -> int:
+    """Returns the file's length without its trailing zero bytes."""
     with opened(path, os.O_RDONLY) as descriptor:
         for offset in reversed(list(chunks(descriptor, os.fstat(descriptor).st_size))):
             chunk = os.pread(descriptor, CHUNK_BYTES, offset)
@@ -289,14 +311,17 @@ def _content_length(path: str) -> int:
 
 
 def _used_byte(descriptor: int, length: int, rng: random.Random) -> int:
-    """The offset of a byte that is not zero: the free space in a database's pages does not matter."""
+    """Returns the offset of a random nonzero byte, or else of the last byte before `length`.
+
+    Corrupting the free space in a database's pages would have no effect.
+    """
     offsets = (rng.randrange(length) for _ in range(1000))
     return next((offset for offset in offsets if os.pread(descriptor, 1, offset) != b"\0"), length - 1)
 
 
 @contextlib.contextmanager
 def opened(path: str, flags: int) -> Iterator[int]:
-    """A descriptor of the file, which must not be a link."""
+    """Opens a file without following a symlink, yields its descriptor, and closes it afterward."""
     descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
     try:
         yield descriptor

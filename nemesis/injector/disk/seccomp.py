@@ -1,14 +1,14 @@
-"""The kernel's side of trapped system calls: seccomp's user notification (seccomp_unotify(2), Linux 5.8 or later).
+"""Traps system calls with seccomp's user notification (seccomp_unotify(2), Linux 5.8 or later).
 
-The model.  A process installs a *filter* that names some system calls, and gets a *listener* for it.  From then on,
-each such call of the process and of all its descendants waits until the listener's owner answers it.  This works on any
-program, since the kernel does it.  The rules are the kernel's:
+A process installs a *filter* that names some system calls, and gets a *listener* for it. From then on,
+each such call of the process and of all its descendants waits until the listener's owner answers it. This works on any
+program, since the kernel does it. The rules are the kernel's:
 
-1.  A filter cannot be removed.  Once no process has its listener open, the trapped calls fail with ENOSYS.
-2.  Only one filter of a process can have a listener.  A second one is refused with EBUSY.
-3.  Without CAP_SYS_ADMIN, a process must set no_new_privs first.  It can still drop privileges, but setuid programs
-    such as `sudo` gain none.  So `wrapper` sets it only where the kernel insists.
-4.  A signal interrupts a call that we have not received yet.  Before Linux 5.19, it also interrupts one that we hold.
+1.  A filter cannot be removed. Once no process has its listener open, the trapped calls fail with ENOSYS.
+2.  Only one filter of a process can have a listener. A second one is refused with EBUSY.
+3.  Without CAP_SYS_ADMIN, a process must set no_new_privs first. It can still drop privileges, but setuid programs
+    such as `sudo` gain none. So `wrapper` sets it only where the kernel insists.
+4.  A signal interrupts a call that we have not received yet. Before Linux 5.19, it also interrupts one that we hold.
     `nemesis.injector.disk.restarts` makes the same thread send the call again.
 
 Example: `wrapper("door", {"fsync": None}) + ["etcd"]` runs etcd, after it has sent the listener to the socket "door".
@@ -57,7 +57,7 @@ _NUMBERS = {
 """By system call, its number on each of `MACHINES`; -1 if that has no such call."""
 
 Condition = Optional[tuple[int, int]]
-"""When a call is trapped: if the argument with this index has one of these bits.  None is always."""
+"""When a call is trapped: if the argument with this index has one of these bits. None is always."""
 
 # linux/seccomp.h and linux/filter.h
 _RECEIVE, _SEND, _ID_VALID, _SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082102, 0x40082104
@@ -100,77 +100,80 @@ except OSError as failure:
     print("%s: %s" % (argv[0], failure.strerror), file=sys.stderr)
     sys.exit(127)
 """
-"""A program of its own, since the server's user may not read the injector's files."""
+"""The wrapper's code. It is a separate program, because the server's user may be unable to read our files."""
 
 
-class Call(NamedTuple):
-    """A system call that waits for our answer."""
+class TrappedCall(NamedTuple):
+    """A trapped system call that is blocked until we answer it."""
 
     listener: int
     id: int
     pid: int
-    """The id of the calling thread.  /proc/PID has its memory and its files."""
+    """The id of the calling thread. /proc/PID has its memory and its files."""
     name: str
     args: tuple[int, ...]
 
 
 def _number(name: str) -> int:
+    """Returns the number of a system call on this CPU architecture, or -1 if it does not exist there."""
     return _NUMBERS[name][MACHINES.index(os.uname().machine)]
 
 
 @functools.lru_cache(maxsize=512)
 def name_of(number: int) -> str:
-    """The name of a system call; empty for one that we never trap."""
+    """Returns the name of the system call with this number, or "" for a call that we never trap."""
     return next((name for name in _NUMBERS if _number(name) == number), "")
 
 
-def is_trapped(call: Call, calls: Mapping[str, Condition]) -> bool:
-    """Whether the filter that `wrapper` makes of `calls` traps this one."""
+def is_trapped(call: TrappedCall, calls: Mapping[str, Condition]) -> bool:
+    """Returns True if a filter for `calls` traps this call, given its name and arguments."""
     when = calls.get(call.name)
     return bool(call.args[when[0]] & when[1]) if when else call.name in calls
 
 
 def wrapper(door: str, calls: Mapping[str, Condition]) -> list[str]:
-    """A command that traps these calls, and then executes its remaining arguments.
+    """Returns a command prefix that traps these system calls, and then executes its remaining arguments.
 
-    It sends the listener, or else the error, to the abstract datagram socket `door`, and waits for an answer.
+    The command sends the filter's listener, or an error, to the abstract datagram socket `door`, and waits for a reply.
     """
     arch = _AUDIT_ARCHES[MACHINES.index(os.uname().machine)]
     allow, notify = (_RETURN, 0, 0, _ALLOW), (_RETURN, 0, 0, _NOTIFY)
+    # Classic BPF over struct seccomp_data: the call's number is at offset 0, the architecture at 4, arguments from 16.
     program = [(_LOAD, 0, 0, 4), (_JUMP_IF_EQUAL, 1, 0, arch), allow, (_LOAD, 0, 0, 0)]
     for name, when in calls.items():
         body = [(_LOAD, 0, 0, 16 + 8 * when[0]), (_JUMP_IF_ANY, 0, 1, when[1]), notify, allow] if when else [notify]
-        program += [(_JUMP_IF_EQUAL, 0, len(body), _number(name)), *body] if _number(name) >= 0 else []
+        if _number(name) >= 0:
+            program += [(_JUMP_IF_EQUAL, 0, len(body), _number(name)), *body]
     code = b"".join(struct.pack("=HBBI", *instruction) for instruction in [*program, allow])
     return [os.path.realpath(sys.executable), "-I", "-S", "-c", _WRAPPER, door, str(_number("seccomp")), code.hex()]
 
 
 class Listener:
-    """Receives the calls of one filter.  It is readable when one waits, and hangs up when no process is left."""
+    """Receives the calls of one filter. It is readable when one waits, and hangs up when no process is left."""
 
     def __init__(self, descriptor: int) -> None:
         self.descriptor = descriptor
         with contextlib.suppress(OSError):  # since Linux 6.6; it saves waking another CPU twice for each call
             fcntl.ioctl(descriptor, _SET_FLAGS, _SAME_CPU)
 
-    def receive(self) -> Call | None:
-        """The next call; None if a signal has interrupted it meanwhile."""
+    def receive(self) -> TrappedCall | None:
+        """Returns the next trapped call, or None if a signal has interrupted it meanwhile."""
         try:
             notification = fcntl.ioctl(self.descriptor, _RECEIVE, bytes(_NOTIFICATION.size))
         except FileNotFoundError:
             return None
         call_id, pid, _, number, _, _, *args = _NOTIFICATION.unpack(notification)
-        return Call(self.descriptor, call_id, pid, name_of(number), tuple(args))
+        return TrappedCall(self.descriptor, call_id, pid, name_of(number), tuple(args))
 
 
-def answer(call: Call, error: int = 0) -> None:
-    """Let the kernel execute the call, or fail it with this errno."""
+def answer(call: TrappedCall, error: int = 0) -> None:
+    """Lets the kernel execute a trapped call, or fails it with the errno `error` if that is not 0."""
     with contextlib.suppress(FileNotFoundError):  # its thread was killed
         fcntl.ioctl(call.listener, _SEND, _RESPONSE.pack(call.id, 0, -error, 0 if error else _CONTINUE))
 
 
-def still_waits(call: Call) -> bool:
-    """Whether the call's thread is alive, and waits for the answer."""
+def still_waits(call: TrappedCall) -> bool:
+    """Returns True if the call's thread is alive and still waits for our answer."""
     try:
         fcntl.ioctl(call.listener, _ID_VALID, struct.pack("=Q", call.id))
     except FileNotFoundError:
@@ -178,8 +181,8 @@ def still_waits(call: Call) -> bool:
     return True
 
 
-def read(call: Call, address: int, length: int) -> bytes:
-    """Up to `length` bytes of the caller's memory.  Raises OSError."""
+def read(call: TrappedCall, address: int, length: int) -> bytes:
+    """Returns up to `length` bytes at this address in the caller's memory. Raises OSError."""
     descriptor = os.open("/proc/%d/mem" % call.pid, os.O_RDONLY)
     try:
         return os.pread(descriptor, length, address & (1 << 56) - 1)  # arm64 allows a tag in the top byte
@@ -188,7 +191,7 @@ def read(call: Call, address: int, length: int) -> bytes:
 
 
 def signal_thread(pid: int, thread: int, number: int) -> None:
-    """Send a signal to one thread of a process, unless it is gone."""
+    """Sends signal `number` to one thread of a process, unless the thread is gone."""
     import ctypes  # a host that traps no calls may lack it
 
     ctypes.CDLL(None).syscall(*map(ctypes.c_long, (_number("tgkill"), pid, thread, number)))

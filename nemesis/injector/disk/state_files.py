@@ -1,7 +1,7 @@
-"""The files in which servers persist epochs and votes (`disk` in a server's definition), and how they are watched.
+"""Reads and watches the state files in which servers persist epochs and votes (`disk` in a server's definition).
 
-When a server has stopped, all of its files are read.  Those of a server with `watch` are also read while it runs,
-after each write: the kernel watches the folders that hold them (inotify).  A scan finds new folders twice a second.
+When a server has stopped, all of its files are read. Those of a server with `watch` are also read while it runs,
+after each write: the kernel watches the folders that hold them (inotify). A scan finds new folders twice a second.
 Without inotify, each scan reads every file.
 """
 
@@ -25,11 +25,12 @@ Report = Callable[[list[str]], None]
 
 
 def files_of(patterns: Iterable[str]) -> list[str]:
+    """Returns the regular files that match any of these glob patterns."""
     return [path for pattern in patterns for path in glob.glob(pattern) if os.path.isfile(path)]
 
 
 def read(paths: list[str]) -> dict[str, str]:
-    """By path: the files' content in base64.  Raises OSError, Refused."""
+    """Returns each file's content in base64, by path. Raises OSError, or Refused if a limit is exceeded."""
     if len(paths) > FILES_MAX:
         raise Refused("there are %d files, but the limit is %d" % (len(paths), FILES_MAX))
     contents, budget = {}, BYTES_MAX
@@ -44,7 +45,7 @@ def read(paths: list[str]) -> dict[str, str]:
 
 
 class StateFileWatcher:
-    """The files of all servers that are watched."""
+    """Watches the state files of running servers, and reports each change."""
 
     def __init__(self) -> None:
         self._inotify = Inotify()
@@ -54,11 +55,11 @@ class StateFileWatcher:
         """By watch: the folder, and whose files it holds."""
 
     def watch(self, server: str, patterns: list[str], report: Report) -> None:
-        """From now on, report the files that match as they change."""
+        """Registers a server's glob patterns. From the next `scan` on, `report` gets the changed files."""
         self._servers[server] = (patterns, report)
 
     def scan(self) -> None:
-        """Find new folders, and report what is in them."""
+        """Starts to watch new folders that match the patterns, and reports the state files in them."""
         watched = {folder for folder, _ in self._folders.values()}
         for server, (patterns, report) in self._servers.items():
             for folder in {folder for pattern in patterns for folder in glob.glob(os.path.dirname(pattern))} - watched:
@@ -68,7 +69,7 @@ class StateFileWatcher:
                 report([path for path in files_of(patterns) if os.path.dirname(path) == folder])
 
     def changed(self) -> None:
-        """`fd` is readable."""
+        """Reports the state files that inotify says have changed. Call this when `fd` is readable."""
         for watch, name in self._inotify.changed():
             if not name:  # the folder is gone
                 self._folders.pop(watch, None)

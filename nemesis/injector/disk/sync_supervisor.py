@@ -1,34 +1,34 @@
-"""The supervisor of syncs: a process that lets each sync of a server go on, holds it, or fails it.
+"""The sync supervisor: a process that intercepts each disk sync of a server, and allows, delays or fails it.
 
-The model.  At each start, the server passes through a wrapper that traps its syncs and sends us the listener
-(`nemesis.injector.disk.seccomp`).  The injector starts one supervisor for a server, and sends it the faults
-(`nemesis.injector.disk.syncs`).
+At each start, the server passes through a wrapper that traps its syncs and sends us the seccomp listener
+(`nemesis.injector.disk.seccomp`). The injector starts one supervisor per server, and sends it the faults
+(`nemesis.injector.disk.syncs`). They are connected by the sockets `control`, `door` and `spares`:
 
     injector --control--> supervisor <--door-- wrapper, which then becomes the server
              <--spares---            <--listeners-- the syncs of the server and of all its descendants
 
 The rules:
 
-1.  A sync is held for the sum of the delays that were in force when it came.  A fault that ends takes its part back at
-    once.  So a delay that is longer than its fault is a hang.
-2.  A sync fails with EIO at once, if a fault says so when it comes.  One that is held never fails: its server may be
-    paused by then, and would learn of the error long after the fault.
-3.  Without the injector, all faults end.  The supervisor goes on until the last process with a filter is gone.
-4.  A copy of each listener waits in the socket `spares`.  If the supervisor dies, syncs therefore wait instead of
+1.  A sync is *held* for the sum of the delays that were active when it arrived. When a fault ends, its delay is
+    subtracted at once. So a delay that is longer than its fault is a hang.
+2.  A sync fails with EIO at once if a failing fault is active when it arrives. A held sync never fails, because its
+    server may be paused by then, and would see the error long after the fault.
+3.  If the injector dies, all faults end. The supervisor keeps running until the last process with a filter is gone.
+4.  A copy of each listener is kept in the socket `spares`. If the supervisor dies, syncs therefore block instead of
     failing, until the injector has killed the server.
 5.  No signal makes a trapped call fail (`nemesis.injector.disk.restarts`).
 
-A request and its answer are one JSON object each, with the same `id`:
+A request and its response are one JSON object each, with the same `id`:
 
     {"do": "begin", "fault": "f1", "delay_ms": 200}     {"filters": 1}          or "fails": true
-    {"do": "end", "fault": "f1"}                        `Tally.evidence`
+    {"do": "end", "fault": "f1"}                        `ActiveSyncFault.evidence`
     {"do": "held"}                                      {"threads": [4711]}
-    {"do": "follow", "folder": "/run1", "data": {...}}  {}                      from now on, note what is synced
-    {"do": "sync-data"}                                 {}                      all of it counts as synced
+    {"do": "follow", "folder": "/run1", "data": {...}}  {}                      from now on, track what is synced
+    {"do": "sync-data"}                                 {}                      all data counts as synced
     {"do": "power-off", "within_s": 3}                  {}                      the held syncs wait for the kill
     {"do": "lose"}                                      `UnsyncedWrites.lose`, or {"error": "why not"}
 
-Unasked, the supervisor sends {"uncertainty": "why", "lasts": false, "at": 812.3} if it may cause an EINTR after all.
+The supervisor also sends {"uncertainty": "why", "lasts": false, "at": 812.3} whenever it may cause an EINTR after all.
 """
 
 from __future__ import annotations
@@ -47,10 +47,10 @@ import time
 from typing import Any, Callable, NamedTuple
 
 from onethrone.nemesis.injector import linux
-from onethrone.nemesis.injector.container import Layers, is_inside
+from onethrone.nemesis.injector.container import Layers, is_in_container
 from onethrone.nemesis.injector.disk import durable_calls, restarts, seccomp
 from onethrone.nemesis.injector.disk.data_files import DataDirectory
-from onethrone.nemesis.injector.disk.seccomp import Call
+from onethrone.nemesis.injector.disk.seccomp import TrappedCall
 from onethrone.nemesis.injector.disk.unsynced import TICK_S, UnsyncedWrites
 
 SYNCS = ("fsync", "fdatasync", "msync", "sync", "syncfs", "sync_file_range")
@@ -61,8 +61,8 @@ TRAPS: dict[str, seccomp.Condition] = {**dict.fromkeys(SYNCS), **restarts.TRAPS}
 _MS_SYNC, _RANGE_WAITS = 4, 1 | 4
 
 
-def waits_for_disk(call: Call) -> bool:
-    """Whether the call is a sync.  Two of them can also start the writing and return at once."""
+def waits_for_disk(call: TrappedCall) -> bool:
+    """Returns True if the call is a sync that waits for the disk. msync and sync_file_range do not always wait."""
     if call.name == "msync":
         return bool(call.args[2] & _MS_SYNC)
     if call.name == "sync_file_range":
@@ -70,8 +70,8 @@ def waits_for_disk(call: Call) -> bool:
     return call.name in SYNCS
 
 
-class Tally:
-    """A fault in force, and what it has done so far."""
+class ActiveSyncFault:
+    """An active fault that delays or fails syncs, with statistics on the syncs that it has affected."""
 
     def __init__(self, delay_s: float, fails: bool) -> None:
         self.delay_s, self.fails = delay_s, fails
@@ -83,13 +83,18 @@ class Tally:
         self._served_s = self._longest_s = 0.0
 
     def note_wait(self, held_s: float, in_full: bool) -> None:
+        """Records that a sync was held for `held_s`. `in_full` means that it waited for its whole delay."""
         self._longest_s = max(self._longest_s, held_s)
         if in_full:
             self._served += 1
             self._served_s += held_s
 
     def evidence(self) -> dict[str, Any]:
-        """The number of `syncs` that it met.  Of a delay also `killed`, `longest_ms`, and full waits' `mean_ms`."""
+        """Returns the number of `syncs` that the fault affected.
+
+        A delay adds `longest_ms`, the `mean_ms` of complete waits, and the number of syncs whose server was `killed`
+        meanwhile.
+        """
         evidence: dict[str, Any] = {"syncs": self.syncs}
         if self.delay_s and self.syncs:
             evidence["longest_ms"] = round(self._longest_s * 1000, 1)
@@ -100,20 +105,21 @@ class Tally:
         return evidence
 
 
-class Held(NamedTuple):
-    """A sync that waits, and the faults that hold it."""
+class HeldSync(NamedTuple):
+    """A sync that is being delayed, with its monotonic arrival time and the faults that delay it."""
 
-    call: Call
+    call: TrappedCall
     since: float
-    faults: list[Tally]
+    faults: list[ActiveSyncFault]
 
     @property
     def due(self) -> float:
+        """The monotonic time at which the sync may proceed."""
         return self.since + sum(fault.delay_s for fault in self.faults)
 
 
 class Supervisor:
-    """Serves the listeners of one server."""
+    """Answers one server's trapped system calls according to the active faults, and the injector's requests."""
 
     def __init__(self, control: socket.socket, door: socket.socket, spares: socket.socket) -> None:
         self._traps = dict(TRAPS)
@@ -128,8 +134,8 @@ class Supervisor:
         }
         self._control, self._door, self._spares = control, door, spares
         self._injector: int | None = os.getppid()
-        self._faults: dict[str, Tally] = {}
-        self._held: dict[int, Held] = {}
+        self._faults: dict[str, ActiveSyncFault] = {}
+        self._held: dict[int, HeldSync] = {}
         """By thread."""
         self._listeners: dict[int, seccomp.Listener] = {}
         self._poll = select.poll()
@@ -137,7 +143,7 @@ class Supervisor:
             self._poll.register(descriptor, select.POLLIN)
 
     def serve(self) -> None:
-        """Returns when the injector and all processes with a filter are gone."""
+        """Runs the event loop until the injector and all processes with a filter are gone."""
         tick_at = time.monotonic() + TICK_S
         while self._injector is not None or self._listeners:
             if self._writes is not None and time.monotonic() >= tick_at:
@@ -156,6 +162,7 @@ class Supervisor:
     # ---- syncs ----
 
     def _on_listener(self, descriptor: int, events: int) -> None:
+        """Handles a listener's next trapped call, or closes the listener if all its processes are gone."""
         if events & select.POLLHUP:
             for held in [held for held in self._held.values() if held.call.listener == descriptor]:
                 self._forget(held, in_full=False)
@@ -167,9 +174,11 @@ class Supervisor:
         elif events & select.POLLIN and (call := self._listeners[descriptor].receive()):
             self._on_call(call)
 
-    def _on_call(self, call: Call) -> None:
+    def _on_call(self, call: TrappedCall) -> None:
+        """Fails a trapped call with EIO, delays it, or lets it proceed, depending on the active faults."""
         delays = [fault for fault in self._faults.values() if fault.delay_s]
-        failing = [fault for fault in self._faults.values() if fault.fails and call.name != "sync"]  # it has no errors
+        # sync(2) cannot return an error.
+        failing = [fault for fault in self._faults.values() if fault.fails and call.name != "sync"]
         if failing and waits_for_disk(call) and call.pid not in self._held:
             for fault in failing:
                 fault.syncs += 1
@@ -179,23 +188,25 @@ class Supervisor:
         elif call.pid in self._held:  # a signal has restarted it
             self._held[call.pid] = self._held[call.pid]._replace(call=call)
         else:
-            self._held[call.pid] = Held(call, time.monotonic(), delays)
+            self._held[call.pid] = HeldSync(call, time.monotonic(), delays)
             for fault in delays:
                 fault.syncs += 1
 
     def _release_due(self) -> float:
-        """Answer the syncs that have waited long enough.  Returns the seconds until we should look again."""
+        """Lets the syncs proceed whose delay is over. Returns the seconds until the next check."""
         for held in [held for held in self._held.values() if held.due <= time.monotonic()]:
             self._forget(held, in_full=True)
             self._answer(held.call)
         return min([TICK_S, *(max(0.0, held.due - time.monotonic()) for held in self._held.values())])
 
-    def _forget(self, held: Held, in_full: bool) -> None:
+    def _forget(self, held: HeldSync, in_full: bool) -> None:
+        """Removes a held sync without answering it, and records its wait in its faults' statistics."""
         del self._held[held.call.pid]
         for fault in held.faults:
             fault.note_wait(time.monotonic() - held.since, in_full)
 
-    def _answer(self, call: Call) -> None:
+    def _answer(self, call: TrappedCall) -> None:
+        """Shows a trapped call to the tracer or the tracker of unsynced writes, and then lets it proceed."""
         if call.name in restarts.TRAPS:
             self._tracer.observe(call)
         elif self._writes is not None:
@@ -205,7 +216,11 @@ class Supervisor:
     # ---- the wrapper and the injector ----
 
     def _on_wrapper(self) -> None:
-        """Take the listener of a new start.  Anybody can send to the door, so the sender must be our wrapper."""
+        """Receives the seccomp listener of a newly started server, and tells its wrapper to continue.
+
+        Anybody can send to the socket `door`, so messages from other processes are ignored. Exits if the wrapper could
+        not install its filter.
+        """
         text, ancillary, _, address = self._door.recvmsg(256, socket.CMSG_SPACE(12) + socket.CMSG_SPACE(4))
         fields = {kind: struct.unpack("%di" % (len(data) // 4), data) for _, kind, data in ancillary}
         descriptors = fields.get(socket.SCM_RIGHTS, ())
@@ -217,7 +232,7 @@ class Supervisor:
             sys.exit("cannot intercept the server's disk syncs: %s" % text.decode())
         if not restarts.IS_POSSIBLE:
             self._report_uncertainty("interrupted system calls can only be restarted on x86-64", lasts=True)
-        if self._writes is not None:  # or a cut could undo what we did to its folder between two starts
+        if self._writes is not None:  # or a power cut could undo our own changes to the folder between two starts
             self._writes.restart()
         self._listeners[descriptors[0]] = seccomp.Listener(descriptors[0])
         self._poll.register(descriptors[0], select.POLLIN)
@@ -226,12 +241,14 @@ class Supervisor:
             self._door.sendto(b".", address)
 
     def _report_uncertainty(self, why: str, lasts: bool) -> None:
+        """Tells the injector why we may cause an EINTR. `lasts` means that the risk is permanent."""
         message = {"uncertainty": why, "lasts": lasts, "at": time.monotonic()}
         with contextlib.suppress(OSError):  # the injector is gone, or has enough of them to read
             self._control.send(json.dumps(message).encode(), socket.MSG_DONTWAIT)
 
     def _is_ours(self, pid: int) -> bool:
-        if is_inside(pid):
+        """Returns True if the process descends from the injector and is not in a container."""
+        if is_in_container(pid):
             return False
         with contextlib.suppress(ProcessLookupError):
             while pid != self._injector:
@@ -239,6 +256,7 @@ class Supervisor:
         return pid == self._injector
 
     def _on_request(self) -> None:
+        """Answers the injector's next request, or ends all faults if the injector is gone."""
         with contextlib.suppress(ConnectionError):
             if message := self._control.recv(MESSAGE_BYTES):
                 request = json.loads(message)
@@ -250,6 +268,7 @@ class Supervisor:
             self._end(fault_id)
 
     def _follow(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Handles `follow`: starts to track unsynced writes. The existing data counts as synced."""
         layers = Layers(*request["data"]["layers"]) if "layers" in (request["data"] or ()) else None
         self._writes = writes = UnsyncedWrites(lambda: DataDirectory(request["folder"], request["data"]), layers)
         self._traps.update(durable_calls.TRAPS)
@@ -257,15 +276,18 @@ class Supervisor:
         return writes.settle()
 
     def _power_off(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Handles `power-off`: keeps the held syncs waiting for at least `within_s`, until the kill."""
         for held in self._held.values():
-            held.faults.append(Tally(time.monotonic() - held.since + request["within_s"], fails=False))
+            held.faults.append(ActiveSyncFault(time.monotonic() - held.since + request["within_s"], fails=False))
         return {}
 
     def _begin(self, request: dict[str, Any]) -> dict[str, Any]:
-        self._faults[request["fault"]] = Tally(request.get("delay_ms", 0) / 1000, request.get("fails", False))
+        """Handles `begin`: activates a sync fault, and returns the number of installed seccomp filters."""
+        self._faults[request["fault"]] = ActiveSyncFault(request.get("delay_ms", 0) / 1000, request.get("fails", False))
         return {"filters": len(self._listeners)}
 
     def _end(self, fault_id: str) -> dict[str, Any]:
+        """Ends a fault, releases the syncs that only it delayed, and returns its statistics ({} if unknown)."""
         fault = self._faults.pop(fault_id, None)
         if fault is None:
             return {}
@@ -278,8 +300,9 @@ class Supervisor:
 
 
 def main() -> None:
-    """The arguments are the descriptors of the three sockets."""
+    """Runs the supervisor. The command-line arguments are the descriptors of the control, door and spares sockets."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
+    # Each tracked data file needs a descriptor, so raise the soft limit to the hard limit.
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     Supervisor(*(socket.socket(fileno=int(argument)) for argument in sys.argv[1:])).serve()

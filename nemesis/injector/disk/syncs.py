@@ -1,10 +1,10 @@
-"""A server's syncs, as the injector sees them: it starts their supervisor, and sends it requests.
+"""The injector's side of sync faults: starts a server's sync supervisor, and sends it requests.
 
-`nemesis.injector.disk.sync_supervisor` has the model.  A server gets a supervisor if its definition has `syncs`:
+`nemesis.injector.disk.sync_supervisor` explains how it works. A server gets a supervisor if its definition has `syncs`:
 
-    "syncs": {"wrap_at": 0}     the place in `argv` for the wrapper: after any program of ours, before the real server
+    "syncs": {"wrap_at": 0}     the index in `argv` for the wrapper: after our own programs, before the real server
 
-With `"snapshots": true` in it, the supervisor also notes what a power cut would take from the server's `data`.
+With `"snapshots": true`, the supervisor also tracks what a power cut would take from the server's `data`.
 """
 
 from __future__ import annotations
@@ -44,10 +44,11 @@ main()
 """The archive's path is in the environment, so that the supervisor survives a `pkill -f` of the injector's archive."""
 
 
-class Syncs:
-    """Starts the supervisor, in a session of its own.  Raises OSError.
+class SyncSupervisorClient:
+    """Starts a server's sync supervisor in its own session, and talks to it. Raises OSError.
 
-    `run_folder` holds the server's data.  `faults` are in force from the start: by id, the fields of their `begin`.
+    `run_folder` holds the server's data. `faults` are active from the start: by id, the fields of their `begin`
+    requests.
     """
 
     def __init__(self, run_folder: str, definition: dict[str, Any], faults: dict[str, dict[str, Any]]) -> None:
@@ -56,7 +57,7 @@ class Syncs:
         self._ids = itertools.count()
         self._answers: dict[int, dict[str, Any]] = {}
         self._uncertainties: dict[bool, dict[str, Any]] = {}
-        """The supervisor's latest doubt that lasts, and its latest other one."""
+        """The supervisor's latest permanent (True) and latest momentary (False) risk of an EINTR."""
         self._control, control = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._spares, spares = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with control, spares, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as door:
@@ -79,7 +80,7 @@ class Syncs:
         self._spares.setblocking(False)
 
     def wrapped(self, definition: dict[str, Any]) -> list[str]:
-        """The command for the server's next start.  This drops the spare listeners of its earlier starts."""
+        """Returns the server's command with the seccomp wrapper inserted, and drops earlier starts' listeners."""
         with contextlib.suppress(BlockingIOError):
             while self._spares.recv(1):
                 pass
@@ -93,11 +94,11 @@ class Syncs:
         return self._process.pid
 
     def exit_code(self) -> int | None:
-        """None while the supervisor runs."""
+        """Returns the supervisor's exit code, or None while it is running."""
         return self._process.poll()
 
     def ask(self, do: str, **fields: Any) -> Generator[float, None, dict[str, Any]]:
-        """Send the supervisor a request, and return its answer.  Raises Refused."""
+        """Sends the supervisor a request, and returns its response. Raises Refused if none comes."""
         request_id, until = next(self._ids), time.monotonic() + DEADLINES.scaled(ANSWER_S)
         try:
             self._control.send(json.dumps({"id": request_id, "do": do, **fields}).encode())
@@ -111,7 +112,10 @@ class Syncs:
         return self._answers.pop(request_id)
 
     def _receive(self) -> bool:
-        """Returns whether a message was waiting.  Raises OSError and ValueError if the supervisor is gone."""
+        """Reads and stores one message from the supervisor. Returns False if none was waiting.
+
+        Raises OSError or ValueError if the supervisor is gone.
+        """
         try:
             message = json.loads(self._control.recv(MESSAGE_BYTES))
         except BlockingIOError:
@@ -122,21 +126,25 @@ class Syncs:
             self._answers[message.pop("id")] = message
         return True
 
-    def blame(self, last_lines: list[str]) -> str:
-        """Why our filter may have caused the exit that the server has just made; empty if nothing suggests that."""
+    def blame(self, last_lines: list[str]) -> str | None:
+        """Returns why our seccomp filter may have caused the server's exit just now, or None if nothing suggests it.
+
+        The supervisor must have reported a risk of an EINTR, and either the server's `last_lines` mention one, or the
+        report is very recent. The reports are cleared.
+        """
         with contextlib.suppress(OSError, ValueError):
             while self._receive():
                 pass
         uncertainties, self._uncertainties = self._uncertainties, {}
         for lasts, uncertainty in uncertainties.items():
-            if any(map(_EINTR.search, last_lines)) or (
-                not lasts and time.monotonic() - uncertainty["at"] < UNCERTAINTY_S
-            ):
+            mentions_eintr = any(map(_EINTR.search, last_lines))
+            was_just_interrupted = not lasts and time.monotonic() - uncertainty["at"] < UNCERTAINTY_S
+            if mentions_eintr or was_just_interrupted:
                 return str(uncertainty["uncertainty"])
-        return ""
+        return None
 
     def close(self) -> None:
-        """End the supervisor, once the server's processes are gone."""
+        """Kills the supervisor, and closes its sockets. Call this once the server's processes are gone."""
         self._process.kill()
         self._process.wait()
         self._control.close()
@@ -150,19 +158,23 @@ def check(definition: dict[str, Any]) -> None:
         raise Refused("server: syncs: must be an object with wrap_at, an index into argv")
 
 
-def stop_beside(held: Iterable[int], pids: Iterable[int]) -> None:
-    """Send SIGSTOP to each thread of those processes in which a thread is `held`.
+def stop_sibling_threads(held: Iterable[int], pids: Iterable[int]) -> None:
+    """Sends SIGSTOP to every thread of each process in `pids` that has one of the `held` threads.
 
     The kernel may give a process's SIGSTOP to the held thread, and then the others run on until the sync returns.
     """
     for pid in pids:
         threads = set(linux.thread_states(pid))
-        for thread in threads if threads.intersection(held) else ():
-            seccomp.signal_thread(pid, thread, signal.SIGSTOP)
+        if threads.intersection(held):
+            for thread in threads:
+                seccomp.signal_thread(pid, thread, signal.SIGSTOP)
 
 
 def untrapped_ways(pids: Iterable[int]) -> list[str]:
-    """The ways in which these processes can sync without a call that we trap, judging by their open files."""
+    """Returns how these processes can sync without a call that we trap: "io_uring", "O_SYNC" or "O_DSYNC".
+
+    The result is based on the files that they have open now.
+    """
     ways = set()
     for link in (link for pid in pids for link in glob.glob("/proc/%d/fd/*" % pid)):
         with contextlib.suppress(OSError, IndexError), open(link.replace("/fd/", "/fdinfo/"), "rb") as info:

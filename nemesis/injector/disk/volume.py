@@ -1,12 +1,13 @@
-"""A small file system of our own for a server's data, which can be full without the host's disk being so.
+"""A small file system for a server's data, which a fault can fill without filling the host's disk.
 
-The model.  A tmpfs is mounted on the data folder before the server's files come there.  It is full when its size is
-made what is used of it, and has space again when its size is the old one: no byte is written for it.
+A tmpfs is mounted on the data folder before the server's files are put there. To fill it, we shrink it to the size that
+is in use, and to free it we restore its size. No bytes are written.
 
 The rules:
 
-1.  A fault counts when the file system reports that nothing is free.
-2.  It is unmounted when the injector ends, or by the watchdog.  What is still open there lives on until it is closed.
+1.  A fault is verified by checking that the file system reports no free space.
+2.  The injector unmounts it at exit, or else the watchdog does. Files that are still open live on until they are
+   closed.
 """
 
 from __future__ import annotations
@@ -17,17 +18,17 @@ from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.linux import run
 
 SIZE_BYTES = 1 << 30
-"""The size of one that is not full: only what is written takes memory."""
+"""The size of a volume that is not full. Only what is written takes memory."""
 
 
-class Volume:
-    """The file system that is mounted on `path`."""
+class DataVolume:
+    """A tmpfs at `path` that can be made full."""
 
     def __init__(self, path: str) -> None:
         self.path = path
 
     def mount(self) -> None:
-        """Raises Refused."""
+        """Creates the folder, and mounts a tmpfs there that belongs to the parent folder's owner. Raises Refused."""
         os.makedirs(self.path, exist_ok=True)
         parent = os.stat(os.path.dirname(self.path))
         options = "size=%d,mode=755,uid=%d,gid=%d" % (SIZE_BYTES, parent.st_uid, parent.st_gid)
@@ -36,11 +37,15 @@ class Volume:
             raise Refused("%s is still not a mount point after mounting" % self.path)
 
     def free_bytes(self) -> int:
+        """Returns the number of bytes that can still be written to the volume."""
         stats = os.statvfs(self.path)
         return stats.f_bavail * stats.f_frsize
 
     def fill(self) -> int:
-        """Leave no space; returns what is free.  Raises Refused, also when the server has just written."""
+        """Shrinks the volume so that no space is free, and returns the free bytes (0).
+
+        Raises Refused on failure, which also happens if the server writes at that instant.
+        """
         stats = os.statvfs(self.path)
         self._resize((stats.f_blocks - stats.f_bfree) * stats.f_frsize)
         free = self.free_bytes()
@@ -49,7 +54,7 @@ class Volume:
         return free
 
     def empty(self) -> int:
-        """Restore the space; returns what is free.  Raises Refused."""
+        """Restores the volume's normal size, and returns the free bytes. No file is deleted. Raises Refused."""
         self._resize(SIZE_BYTES)
         free = self.free_bytes()
         if not free:
@@ -57,11 +62,12 @@ class Volume:
         return free
 
     def _resize(self, size: int) -> None:
+        """Remounts the tmpfs with this size in bytes. The minimum is 1, because 0 would mean unlimited."""
         run("mount", "-o", "remount,size=%d" % max(size, 1), self.path)
 
 
 def unmount(path: str) -> bool:
-    """At the end, whether it is mounted or not.  Returns False if it is still mounted."""
+    """Lazily unmounts whatever is mounted at `path`. Returns False if something is still mounted there."""
     while os.path.ismount(path):
         try:
             run("umount", "-l", path)

@@ -1,1 +1,1 @@
-"""Faults of a host's network: its packets, its address, and the names that it resolves."""
+"""Network faults on a host: its packets, its IP address and its DNS lookups."""

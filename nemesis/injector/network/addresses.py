@@ -1,17 +1,18 @@
-"""The address of a lab's host, which a fault may change, as that of a pod changes.
+"""Changes the IP address of a lab host, as happens to a rescheduled Kubernetes pod.
 
-The model.  A host begins with its *home* address.  The controller's requests and the server's definition always name
-hosts by that one, however often they have moved.  Every host has a copy of the run's address book, which says where
-each one is now.  The firewall (`nemesis.injector.network.net`), the resolver and the server's command follow the book.
+A host starts with its *home* address. The controller's requests and the server's definition always name hosts by their
+home addresses, however often they have moved. Every host has a copy of the run's address *book*, which maps home
+addresses to current ones. The firewall (`nemesis.injector.network.net`), the resolver and the server's command follow
+the book.
 
 The rules:
 
-1.  A lab derives a host's MAC from its home address, and the MAC never changes.
-2.  At each start, the server gets the current address wherever its command, its environment or its files have an
-    earlier one of this host.  A pod gets its address from the downward API in the same way.
-3.  Before a host moves, the alias of its device gets the home address.  So `restore` needs no state, and works after
-    any death.
-4.  A host announces its address by ARP.  Otherwise its peers would keep sending to the host that had it before.
+1.  A lab derives a host's MAC address from its home address, and the MAC address never changes.
+2.  At each start, any earlier address of this host is replaced by the current one in the server's command, environment
+    and files. A pod gets its address from the downward API in the same way.
+3.  Before a host moves, its home address is saved as the alias of its network device. So `restore` needs no other
+    state, and works after any crash.
+4.  A host announces its address by ARP. Otherwise its peers would keep sending to the host that had it before.
 
 Example:
 
@@ -38,28 +39,29 @@ from onethrone.nemesis.injector.errors import Refused
 DEVICE, PREFIX_BITS = "eth0", 24
 MARK = "onethrone: was "
 FILE_MAX_BYTES = 1 << 20
-"""A larger file is no configuration."""
+"""A larger file is not taken for a configuration file, and is never rewritten."""
 
 _ALIAS = "/sys/class/net/%s/ifalias" % DEVICE
 _ARP = 0x0806
 
 
 def mac_of(home: str) -> str:
-    """The MAC of the lab's host with this home address."""
+    """Returns the MAC address of the lab host with this home address."""
     return ":".join("%02x" % byte for byte in b"\x02\x00" + socket.inet_aton(home))
 
 
 def address_pattern(addresses: Iterable[str]) -> str:
-    """A regular expression for any of these addresses, but for no part of a longer one."""
+    """Returns a regular expression that matches any of these IPv4 addresses, but not part of a longer one."""
     return r"(?<![\d.])(?:%s)(?!\.?\d)" % "|".join(map(re.escape, addresses))
 
 
 def replace_addresses(text: str, old: Iterable[str], new: str) -> str:
+    """Returns `text` with each of the `old` IPv4 addresses replaced by `new`."""
     return re.sub(address_pattern(old), new, text)
 
 
 def check_book(book: object) -> dict[str, str]:
-    """The book of a request: by the home address of each host that has moved, where it is now.  Raises Refused."""
+    """Validates and returns a request's address book, which maps home addresses to current ones. Raises Refused."""
     try:
         if isinstance(book, dict):
             return {str(ipaddress.IPv4Address(home)): str(ipaddress.IPv4Address(now)) for home, now in book.items()}
@@ -69,7 +71,10 @@ def check_book(book: object) -> dict[str, str]:
 
 
 def check_home(home: object) -> None:
-    """Raises Refused unless the lab has given this host that address.  Peers would match a wrong MAC otherwise."""
+    """Raises Refused unless `home` is the address that the lab assigned to this host.
+
+    With any other address, the peers' firewall rules would match the wrong MAC address.
+    """
     if not isinstance(home, str) or _read("/sys/class/net/%s/address" % DEVICE).strip() != mac_of(home):
         raise Refused(
             "%s is not the address that the lab assigned to this host; if a run was killed, use `onethrone heal`"
@@ -78,7 +83,7 @@ def check_home(home: object) -> None:
 
 
 class OwnAddress:
-    """This host's address, and the ones that it had."""
+    """This host's current IP address and its earlier ones."""
 
     def __init__(self) -> None:
         self.current = ""
@@ -88,19 +93,25 @@ class OwnAddress:
         self._earlier: set[str] = set()
 
     def move(self, home: str, address: str) -> None:
-        """Give up the current address for this one, and read that back.  Raises Refused and OSError."""
+        """Replaces the host's IP address with `address`, and verifies that. Raises Refused and OSError.
+
+        `home` is saved first, so that `restore` can undo the move.
+        """
         linux.run("ip", "link", "set", DEVICE, "alias", MARK + home)
         self._earlier.add(self.current or home)
         _assign(address)
         self.current = address
 
     def announce(self) -> None:
-        """Announce the current address to the peers by ARP (rule 4).  Raises OSError."""
+        """Announces the current address to the peers by ARP, if the host has moved. Raises OSError."""
         if self.current:
             _announce(self.current)
 
     def follow(self, definition: dict[str, Any]) -> dict[str, Any]:
-        """Rule 2: rewrites the server's files, and returns its definition.  Raises OSError."""
+        """Returns the server's definition with this host's earlier addresses replaced by the current one.
+
+        Also makes that replacement in the text files among `files`. Raises OSError.
+        """
         if not self.current:
             return definition
         for path in self.files:
@@ -113,6 +124,7 @@ class OwnAddress:
 
 
 def _replaced(value: Any, old: Iterable[str], new: str) -> Any:
+    """Returns a copy of a JSON value in whose strings the `old` addresses are replaced by `new`."""
     if isinstance(value, dict):
         return {key: _replaced(item, old, new) for key, item in value.items()}
     if isinstance(value, list):
@@ -121,7 +133,10 @@ def _replaced(value: Any, old: Iterable[str], new: str) -> Any:
 
 
 def restore() -> list[str]:
-    """Give the host its home address back, if it has moved.  Returns what was undone.  Raises Refused and OSError."""
+    """Gives the host its home address back, and returns a description of that, or [] if it had not moved.
+
+    Raises Refused and OSError.
+    """
     alias = _read(_ALIAS).strip() if os.path.exists(_ALIAS) else ""
     if not alias.startswith(MARK):
         return []
@@ -130,17 +145,17 @@ def restore() -> list[str]:
     return ["address of %s" % DEVICE]
 
 
-def why_not_restored() -> str:
-    """Calls `restore`.  Returns why it failed; empty if it succeeded."""
+def try_restore() -> str | None:
+    """Gives the host its home address back. Returns an error message if that fails, and None otherwise."""
     try:
         restore()
     except (Refused, OSError) as error:
         return "could not restore the host's original address (%s)" % error
-    return ""
+    return None
 
 
 def _assign(address: str) -> None:
-    """Make this the device's only address in its network."""
+    """Makes this the device's only address in its subnet, verifies that, and announces it by ARP."""
     network = "%s/%d" % (address, PREFIX_BITS)
     linux.run("ip", "-4", "address", "flush", "dev", DEVICE, "to", network)
     linux.run("ip", "address", "add", network, "dev", DEVICE)
@@ -152,7 +167,7 @@ def _assign(address: str) -> None:
 
 
 def _announce(address: str) -> None:
-    """Broadcast an ARP announcement (RFC 5227, section 2.3)."""
+    """Broadcasts an ARP announcement of the address (RFC 5227, section 2.3)."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as sock:
         sock.bind((DEVICE, 0))
         mac, packed = sock.getsockname()[4], socket.inet_aton(address)
@@ -161,12 +176,13 @@ def _announce(address: str) -> None:
 
 
 def _read(path: str) -> str:
+    """Returns a file's content as Latin-1 text, which preserves every byte."""
     with open(path, "rb") as file:
         return file.read().decode("latin-1")
 
 
 def _rewrite(path: str, text: str) -> None:
-    """In place, so that it keeps its owner and its mode."""
+    """Writes `text` to the file if it differs. Writes in place, so that the file keeps its owner and mode."""
     if text != _read(path):
         with open(path, "r+b") as file:
             file.write(text.encode("latin-1"))

@@ -1,13 +1,13 @@
 """Removes TCP connections from the host's kernel, as `ss --kill` does (sock_diag(7)).
 
-The model.  When a process dies, its kernel goes on: it retransmits the unsent data of each connection and then a FIN,
-for minutes if it has to.  When a machine dies, nothing is left to do that.  The peers hear nothing, and whoever sends
-on an old connection after the reboot gets a reset.  We imitate a dead machine with a firewall and a kill, so the kernel
-has to forget those connections before the firewall goes.  The resets that it sends as it forgets them are dropped.
+The model. When a process dies, its kernel goes on: it retransmits the unsent data of each connection and then a FIN,
+for minutes if it has to. When a machine dies, nothing is left to do that. The peers hear nothing, and whoever sends
+on an old connection after the reboot gets a reset. We imitate a dead machine with a firewall and a kill, so the kernel
+has to forget those connections before the firewall goes. The resets that it sends as it forgets them are dropped.
 
-Connections that a living process holds open are left alone.  On an attached host, they belong to other programs.
+Connections that a living process holds open are left alone. On an attached host, they belong to other programs.
 
-Example: n1 dies for 0.2 s while n2 waits for its answer.  After `forget_closed` on n1, n2 is still waiting.
+Example: n1 dies for 0.2 s while n2 waits for its answer. After `forget_closed` on n1, n2 is still waiting.
 
 A kernel without CONFIG_INET_DIAG_DESTROY cannot remove a connection.
 """
@@ -43,10 +43,12 @@ _CLOSE_WAIT, _LAST_ACK, _CLOSING = 8, 9, 11
 _DELIVERING_FIN = (_FIN_WAIT_1, _LAST_ACK, _CLOSING)
 """The states in which our end is closed, and the peer has not acknowledged that yet."""
 _LINGERING = (_FIN_WAIT_2, _TIME_WAIT)
-"""The states in which the peer has acknowledged it."""
+"""The states in which our end is closed, and the peer has acknowledged that."""
 
 
 class _Connection(NamedTuple):
+    """A TCP connection, as the kernel lists it through sock_diag."""
+
     family: int
     socket_id: bytes
     state: int
@@ -59,14 +61,15 @@ class _Connection(NamedTuple):
 
     @property
     def stays_on_host(self) -> bool:
+        """Whether both ends of the connection are on this host."""
         return self.peer_address.is_loopback or self.peer_address == self.local_address
 
 
 def forget_closed(spared_ports: Collection[int]) -> dict[str, int]:
-    """Remove the connections that were closed on this host, as a reboot does.  Call this while the host is isolated.
+    """Removes the connections that were closed on this host, as a reboot does. Call this while it is isolated.
 
-    Those with one of the local `spared_ports` stay.  Returns the evidence: the number of peers' connections whose end
-    will now never be delivered (`connections_dropped`), and of those that we could not remove (`connections_left`).
+    Connections on the local `spared_ports` stay. Returns the evidence: the number of connections whose close the peer
+    will now never see (`connections_dropped`), and the number that we could not remove (`connections_left`).
     """
 
     def undelivered() -> list[_Connection]:
@@ -87,7 +90,10 @@ def forget_closed(spared_ports: Collection[int]) -> dict[str, int]:
 
 
 def abort_to(peers: Collection[Address], port: int, spared_ports: Collection[int]) -> None:
-    """Abort the connections to these peers.  If `port` is not 0, abort only those that have it at either end."""
+    """Aborts the TCP connections to these peers, except for connections on the local `spared_ports`.
+
+    If `port` is not 0, aborts only connections with that port at either end.
+    """
     states = (_SYN_SENT, _ESTABLISHED, _CLOSE_WAIT, _FIN_WAIT_2, *_DELIVERING_FIN)
     chosen = [connection for connection in _connections(states, spared_ports) if connection.peer_address in peers]
     if port:
@@ -96,7 +102,10 @@ def abort_to(peers: Collection[Address], port: int, spared_ports: Collection[int
 
 
 def _connections(states: Collection[int], spared_ports: Collection[int]) -> list[_Connection]:
-    """The host's TCP connections in these states.  Empty if the kernel cannot list them."""
+    """Returns the host's TCP connections in these states, except for those on the local `spared_ports`.
+
+    The list is empty if the kernel cannot list connections.
+    """
     mask = sum(1 << state for state in states)
     connections: list[_Connection] = []
     for family in (socket.AF_INET, socket.AF_INET6):
@@ -106,6 +115,7 @@ def _connections(states: Collection[int], spared_ports: Collection[int]) -> list
 
 
 def _abort(connections: list[_Connection]) -> None:
+    """Asks the kernel to destroy each connection, and ignores failures."""
     for connection in connections:
         query = _QUERY.pack(connection.family, socket.IPPROTO_TCP, 0, connection.socket_id)
         with contextlib.suppress(OSError):  # it has ended by itself, or the kernel cannot remove it
@@ -113,6 +123,7 @@ def _abort(connections: list[_Connection]) -> None:
 
 
 def _parse(message: bytes) -> _Connection:
+    """Parses the kernel's `inet_diag_msg` for one connection."""
     family, state, socket_id, inode = _SOCKET.unpack_from(message)
     local_port, peer_port, local, peer = _ENDS.unpack_from(socket_id)
     return _Connection(
@@ -121,6 +132,7 @@ def _parse(message: bytes) -> _Connection:
 
 
 def _address(family: int, packed: bytes) -> Address:
+    """Decodes an address from a socket id. An IPv4-mapped IPv6 address becomes an IPv4 address."""
     if family == socket.AF_INET:
         return ipaddress.IPv4Address(packed[:4])
     address = ipaddress.IPv6Address(packed)
@@ -128,7 +140,7 @@ def _address(family: int, packed: bytes) -> Address:
 
 
 def _ask(request_type: int, flags: int, query: bytes) -> list[bytes]:
-    """Send the kernel one request, and return the messages of its answer.  Raises OSError."""
+    """Sends the kernel one sock_diag request, and returns the payloads of its replies. Raises OSError."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as netlink:
         netlink.settimeout(DEADLINES.blocking(ANSWER_S))
         netlink.send(_HEADER.pack(_HEADER.size + len(query), request_type, _REQUEST | flags, 0, 0) + query)
@@ -144,9 +156,9 @@ def _ask(request_type: int, flags: int, query: bytes) -> list[bytes]:
 
 
 def _split(datagram: bytes) -> Iterator[tuple[int, bytes]]:
-    """The type and the payload of each netlink message in a datagram."""
+    """Yields the type and the payload of each netlink message in a datagram."""
     offset = 0
     while offset < len(datagram):
         length, message_type = _HEADER.unpack_from(datagram, offset)[:2]
         yield message_type, datagram[offset + _HEADER.size : offset + length]
-        offset += length + -length % 4
+        offset += length + -length % 4  # messages are padded to a multiple of 4 bytes

@@ -1,8 +1,8 @@
-"""A delay line: packets that leave this host wait in the injector.  It needs no kernel module such as netem.
+"""A delay line delays outgoing packets inside the injector, so it needs no kernel module such as netem.
 
-The model.  Each fault has a line, which is a thread.  Rules of nftables (`nemesis.injector.network.net`) mark the
-fault's packets as they leave a device, and divert them to loopback.  There the line reads them, and another rule drops
-them.  When a packet is due, the line sends it on its device, with a mark that only the rules of later lines divert.
+Each fault has its own line, which is a thread. nftables rules (`nemesis.injector.network.net`) mark the fault's packets
+as they leave a device, and divert them to loopback. There the line reads them, and another rule drops them. When a
+packet is due, the line sends it on its original device, with a mark that only the rules of later lines divert.
 
     server --> eth0's egress hook --mark, fwd--> lo --> line 1 --+
                  |     ^-----------------------------------------+
@@ -11,12 +11,12 @@ them.  When a packet is due, the line sends it on its device, with a mark that o
 
 The rules:
 
-1.  A packet passes each line that matches it once, so the delays of overlapping faults add up.
-2.  Each packet draws its own jitter, uniformly, as with netem.  So packets may overtake each other.
-3.  A packet's delay counts from the kernel's timestamp, so a busy host adds nothing until the line is overdue.
-4.  A damaged packet has its checksum filled in first, so that the receiver notices.
-5.  When the fault ends, the packets that wait leave at once.
-6.  A line has no process and no device of its own.  No fault of a server can hit it, and it ends with the injector.
+1.  A packet passes once through each line that matches it, so the delays of overlapping faults add up.
+2.  Each packet gets its own uniformly random jitter, as with netem. So packets may overtake each other.
+3.  A packet's delay counts from the kernel's timestamp, so a busy host adds no delay until the line falls behind.
+4.  Before a packet is corrupted, its checksum is filled in, so that the receiver notices the corruption.
+5.  When the fault ends, all waiting packets are sent at once.
+6.  A line has no process or device of its own. No server fault can affect it, and it ends with the injector.
 
 Example: `{"delay": {"delay_ms": 50, "jitter_ms": 20}}` may end with this evidence:
 
@@ -45,7 +45,7 @@ BACKEND = "delay-line"
 LOOPBACK = "lo"
 
 FIRST_MARK, LAST_MARK = 0x7E1E0000, 0x7E1EFFFF
-"""A line sends with the first mark plus its number.  Packets on their way to it also have a device's number."""
+"""A line sends with the first mark plus its number. Packets on their way to it also have a device's number."""
 LINES_MAX = 255
 HELD_MAX_BYTES = 100_000_000
 """Maximum bytes that wait in one line; more are lost."""
@@ -71,7 +71,7 @@ class Impairment(NamedTuple):
     """What a line does to each packet."""
 
     delay_s: float = 0.0
-    """Infinite: until the fault ends."""
+    """The delay of each packet. Infinity holds packets until the fault ends."""
     jitter_s: float = 0.0
     overtaking: float = 0.0
     """The share of the packets that is not delayed."""
@@ -81,8 +81,8 @@ class Impairment(NamedTuple):
     """Whether TCP's handshakes and acknowledgments pass at once, as those of a slow program do."""
 
     @classmethod
-    def of(cls, link: packet_queues.Link, only_data: bool) -> Impairment:
-        """What a link of a request asks for.  Raises Refused."""
+    def from_link(cls, link: packet_queues.Link, only_data: bool) -> Impairment:
+        """Returns the impairment that a request's link asks for. Raises Refused if a delay line cannot apply it."""
         verb, numbers = packet_queues.parse(link)
         if verb == "slow":
             raise Refused("the delay-line backend cannot limit bandwidth")
@@ -94,20 +94,24 @@ class Impairment(NamedTuple):
         return cls(delay_s, jitter_s, reordered, corrupted, only_data)
 
 
-class Measurement:
-    """What a line has really done."""
+class DelayStatistics:
+    """Counts what a delay line has actually done to packets."""
 
     def __init__(self) -> None:
         self.packets = self.lost = self.damaged = self.overtook = self.released = self.delayed = 0
         self.least_s, self.total_s, self.most_s = math.inf, 0.0, 0.0
 
     def add_delay(self, delay_s: float) -> None:
+        """Records the measured delay of one packet."""
         self.delayed += 1
         self.total_s += delay_s
         self.least_s, self.most_s = min(self.least_s, delay_s), max(self.most_s, delay_s)
 
     def evidence(self) -> dict[str, Any]:
-        """`released` packets were not due yet when the fault ended, and are no part of `delay_ms`."""
+        """Returns the packet counts, and the minimum, mean and maximum delay.
+
+        `released` packets were not due yet when the fault ended, and do not count toward `delay_ms`.
+        """
         counts = {"damaged": self.damaged, "overtook": self.overtook, "released": self.released}
         evidence: dict[str, Any] = {"packets": self.packets, "lost": self.lost}
         evidence.update((name, count) for name, count in counts.items() if count)
@@ -118,6 +122,8 @@ class Measurement:
 
 
 class _Packet(NamedTuple):
+    """A packet that waits in a delay line. Packets sort by their due time, and then by order of arrival."""
+
     due: float
     number: int
     arrived: float
@@ -125,16 +131,16 @@ class _Packet(NamedTuple):
     frame: bytes
 
 
-class Line:
-    """One fault's line.  It runs from its creation, which raises Refused or OSError, until `stop`."""
+class DelayLine:
+    """One fault's delay line. Its thread runs from its creation, which may raise Refused or OSError, until `stop`."""
 
     def __init__(self, number: int, devices: list[str], impairment: Impairment) -> None:
         self.mark = FIRST_MARK + number
         self.inlets = {device: self.mark + (index << 8) for index, device in enumerate(devices, 1)}
         """By device, the mark that brings its packets here."""
         self.error = ""
-        """Why the line has broken down."""
-        self._impairment, self._measurement, self._random = impairment, Measurement(), random.Random()
+        """Why the line has failed, or "" while it works."""
+        self._impairment, self._measurement, self._random = impairment, DelayStatistics(), random.Random()
         self._waiting: list[_Packet] = []
         self._waiting_bytes = 0
         self._senders: dict[tuple[str, bytes], socket.socket] = {}
@@ -148,7 +154,7 @@ class Line:
         threading.Thread(target=self._run, name="delay line", daemon=True).start()
 
     def stop(self) -> dict[str, Any]:
-        """Send what waits, and return the evidence.  Raises Refused."""
+        """Sends all waiting packets, stops the line, and returns its statistics. Raises Refused on a timeout."""
         with contextlib.suppress(OSError):  # it has ended already
             self._stop_writer.shutdown(socket.SHUT_WR)
         if not self._done.wait(DEADLINES.blocking(STOP_S)):
@@ -156,7 +162,8 @@ class Line:
         return self._measurement.evidence()
 
     def _run(self) -> None:
-        with self._sockets:  # after `_done`, since it takes the kernel tens of milliseconds to close one
+        """Processes packets in the line's thread until it is stopped. Stores any exception in `error`."""
+        with self._sockets:  # closed after `_done` is set, because closing a socket takes tens of milliseconds
             try:
                 while self._step():
                     continue
@@ -166,7 +173,7 @@ class Line:
             self._done.set()
 
     def _step(self) -> bool:
-        """Read what has come, and send what is due.  Returns False when the line has to stop."""
+        """Waits for packets, reads new ones and sends those that are due. Returns False when the line must stop."""
         wait_s = min(1.0, max(0.0, self._waiting[0].due - time.monotonic())) if self._waiting else None
         ready = select.select([self._stop_reader, *self._readers], [], [], wait_s)[0]
         for reader in self._readers:
@@ -180,6 +187,7 @@ class Line:
         return self._stop_reader not in ready
 
     def _release(self) -> None:
+        """Reads the last packets, counts those that the kernel dropped, and sends all waiting packets at once."""
         for reader in self._readers:
             while self._read(reader):
                 continue
@@ -190,7 +198,7 @@ class Line:
             self._send(packet.device, packet.frame)
 
     def _read(self, reader: socket.socket) -> bool:
-        """Returns whether there may be more to read."""
+        """Reads and handles up to READS_MAX packets from the socket. Returns True if there may be more."""
         for _ in range(READS_MAX):
             try:
                 frame, stamps, _, _ = reader.recvmsg(1 << 17, socket.CMSG_SPACE(_TIMEVAL.size))
@@ -202,6 +210,10 @@ class Line:
         return True
 
     def _accept(self, device: str, frame: bytes, arrived: float) -> None:
+        """Applies the impairment to a new frame, which may be corrupted, sent at once, queued or dropped.
+
+        `arrived` is the monotonic time in seconds at which the kernel saw the frame.
+        """
         impairment, measurement, generate = self._impairment, self._measurement, self._random
         if impairment.only_data and not has_data(frame[_IP_AT:]):
             self._send(device, frame)
@@ -213,7 +225,8 @@ class Line:
                 return
             frame = with_bit_flipped(with_checksum(frame), generate)
         if not impairment.delay_s or generate.random() < impairment.overtaking:
-            measurement.overtook += bool(self._waiting)
+            if self._waiting:
+                measurement.overtook += 1
             self._send(device, frame)
         elif self._waiting_bytes + len(frame) > HELD_MAX_BYTES:
             measurement.lost += 1
@@ -223,6 +236,7 @@ class Line:
             self._waiting_bytes += len(frame)
 
     def _send(self, device: str, frame: bytes) -> None:
+        """Sends a frame on its original device, and counts it as lost if that fails."""
         ethertype = int.from_bytes(frame[_IP_AT - 2 : _IP_AT], "big")
         to = frame[_IP_AT + 16 : _IP_AT + 20] if ethertype == 0x0800 else frame[_IP_AT + 24 : _IP_AT + 40]
         sender = self._sender(device, to, self._sockets)
@@ -235,7 +249,10 @@ class Line:
             self._measurement.lost += 1
 
     def _sender(self, device: str, to: bytes, sockets: contextlib.ExitStack) -> socket.socket:
-        """One for each address, or a link that another fault holds up would fill the buffer of all."""
+        """Returns the cached raw socket for sending to the packed IP address `to` through this device.
+
+        Each address has its own socket. Otherwise a link that another fault blocks would fill the send buffer for all.
+        """
         if (device, to) not in self._senders:
             if device == LOOPBACK and to:  # the kernel takes a frame from 127.0.0.1 for a forgery
                 family = socket.AF_INET if len(to) == 4 else socket.AF_INET6
@@ -249,8 +266,8 @@ class Line:
         return self._senders[device, to]
 
 
-def free_number(lines: list[Line]) -> int:
-    """The number for a new line beside these.  Raises Refused."""
+def free_number(lines: list[DelayLine]) -> int:
+    """Returns the lowest line number that none of these lines uses. Raises Refused if all are taken."""
     free = set(range(1, LINES_MAX + 1)).difference(line.mark - FIRST_MARK for line in lines)
     if not free:
         raise Refused("at most %d faults can delay packets at the same time" % LINES_MAX)
@@ -258,19 +275,21 @@ def free_number(lines: list[Line]) -> int:
 
 
 def _packet_socket() -> socket.socket:
+    """Returns a raw packet socket whose frames start with a `virtio_net_hdr`."""
     sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
     sock.setsockopt(_SOL_PACKET, _PACKET_VNET_HDR, 1)
     return sock
 
 
 def _check_device(sock: socket.socket, device: str) -> None:
+    """Binds the socket to the device. Raises Refused unless it is an Ethernet or loopback device."""
     sock.bind((device, 0))
     if sock.getsockname()[3] not in _ETHERNET_TYPES:
         raise Refused("%s is not an Ethernet device, so its packets can only be delayed by netem" % device)
 
 
 def _reader(mark: int) -> socket.socket:
-    """A socket that receives the frames that arrive on loopback with this mark."""
+    """Returns a non-blocking socket that receives the frames that arrive on loopback with this firewall mark."""
     load_mark, if_equal, accept = (0x20, 0, 0, 0xFFFFF014), (0x15, 0, 1, mark), (0x06, 0, 0, 0xFFFFFFFF)
     steps = (load_mark, if_equal, accept, (0x06, 0, 0, 0))  # classic BPF (linux/filter.h)
     program = array.array("B", b"".join(struct.pack("HBBI", *step) for step in steps))
@@ -288,15 +307,19 @@ def _reader(mark: int) -> socket.socket:
 
 
 def has_data(packet: bytes) -> bool:
-    """Whether an IP packet carries a program's data, by TCP or UDP."""
-    protocol, header_bytes = (packet[9], packet[0] % 16 * 4) if packet[0] >> 4 == 4 else (packet[6], 40)
+    """Returns True if an IP packet is a UDP datagram, or a TCP segment with a payload."""
+    if packet[0] >> 4 == 4:  # IPv4
+        protocol, header_bytes = packet[9], packet[0] % 16 * 4
+    else:
+        protocol, header_bytes = packet[6], 40
     if protocol == socket.IPPROTO_TCP and len(packet) > header_bytes + 12:
-        return len(packet) > header_bytes + packet[header_bytes + 12] // 16 * 4
+        tcp_header_bytes = packet[header_bytes + 12] // 16 * 4
+        return len(packet) > header_bytes + tcp_header_bytes
     return protocol == socket.IPPROTO_UDP
 
 
 def with_checksum(frame: bytes) -> bytes:
-    """The frame with the checksum that its sender left to the device (RFC 1071)."""
+    """Returns the frame with the checksum filled in that its sender left to the device (RFC 1071)."""
     flags, _, _, _, start, offset = _OFFLOADS.unpack_from(frame)
     if not flags & _NEEDS_CHECKSUM:
         return frame
@@ -306,8 +329,9 @@ def with_checksum(frame: bytes) -> bytes:
 
 
 def with_bit_flipped(frame: bytes, generate: random.Random) -> bytes:
-    """The frame with one wrong bit after the IP header.  The line has to read that header to send it."""
+    """Returns the frame with one random bit flipped after the IP header, which is needed to send it."""
     damaged = bytearray(frame)
     header_bytes = frame[_IP_AT] % 16 * 4 if frame[_IP_AT] >> 4 == 4 else 40
-    damaged[generate.randrange(min(_IP_AT + header_bytes, len(frame) - 1), len(frame))] ^= 1 << generate.randrange(8)
+    offset = generate.randrange(min(_IP_AT + header_bytes, len(frame) - 1), len(frame))
+    damaged[offset] ^= 1 << generate.randrange(8)
     return bytes(damaged)

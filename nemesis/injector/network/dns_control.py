@@ -1,7 +1,7 @@
-"""Controls the host's resolver (`nemesis.injector.network.resolver`): it sets records, and begins faults.
+"""Controls the host's resolver (`nemesis.injector.network.resolver`): sets its records, and starts and ends DNS faults.
 
-Each change is verified by lookups.  The resolver answers in order, so a lookup is known to be unanswered as soon as a
-later one, of a name that no fault hits, has its reply.
+Each change is verified by lookups. The resolver answers in order, so we know that a lookup went unanswered as soon as a
+later lookup, of a name that no fault affects, has its reply.
 """
 
 from __future__ import annotations
@@ -30,18 +30,21 @@ _CODES = {resolver.SERVFAIL: "servfail", resolver.NXDOMAIN: "nxdomain"}
 
 
 class DnsControl:
-    """The files that this injector has in the resolver's folder."""
+    """Controls the resolver by writing record and fault files into its folder."""
 
     def __init__(self, folder: str = resolver.FOLDER, port: int = resolver.PORT) -> None:
         self._folder, self._server = folder, (resolver.ADDRESS, port)
         self._records: dict[str, Any] = {"names": {}, "addresses": {}}
         self._hosts_by_fault: dict[str, list[str]] = {}
-        """Whose names each fault hits, until lookups have shown that it is over."""
+        """The hosts whose names each fault affects, until lookups show that it is over."""
         self.files: list[str] = []
         """What has to be removed when the injector ends."""
 
-    def claim(self) -> None:
-        """Take over the folder, before the first change.  Raises Refused."""
+    def take_over_folder(self) -> None:
+        """Prepares the resolver's folder for our files. The first call deletes whatever is in it.
+
+        Raises Refused if this host does not use our resolver.
+        """
         if not os.path.isdir(self._folder):
             raise Refused("this host does not use Onethrone's DNS resolver; only lab hosts do")
         if not self.files:
@@ -49,15 +52,15 @@ class DnsControl:
             self.files = [os.path.join(self._folder, resolver.RECORDS)]
 
     def end(self) -> None:
-        """Leave only the lab's own names."""
+        """Deletes our records, so that the resolver knows only the lab's own names."""
         _remove(self.files)
 
     def files_of(self, fault_id: str) -> list[str]:
-        """The file of a fault, and that of its counts."""
+        """Returns the paths of a fault's two files: its definition, and its counts of affected lookups."""
         return [os.path.join(self._folder, fault_id + suffix) for suffix in (resolver.FAULT, resolver.AFFECTED)]
 
     def set_records(self, request: dict[str, Any]) -> Operation:
-        """Add the request's `names` and `addresses` to the records, or replace those that are there."""
+        """Merges the request's `names` and `addresses` into the records, and returns the verified answers."""
         addresses = {**self._records["addresses"], **_addresses(request)}
         names = dict(self._records["names"])
         for name, hosts in _table(request, "names").items():
@@ -69,12 +72,12 @@ class DnsControl:
         return {"answers": (yield from self._verify(addresses))}
 
     def includes_this_host(self, request: dict[str, Any]) -> bool:
-        """Whether a fault makes this host's own name wrong.  Raises Refused."""
+        """Returns True if this host is among the `hosts` of a fault's request. Raises Refused."""
         addresses = self._records["addresses"]
         return any(_is_local(addresses[host]) for host in _hosts(request.get("hosts"), addresses))
 
     def begin(self, fault_id: str, request: dict[str, Any]) -> Operation:
-        """Put a fault in force."""
+        """Starts a DNS fault, and returns the verified answers and the affected names. Raises Refused."""
         answer, delay_s = request.get("answer"), request.get("delay_s")
         hosts = _hosts(request.get("hosts"), self._records["addresses"])
         fault: dict[str, Any] = {"hosts": hosts, "answer": answer}
@@ -95,16 +98,21 @@ class DnsControl:
         return {"answers": (yield from self._verify(fault["hosts"])), **self._explain(fault)}
 
     def _explain(self, fault: dict[str, Any]) -> dict[str, Any]:
-        """The names that the fault's hosts do not share, and for a stale answer who has each address now."""
+        """Returns evidence for a fault: the `names` that belong to exactly one of its hosts.
+
+        For a stale answer, it adds the stale `addresses`, and the `owners` who have those addresses now.
+        """
         hosts, shared = fault["hosts"], self._records["names"]
         names = {name: own[0] for name, own in shared.items() if len(own) == 1 and own[0] in hosts}
         names.update({resolver.name_of(host): host for host in hosts if host not in names.values()})
         owner_of = {address: host for host, address in self._records["addresses"].items()}
         owners = {host: owner_of.get(address) for host, address in fault.get("addresses", {}).items()}
-        return {"names": names, **({"addresses": fault["addresses"], "owners": owners} if owners else {})}
+        if not owners:
+            return {"names": names}
+        return {"names": names, "addresses": fault["addresses"], "owners": owners}
 
     def undo(self, fault_id: str) -> Operation:
-        """End a fault, and count the lookups that it has met."""
+        """Ends a DNS fault. Returns the verified answers, and how many lookups of each name it affected."""
         path, counts = self.files_of(fault_id)
         _remove([path])
         answers = yield from self._verify(self._hosts_by_fault.get(fault_id, ()))
@@ -114,14 +122,17 @@ class DnsControl:
         return {"answers": answers, "lookups": sum(affected.values()), "looked_up": affected}
 
     def _verify(self, hosts: Iterable[str]) -> Generator[float, None, dict[str, str]]:
-        """Look up the names of these hosts, and return the answers.  Raises Refused unless the files explain them."""
+        """Looks up all names of these hosts, and returns the answers by name.
+
+        Raises Refused if the answers do not match the record and fault files within LOOKUP_S.
+        """
         until, chosen = time.monotonic() + DEADLINES.scaled(LOOKUP_S), set(hosts)
         while True:
             zone = resolver.Zone(self._folder, {})
             names = [name for name, own in zone.names.items() if chosen.intersection(own)]
             answers = yield from self._look_up(names, until)
             expected = {name: _describe(zone.lookup(name)) for name in names}
-            # A slow answer may come before the last one does, if this process is held up.
+            # A slow answer usually looks like silence, but it may arrive in time if this process is delayed.
             wrong = [n for n in names if answers[n] not in (expected[n], SILENCE if zone.delay_s(n) else None)]
             if not wrong:
                 return answers
@@ -131,6 +142,10 @@ class DnsControl:
             yield 0.01
 
     def _look_up(self, names: Sequence[str], until: float) -> Generator[float, None, dict[str, str]]:
+        """Queries the resolver for each name, and returns its answer as text, or SILENCE if none came.
+
+        Raises Refused if the resolver does not respond at all by about the monotonic time `until`.
+        """
         answers = dict.fromkeys(names, SILENCE)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             sock.bind((resolver.PROBE_ADDRESS, 0))
@@ -138,12 +153,19 @@ class DnsControl:
             for first in range(0, len(names), 50):  # more might overflow a socket's buffer
                 for number, name in [*enumerate(names[first : first + 50], first + 1), (0, NO_SUCH_NAME)]:
                     sock.sendto(resolver.pack_query(number, name), self._server)
-                while (reply := (yield from _receive(sock, until)))[0]:
+                while True:
+                    reply = yield from _receive(sock, until)
+                    if reply[0] == 0:  # the reply for NO_SUCH_NAME, which was sent last
+                        break
                     answers[names[reply[0] - 1]] = _describe(reply[1:])
         return answers
 
 
 def _receive(sock: socket.socket, until: float) -> Generator[float, None, tuple[int, int, list[str]]]:
+    """Waits for the resolver's next reply, and returns its query id, response code and addresses.
+
+    Raises Refused a second after the monotonic time `until`.
+    """
     while True:
         try:
             return resolver.parse_reply(sock.recv(resolver.PACKET_MAX_BYTES))
@@ -154,11 +176,18 @@ def _receive(sock: socket.socket, until: float) -> Generator[float, None, tuple[
 
 
 def _describe(result: tuple[int, list[str]] | None) -> str:
-    """An answer as text.  Even the longest name leaves room for 15 addresses."""
-    return SILENCE if result is None else _CODES.get(result[0]) or " ".join(result[1][:15])
+    """Formats a response code and its addresses as text, or returns SILENCE for None.
+
+    Only 15 addresses are shown, because that many fit into a reply even for the longest name.
+    """
+    if result is None:
+        return SILENCE
+    code, addresses = result
+    return _CODES.get(code) or " ".join(addresses[:15])
 
 
 def _is_local(address: str) -> bool:
+    """Returns True if this IPv4 address belongs to this host, which is tested by binding to it."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock, contextlib.suppress(OSError):
         sock.bind((address, 0))
         return True
@@ -166,12 +195,14 @@ def _is_local(address: str) -> bool:
 
 
 def _remove(paths: Iterable[str]) -> None:
+    """Deletes those of the files that exist."""
     for path in paths:
         with contextlib.suppress(FileNotFoundError):
             os.unlink(path)
 
 
 def _table(request: dict[str, Any], key: str) -> dict[str, Any]:
+    """Returns the object under `key` in the request, or {} if it is missing. Raises Refused for another type."""
     table = request.get(key, {})
     if not isinstance(table, dict):
         raise Refused("%s: %r is not an object" % (key, table))
@@ -179,6 +210,7 @@ def _table(request: dict[str, Any], key: str) -> dict[str, Any]:
 
 
 def _addresses(request: dict[str, Any]) -> dict[str, str]:
+    """Returns the request's `addresses` by host. Raises Refused unless all are valid IPv4 addresses."""
     try:
         return {host: str(ipaddress.IPv4Address(address)) for host, address in _table(request, "addresses").items()}
     except ValueError as error:
@@ -186,6 +218,7 @@ def _addresses(request: dict[str, Any]) -> dict[str, str]:
 
 
 def _hosts(hosts: Any, addresses: dict[str, str]) -> list[str]:
+    """Returns `hosts` after checking that it is a non-empty list of keys of `addresses`. Raises Refused."""
     if not isinstance(hosts, list) or not hosts or not all(isinstance(h, str) and h in addresses for h in hosts):
         raise Refused("%r is not a list of hosts whose addresses were set" % (hosts,))
     return hosts

@@ -1,28 +1,28 @@
-"""The host's faults of the network, as one nftables table of our own.
+"""Implements the host's network faults as rules in our own nftables tables.
 
-The model.  What is in force is a mapping from fault to links: for each address that packets come from, what happens to
-them (drop, refuse, a share lost, a limited rate let through); or the host is isolated as if it were dead.
-The whole table is rendered from the mapping and replaced in one transaction, so that no change of one fault
-disturbs another and there is no instant without rules.
+Each active fault has *links*: for each peer address, what happens to its packets (dropped, refused, partly lost or rate
+limited). Alternatively, a fault isolates the host as if it were dead. The whole table is rendered from the active
+faults and replaced in one transaction, so changing one fault never disturbs another, and there is no instant without
+rules.
 
 The rules:
 
-1.  Only the tables named `onethrone` are touched.  That of the family inet exists while a fault is in force, and not a
-    moment longer; those of ip and ip6 while a fault doubles packets, for which nftables has no rule in inet.  (netem
-    can double packets, too.  But recent kernels allow it only where no other netem is on the device.)
-    That of netdev exists while a fault diverts packets to a delay line (`nemesis.injector.network.delay_line`).
-2.  Rules stand at priority -300, before those of a firewall, and drop, reset, or say which queue a packet leaves by;
-    the control path and loopback are accepted first, for our chains alone.  Only faults of clients reach loopback.
-3.  Each rule carries a comment (fault, number, verb), by which it is found again when the table is read back, and adds
-    to its fault's counter: how many packets a fault took is part of the evidence that it did anything.
-4.  Faults name hosts by their home addresses (`nemesis.injector.network.addresses`).  What comes from a host that has
-    moved is matched by its MAC, so no cut ever depends on an address that is out of date.  What goes there is matched
-    by the address in the book.
-5.  An isolated host stands for a dead machine.  Before it is reachable again, its kernel forgets the connections that
+1.  Only tables named `onethrone` are touched. The inet table exists exactly while a fault is active. The ip and ip6
+    tables exist while a fault duplicates packets, which nftables cannot do in inet. (netem can duplicate packets too,
+    but recent kernels allow that only if the device has no other netem.) The netdev table exists while a fault diverts
+    packets to a delay line (`nemesis.injector.network.delay_line`).
+2.  Our rules have priority -300, ahead of any firewall. They drop or reset packets, or select their queue. The control
+    path and loopback are accepted first, in our chains only. Only faults on clients affect loopback.
+3.  Each rule has a comment (fault, number, verb), which identifies it when the table is read back. It also increments
+    its fault's counter, because the number of affected packets is evidence that the fault had an effect.
+4.  Faults name hosts by their home addresses (`nemesis.injector.network.addresses`). Packets from a host that has moved
+    are matched by its MAC address, so a partition never depends on an outdated IP address. Packets to that host are
+    matched by its address in the book.
+5.  An isolated host simulates a dead machine. Before it is reachable again, its kernel forgets the connections that
     were closed in the meantime (`nemesis.injector.network.connections`).
 
-`nft -i` is kept running: a change and the reading back cost 0.5 ms in it, and 5 to 15 ms in two new processes
-(measured on two cores; a script for `nft -f -` that ends with `list` shows the table as it was before).
+`nft -i` is kept running, because a change and its verification take 0.5 ms there, but 5 to 15 ms in two new processes
+(measured on two cores). One `nft -f -` would not do: a script that ends with `list` shows the table as it was before.
 """
 
 from __future__ import annotations
@@ -62,14 +62,17 @@ MIN_BURST_BYTES = 3000  # two packets of Ethernet's size; less would let nothing
 
 
 class Nft:
-    """A running `nft -i`, and a deadline on each of its answers."""
+    """A long-running `nft -i` process that executes commands with a timeout."""
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
         self._process: subprocess.Popen[bytes] | None = None
 
     def run(self, *commands: str, deadline_s: float = 5.0) -> str:
-        """Each command is one transaction.  Returns what nft printed, its errors included.  Raises Refused."""
+        """Runs each command as one transaction, and returns nft's output, including its error messages.
+
+        Raises Refused if nft cannot be started or does not answer in time.
+        """
         process = self._running()
         assert process.stdin is not None
         assert process.stdout is not None
@@ -90,9 +93,11 @@ class Nft:
         return output[: output.index(_END)].decode("utf-8", "replace")
 
     def warm_up(self) -> None:
+        """Starts the nft process ahead of time, so that the first fault is not delayed. Raises Refused."""
         self._running()
 
     def close(self) -> None:
+        """Kills the nft process, if there is one. The installed rules stay."""
         process, self._process = self._process, None
         if process is not None:
             process.kill()
@@ -105,6 +110,7 @@ class Nft:
                         continue
 
     def _running(self) -> subprocess.Popen[bytes]:
+        """Returns the `nft -i` process, and starts a new one if none is running. Raises Refused."""
         if self._process is None or self._process.poll() is not None:
             self.close()
             # HOME, since nft -i keeps a history file there.
@@ -120,6 +126,7 @@ class Nft:
 
 
 def nft_path() -> str:
+    """Returns the path of the `nft` program. Raises NotInstalled if it is missing."""
     path = shutil.which("nft", path=os.environ.get("PATH", "") + ":/usr/sbin:/sbin")
     if path is None:
         raise NotInstalled("nft is not installed on this host: apt install nftables")
@@ -127,14 +134,14 @@ def nft_path() -> str:
 
 
 _NEIGHBOR_DISCOVERY = "nd-neighbor-solicit, nd-neighbor-advert, nd-router-solicit, nd-router-advert"
-"""By which hosts find each other in IPv6, as by ARP in IPv4, which is not filtered."""
+"""The ICMPv6 types with which hosts find each other. IPv4 uses ARP, which we do not filter."""
 
 
 def delete_tables(within_s: float = 20.0) -> list[str]:
-    """Without a long-running nft, and whether our tables are there or not.  Returns those that are still there.
+    """Deletes all our nftables tables with one-off nft processes, and returns the tables that remain.
 
-    It retries for `within_s`: a host on which an injector died may be short of memory, processes and time.  Raises
-    Refused where nobody knows what is there.
+    Retries for `within_s`, because a host on which an injector died may be short of memory, processes and CPU time.
+    Raises Refused if the tables cannot be listed.
     """
     until = time.monotonic() + within_s
     while True:
@@ -157,12 +164,15 @@ def delete_tables(within_s: float = 20.0) -> list[str]:
 
 
 def _removal(family: str) -> str:
+    """Returns nft commands that delete our table of this family. They add it first, in case it is absent."""
     return "add table %s %s; delete table %s %s" % (family, TABLE, family, TABLE)
 
 
 def our_tables() -> list[str]:
-    """Our tables of nftables on this host, as `nft` lists them: none where the kernel lets us see none, since we have
-    made none there either.  Raises Refused."""
+    """Returns the lines of `nft list tables` that name our tables. Raises Refused if nft cannot be run.
+
+    The list is empty if the kernel denies access, since we cannot have created a table then either.
+    """
     try:
         result = subprocess.run(
             [nft_path(), "list", "tables"],
@@ -177,9 +187,10 @@ def our_tables() -> list[str]:
 
 
 def lock_host() -> socket.socket | None:
-    """Make the caller the only injector of this host while the socket is open; None if there is one already.
+    """Takes the lock that allows only one injector per host. Returns None if another injector has it.
 
-    An abstract socket's name exists once per network namespace, and ends with its process.
+    The lock is held while the returned socket is open. It is an abstract socket, whose name exists once per network
+    namespace and disappears with its process.
     """
     name = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -191,14 +202,14 @@ def lock_host() -> socket.socket | None:
 
 
 class ControlPath(NamedTuple):
-    """The controller's end of an SSH connection, and the port of ours that it came to."""
+    """The controller's SSH connection, which faults must not block: its source address and our SSH port."""
 
     address: str
     port: int
 
 
 def control_path(ssh_connection: str) -> ControlPath | None:
-    """From $SSH_CONNECTION; None where the connection is none of the network's (sshd -i says UNKNOWN)."""
+    """Parses $SSH_CONNECTION. Returns None if it is not a network connection (`sshd -i` says UNKNOWN)."""
     fields = ssh_connection.split()
     try:
         return ControlPath(str(ipaddress.ip_address(fields[0].split("%")[0])), int(fields[3]))
@@ -207,7 +218,7 @@ def control_path(ssh_connection: str) -> ControlPath | None:
 
 
 class ClientIsolation(NamedTuple):
-    """Ports that nobody reaches, not even through loopback, except from some addresses and for one local user."""
+    """Client ports that are blocked, even on loopback, except for some addresses and one local user."""
 
     ports: list[int]
     spared_addresses: list[str]
@@ -215,29 +226,32 @@ class ClientIsolation(NamedTuple):
 
 
 class NetFault(NamedTuple):
-    """What one fault does here: links by the address that packets come from, or the whole host cut off."""
+    """What one network fault does on this host: it impairs links (by peer address), or isolates the whole host."""
 
     links: dict[str, Link]
     isolate: bool = False
-    cut: bool = True  # False in the half of a flap in which the links work
+    is_active: bool = True  # False during the phase of a flap in which the links work
     port: int = 0  # if set, only packets to or from this port
     clients: ClientIsolation | None = None
-    line: delay_line.Line | None = None  # if set, the packets to the links and of the clients go there instead
+    line: delay_line.DelayLine | None = None  # if set, the packets to the links and to clients go through this line
 
     def following(self, book: dict[str, str]) -> NetFault:
-        """The fault for where the hosts are now.  The link of one that has moved also has its `mac`."""
+        """Returns the fault with home addresses replaced by the current ones in the address `book`.
+
+        The link to a host that has moved also gets that host's `mac`.
+        """
         links = {
             book.get(home, home): {**link, "mac": mac_of(home)} if home in book else link
             for home, link in self.links.items()
         }
-        clients = self.clients and self.clients._replace(
-            spared_addresses=[book.get(home, home) for home in self.clients.spared_addresses]
-        )
+        clients = self.clients
+        if clients is not None:
+            clients = clients._replace(spared_addresses=[book.get(home, home) for home in clients.spared_addresses])
         return self._replace(links=links, clients=clients)
 
 
-class Rules:
-    """The faults in force, and the table that is made of them."""
+class NftFirewall:
+    """The active network faults, and the nftables tables that implement them."""
 
     def __init__(self, folder: str) -> None:
         self.nft = Nft(folder)
@@ -246,12 +260,13 @@ class Rules:
         self.book: dict[str, str] = {}
         """By the home address of each host that has moved, where it is now."""
         self._other_families: list[str] = []
-        """The families beside inet of which there is a table."""
+        """The families other than inet in which we have a table."""
 
     def set(self, fault_id: str, fault: NetFault | None) -> dict[str, Any]:
-        """Put a fault in force, change it, or (None) undo it; returns what was read back from the kernel.
+        """Adds or replaces a fault's rules, or removes them if `fault` is None.
 
-        Raises Refused, and then the kernel holds what it held before.
+        Returns the number of the fault's rules that the kernel lists, and after a removal also its packet counters.
+        Raises Refused on failure, and the previous rules then stay in effect.
         """
         before, counters = dict(self.faults), {}
         if fault is None:
@@ -274,7 +289,7 @@ class Rules:
         return verified
 
     def heal(self) -> None:
-        """Undo all faults.  Raises Refused if the table is still there, and the faults with it."""
+        """Removes the rules of all faults. Raises Refused if that fails, and the faults then stay active."""
         if any(fault.isolate for fault in self.faults.values()):
             self._forget_closed_connections()
         before, self.faults = self.faults, {}
@@ -285,15 +300,16 @@ class Rules:
             raise
 
     def _forget_closed_connections(self) -> dict[str, int]:
+        """Makes the kernel drop closed TCP connections, except SSH's, and returns their counts."""
         return connections.forget_closed(spared_ports={path.port for path in self.control})
 
     def refresh(self) -> None:
-        """After the control path has changed."""
+        """Reinstalls the rules of the active faults, after the control paths or the address book have changed."""
         if self.faults:
             self._replace(None)
 
     def follow(self, book: dict[str, str]) -> None:
-        """Render every fault for this book, in one transaction.  Raises Refused, and then the old book holds."""
+        """Switches all faults to a new address book in one transaction. On failure, keeps the old book and raises."""
         before, self.book = self.book, book
         try:
             self.refresh()
@@ -302,16 +318,22 @@ class Rules:
             raise
 
     def address_of(self, home: str) -> str:
-        """Where the host with this home address is now."""
+        """Returns the current address of the host with this home address."""
         return self.book.get(home, home)
 
     def _current(self) -> dict[str, NetFault]:
+        """Returns the active faults by id, with home addresses replaced by current addresses."""
         return {fault_id: fault.following(self.book) for fault_id, fault in self.faults.items()}
 
     def close(self) -> None:
+        """Stops the nft process. The installed rules stay."""
         self.nft.close()
 
     def _replace(self, removed: str | None) -> str:
+        """Rewrites our tables to match the active faults, and returns their listing. Raises Refused.
+
+        Without faults, deletes the tables and returns "". `removed` is the id of a fault whose counter must be deleted.
+        """
         if not self.faults:
             output = self.nft.run(*map(_removal, (INET, *self._other_families)), "list tables")
             if any(line.split()[2:] == [TABLE] for line in output.splitlines()) or "Error:" in output:
@@ -324,12 +346,15 @@ class Rules:
         try:
             return self._load(script, expected)
         except Refused:
-            # Any of these tables may exist now.  One that we forgot would keep its rules after the next change.
+            # Any of these tables may exist now. One that we forgot would keep its rules after the next change.
             self._other_families = sorted({*before, *self._other_families})
             raise
 
     def _load(self, script: str, expected: list[str]) -> str:
-        """Run the script, and return the listing of our tables.  Raises Refused unless it has the expected comments."""
+        """Runs an nft script, and returns the listing of our tables.
+
+        Raises Refused if nft reports an error, or the listed rules do not have exactly the `expected` comments.
+        """
         output = self.nft.run(script, *self._listing())
         if "Error:" in output:
             raise Refused("nft rejected the rules: %s" % _first_error(output))
@@ -342,10 +367,15 @@ class Rules:
         return output
 
     def _listing(self) -> list[str]:
+        """Returns the nft commands that list each of our tables."""
         return ["list table %s %s" % (family, TABLE) for family in (INET, *self._other_families)]
 
-    def _render(self, rules: list[Rule], removed: str | None, before: list[str]) -> tuple[str, list[str]]:
-        """The script, and the comments that it leaves.  `before`: the families beside inet that had a table."""
+    def _render(self, rules: list[NftRule], removed: str | None, before: list[str]) -> tuple[str, list[str]]:
+        """Returns the nft script that installs `rules`, and the sorted comments that the tables should then have.
+
+        `removed` is the id of a fault whose counter must be deleted. `before` lists the families other than inet that
+        had a table until now.
+        """
         commands = self._render_lines(rules) if NETDEV in self._other_families else []
         for family in (INET, *(family for family in self._other_families if family != NETDEV)):
             table = "%s %s" % (family, TABLE)
@@ -357,7 +387,7 @@ class Rules:
             accepted = []
             for peer in sorted(set(self.control)):
                 peer_family = "ip6" if ":" in peer.address else "ip"
-                if family == INET and peer_family == "ip6":  # or its neighbors forget the way there within a minute
+                if family == INET and peer_family == "ip6":  # or the control path would break within a minute
                     accepted += [
                         "%s icmpv6 type { %s } accept" % (chain, _NEIGHBOR_DISCOVERY) for chain in ("input", "output")
                     ]
@@ -374,8 +404,11 @@ class Rules:
         commands += [_removal(family) for family in before if family not in self._other_families]
         return "; ".join(commands), sorted(rule.comment for rule in rules)
 
-    def _render_lines(self, rules: list[Rule]) -> list[str]:
-        """The table that diverts packets to delay lines.  It is made anew, since its chains depend on the faults."""
+    def _render_lines(self, rules: list[NftRule]) -> list[str]:
+        """Returns the nft commands for the netdev table, which diverts packets to delay lines.
+
+        The table is recreated each time, because its chains depend on the faults.
+        """
         table = "%s %s" % (NETDEV, TABLE)
         chain = 'add chain %s %%s { type filter hook %%s device "%%s" priority -300; policy accept; }' % table
         commands = [_removal(NETDEV), "add table " + table, chain % ("read", "ingress", delay_line.LOOPBACK)]
@@ -384,13 +417,17 @@ class Rules:
         for device in sorted({device for fault in self.faults.values() if fault.line for device in fault.line.inlets}):
             name = _egress_chain(device)
             commands.append(chain % (name, "egress", device))
-            texts += ["%s %s tcp sport %d accept" % (name, _to(peer.address), peer.port) for peer in self.control]
+            texts += [
+                "%s %s tcp sport %d accept" % (name, _destination_match(peer.address), peer.port)
+                for peer in self.control
+            ]
             # A packet that comes out of a line has forgotten its queue.
             texts += ["%s %s meta priority set %s continue" % (name, *queue) for queue in queues]
         texts += [rule.text for rule in sorted(rules, key=lambda rule: rule.line_mark) if rule.family == NETDEV]
         return commands + ["add rule %s %s" % (table, text) for text in texts]
 
     def _packets(self, listing: str) -> dict[str, dict[str, int]]:
+        """Parses a table listing, and returns each fault's `packets` and `bytes`, summed over all tables."""
         rows = re.findall(r"counter c_(\w+) \{\s*packets (\d+) bytes (\d+)", listing)
         counters: dict[str, dict[str, int]] = {}
         for fault_id, packets, size in rows:
@@ -400,12 +437,12 @@ class Rules:
         return counters
 
     def packets(self) -> dict[str, dict[str, int]]:
-        """By fault: how many packets and bytes it has taken so far."""
+        """Returns how many packets and bytes each active fault has affected so far, by fault id."""
         return self._packets(self.nft.run(*self._listing())) if self.faults else {}
 
 
-class Rule(NamedTuple):
-    """A rule that does something to packets."""
+class NftRule(NamedTuple):
+    """One nftables rule of a fault. `text` starts with the chain, and `comment` identifies the rule in a listing."""
 
     family: str
     text: str
@@ -414,17 +451,25 @@ class Rule(NamedTuple):
     line_mark: int = 0
 
 
-def _rules(fault_id: str, fault: NetFault) -> list[Rule]:
+def _rules(fault_id: str, fault: NetFault) -> list[NftRule]:
+    """Returns the nftables rules that implement a fault."""
     if fault.line is not None:
         return _line_rules(fault_id, fault, fault.line)
     rules = []
     for number, (chain, match, verb) in enumerate(_matches(fault)):
-        comment, (name, *to) = "%s %d %s" % (fault_id, number, verb), verb.split()
-        ending = "reject with tcp reset" if name == "reset" else "drop"
-        statement = {"queue": "meta priority set %s", "duplicate": "dup to %s"}[name] % to[0] if to else ending
+        comment = "%s %d %s" % (fault_id, number, verb)
+        name, *arguments = verb.split()
+        if name == "queue":
+            statement = "meta priority set %s" % arguments[0]
+        elif name == "duplicate":
+            statement = "dup to %s" % arguments[0]
+        elif name == "reset":
+            statement = "reject with tcp reset"
+        else:
+            statement = "drop"
         family = match.split()[0] if name == "duplicate" else INET
         rules.append(
-            Rule(
+            NftRule(
                 family,
                 '%s %s counter name c_%s %s comment "%s"' % (chain, match, fault_id, statement, comment),
                 comment,
@@ -434,67 +479,82 @@ def _rules(fault_id: str, fault: NetFault) -> list[Rule]:
     return rules
 
 
-def _line_rules(fault_id: str, fault: NetFault, line: delay_line.Line) -> list[Rule]:
-    rules: list[Rule] = []
+def _line_rules(fault_id: str, fault: NetFault, line: delay_line.DelayLine) -> list[NftRule]:
+    """Returns the netdev rules that divert a fault's outgoing packets to its delay line."""
+    rules: list[NftRule] = []
     for device, mark in line.inlets.items():
         on_loopback = device == delay_line.LOOPBACK
-        matches = [] if on_loopback else [_to(address) + port for address in fault.links for port in _ports(fault)]
-        matches += _client_traffic(fault.clients, on_loopback) if fault.clients else []
+        matches = (
+            []
+            if on_loopback
+            else [_destination_match(address) + port for address in fault.links for port in _port_matches(fault)]
+        )
+        if fault.clients:
+            matches += _client_traffic(fault.clients, on_loopback)
+        # Skip packets that this line or a later one has already handled, or they would loop.
         unseen = "%s meta mark != %d-%d" % (_egress_chain(device), line.mark, delay_line.LAST_MARK)
         divert = "meta mark set %d %s" % (mark, "accept" if on_loopback else 'fwd to "%s"' % delay_line.LOOPBACK)
         for match in matches:
             comment = "%s %d line" % (fault_id, len(rules))
             text = '%s %s %s comment "%s"' % (unseen, match, divert, comment)
-            rules.append(Rule(NETDEV, text, comment, line_mark=line.mark))
+            rules.append(NftRule(NETDEV, text, comment, line_mark=line.mark))
     return rules
 
 
 def _client_traffic(isolation: ClientIsolation, on_loopback: bool) -> list[str]:
-    """What the server sends to its clients.  Where a user is spared, on loopback it is what they send instead."""
+    """Returns nft match expressions for the packets that the server sends to its clients.
+
+    If a user is spared, the match on loopback is for the other users' requests instead.
+    """
     if not on_loopback:
         return [match for chain, match, _ in _remote_client_matches(isolation) if chain == "output"]
     if isolation.spared_uid is None:
-        return ["tcp sport " + _set(isolation.ports)]
-    return ["tcp dport %s meta skuid != %d" % (_set(isolation.ports), isolation.spared_uid)]
+        return ["tcp sport " + _port_set(isolation.ports)]
+    return ["tcp dport %s meta skuid != %d" % (_port_set(isolation.ports), isolation.spared_uid)]
 
 
 def _queues(faults: Iterable[NetFault]) -> list[tuple[str, str]]:
-    """The match and the class of each queue."""
+    """Returns the match expression and the tc class id of each link that these faults send through a queue."""
     matches = [match for fault in faults if fault.line is None for match in _matches(fault)]
     return [(match, verb.split()[1]) for _, match, verb in matches if verb.startswith("queue ")]
 
 
 def _egress_chain(device: str) -> str:
+    """Returns the name of our egress chain for a device. The device is hex-encoded to make a valid name."""
     return "from_" + device.encode().hex()
 
 
-def _to(address: str) -> str:
+def _destination_match(address: str) -> str:
+    """Returns the nft match expression for packets to this IPv4 or IPv6 address."""
     return "%s daddr %s" % ("ip6" if ":" in address else "ip", address)
 
 
-def _set(ports: list[int]) -> str:
+def _port_set(ports: list[int]) -> str:
+    """Formats ports as an nft set, such as "{ 2181, 2888 }"."""
     return "{ %s }" % ", ".join(map(str, ports))
 
 
-def _ports(fault: NetFault) -> list[str]:
-    """What to add to a match, for each of the ways in which a packet may have the fault's port."""
+def _port_matches(fault: NetFault) -> list[str]:
+    """Returns match suffixes for the fault's port (TCP or UDP, source or destination), or [""] if it has no port."""
     matches = [" %s %s %d" % (name, end, fault.port) for name in ("tcp", "udp") for end in ("dport", "sport")]
     return matches if fault.port else [""]
 
 
 def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
-    if not fault.cut:
+    """Returns the chain, match expression and verb of each rule that a fault needs, or [] while it is inactive."""
+    if not fault.is_active:
         return []
     if fault.isolate:
         return [("input", "", "isolate"), ("output", "", "isolate")]
     matches = _client_matches(fault.clients) if fault.clients else []
     for address, link in fault.links.items():
-        for port_match in _ports(fault):
+        for port_match in _port_matches(fault):
             matches += _link_matches(address, link, port_match)
     return matches
 
 
 def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, str, str]]:
+    """Returns the chain, match expression and verb of each rule for one link. `port_match` limits it to a port."""
     family = "ip6" if ":" in address else "ip"
     source, destination = ("%s %s %s%s" % (family, end, address, port_match) for end in ("saddr", "daddr"))
     if "mac" in link:
@@ -503,7 +563,7 @@ def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, 
     if link.get("class"):
         matches.append(("output", destination, "queue %s" % link["class"]))
     if link.get("duplicate"):
-        match = "%s %s" % (destination, _share(link["duplicate"]["percent"]))
+        match = "%s %s" % (destination, _random_share_match(link["duplicate"]["percent"]))
         matches.append(("output", match, "duplicate %s" % address))
     if link.get("drop"):
         matches.append(("input", source, "drop"))
@@ -513,7 +573,7 @@ def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, 
     if link.get("refuse") and "tcp" not in port_match:
         matches.append(("input", source if port_match else source + " meta l4proto != tcp", "drop"))
     if link.get("loss_percent"):
-        matches.append(("input", "%s %s" % (source, _share(link["loss_percent"])), "loss"))
+        matches.append(("input", "%s %s" % (source, _random_share_match(link["loss_percent"])), "loss"))
     if link.get("bytes_per_s"):
         rate = int(link["bytes_per_s"])
         limit = "limit rate over %d bytes/second burst %d bytes" % (rate, max(MIN_BURST_BYTES, rate // 4))
@@ -522,11 +582,12 @@ def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, 
 
 
 def _client_matches(isolation: ClientIsolation) -> list[tuple[str, str, str]]:
-    """On loopback a new connection is reset, or sshd would complete it long after its client has given up.
+    """Returns the chain, match expression and verb of each rule that blocks local and remote clients.
 
-    Only a packet that is being sent has a user.  So where one is spared, loopback loses requests, not responses.
+    On loopback, a new connection is reset, because sshd would otherwise complete it long after its client has given up.
+    Only outgoing packets have a user. So if a user is spared, loopback drops requests but not responses.
     """
-    ports = _set(isolation.ports)
+    ports = _port_set(isolation.ports)
     requests = "%s tcp dport %s" % (_LOOPBACK, ports)
     if isolation.spared_uid is not None:
         requests += " meta skuid != %d" % isolation.spared_uid
@@ -537,19 +598,20 @@ def _client_matches(isolation: ClientIsolation) -> list[tuple[str, str, str]]:
 
 
 def _remote_client_matches(isolation: ClientIsolation) -> list[tuple[str, str, str]]:
+    """Returns the chain, match expression and verb of each rule that drops remote clients' packets."""
     matches = []
     for family, version in (("ip", 4), ("ip6", 6)):
         spared = ", ".join(address for address in isolation.spared_addresses if (":" in address) == (version == 6))
         for chain, remote, local in (("input", "saddr", "dport"), ("output", "daddr", "sport")):
             others = "%s %s != { %s }" % (family, remote, spared) if spared else "%s version %d" % (family, version)
-            matches.append((chain, "%s tcp %s %s" % (others, local, _set(isolation.ports)), "drop"))
+            matches.append((chain, "%s tcp %s %s" % (others, local, _port_set(isolation.ports)), "drop"))
     return matches
 
 
 def abort_refused(links: dict[str, Link], control: list[ControlPath], port: int = 0) -> None:
-    """Abort the connections that exist on links that refuse, except for the control path.
+    """Aborts the existing TCP connections on links with `refuse`, except for the control path.
 
-    A client that awaits an answer sends nothing, so no rule can reset it, and it would hang as in a partition.  It
+    A client that awaits an answer sends nothing, so no rule can reset it, and it would hang as in a partition. It
     still does on a kernel without CONFIG_INET_DIAG_DESTROY.
     """
     peers = {ipaddress.ip_address(address) for address, link in links.items() if link.get("refuse")}
@@ -557,18 +619,19 @@ def abort_refused(links: dict[str, Link], control: list[ControlPath], port: int 
         connections.abort_to(peers, port, spared_ports={path.port for path in control})
 
 
-def _share(percent: float) -> str:
-    """Matches a random share of the packets; nothing where that is all of them."""
+def _random_share_match(percent: float) -> str:
+    """Returns an nft expression that matches a random `percent` of the packets, or "" to match all of them."""
     share = max(1, round(float(percent) * 100))
     return "numgen random mod 10000 < %d" % share if share < 10_000 else ""
 
 
 def _comments(listing: str) -> list[str]:
-    """Of the rules that do something, sorted; those that only let pass have none."""
+    """Returns the sorted rule comments in a table listing. Only the rules of faults have comments."""
     return sorted(re.findall(r' comment "([^"]*)"', listing))
 
 
 def _first_error(output: str) -> str:
+    """Returns the first error line in nft's output, or the whole output if there is no such line."""
     return next((line for line in output.splitlines() if "Error:" in line), output.strip())
 
 
@@ -576,7 +639,7 @@ LINK_VERBS = ("drop", "refuse", "loss_percent", "bytes_per_s", "duplicate")
 
 
 def check_links(links: object) -> dict[str, Link]:
-    """The links of a request.  Raises Refused, naming the address and what is wrong with it."""
+    """Validates and returns a request's `links`, with normalized addresses. Raises Refused, naming the problem."""
     if not isinstance(links, dict) or not links:
         raise Refused('"links" must be an object: address -> what happens to packets from it')
     checked = {}
@@ -604,14 +667,14 @@ def check_links(links: object) -> dict[str, Link]:
 
 
 def check_port(port: object) -> int:
-    """A port of a request.  Raises Refused."""
+    """Returns a request's port. Raises Refused unless it is an integer from 1 to 65535."""
     if isinstance(port, bool) or not isinstance(port, int) or not 0 < port < 1 << 16:
         raise Refused("port: %r is not a whole number between 1 and 65535" % (port,))
     return port
 
 
 def check_clients(clients: object) -> ClientIsolation:
-    """The `clients` of a request.  Raises Refused."""
+    """Parses a request's `clients`, and looks up its `user`. Raises Refused if it is invalid."""
     if not isinstance(clients, dict) or not isinstance(clients.get("ports"), list):
         raise Refused('"clients" must be an object with a list of "ports"')
     if not clients["ports"]:

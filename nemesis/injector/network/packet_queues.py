@@ -1,19 +1,19 @@
-"""Packets that leave this host late: a queue of the kernel's per fault and address.
+"""Slows down outgoing packets with kernel queues (tc qdiscs), one per fault and destination address.
 
-The model.  A device that a fault needs gets a root queue of ours, an htb whose default is to hold nothing up.  Under it
-hangs one class per fault and address, with the discipline that does the work: tbf (a limited rate, the rest
-waits) or netem (delayed, reordered, damaged).  Which packets go into a class is decided by a rule in our nftables
-table (`meta priority set`), so that nothing else that the host sends is slowed down, the control path least of all.
+A device that a fault needs gets our root queue, an htb that delays nothing by default. Below it is one class per fault
+and address, with the discipline that does the work: tbf (limits the rate) or netem (delays, reorders or corrupts). A
+rule in our nftables table (`meta priority set`) selects the packets for each class, so nothing else that the host sends
+is slowed down, least of all the control path.
 
-A link that is held up is a tbf with hardly any rate.  A frame of ours uses up what it would let through at once.  When
-the fault is over, its rate becomes 10 Gbit/s, and everything in it leaves.
+A link that is on *hold* is a tbf with a rate near zero. We send a dummy frame to use up its initial burst allowance.
+When the fault ends, the rate becomes 10 Gbit/s, and all queued packets leave.
 
 The rules:
 
-1.  A device whose root queue somebody has configured is left alone, and the fault refused: what is there cannot be put
-    back exactly.  The kernel's default (handle 0:) comes back by itself when ours is deleted.
-2.  Our root queue has the handle 7e1e:, and is there while a fault needs it, and not a moment longer.
-3.  A fault counts when the kernel lists its disciplines under the handles that they were given.
+1.  If somebody has configured a device's root queue, the fault is refused, because we could not restore that queue
+    exactly. The kernel's default queue (handle 0:) returns by itself when ours is deleted.
+2.  Our root queue has the handle 7e1e:, and exists exactly while a fault needs it.
+3.  A fault is verified by checking that the kernel lists its disciplines under their handles.
 4.  An address without a route gets no packets, so it needs no queue: a peer may be in networks that we are not in.
     A fault is refused if there is no route to the address that a peer's server uses (`check_routes`).
 """
@@ -36,7 +36,7 @@ ROOT = "7e1e:"
 DEADLINE_S = 5.0
 """Maximum seconds that tc or ip may take."""
 QUEUE_S = 10
-"""Seconds of traffic, at the link's rate, that a queue holds.  More is dropped, as by any router."""
+"""Seconds of traffic, at the link's rate, that a queue holds. More is dropped, as by any router."""
 
 Link = dict[str, Any]
 
@@ -51,16 +51,18 @@ _RANGES = {"bytes_per_s": (100, 1e9), "delay_ms": (1, 60_000), "jitter_ms": (0, 
 VERBS = tuple(_PARAMETERS)
 
 HELD_BYTES_PER_S = 8
-"""What a link that is held up still carries: a small packet in eight seconds.  The kernel counts no lower rate."""
+"""The rate of a link on hold: a small packet in eight seconds. The kernel supports no lower rate."""
 HELD_MAX_BYTES = 100_000_000
-"""What a link that is held up keeps; more is dropped."""
+"""Maximum bytes that a link on hold queues. Further packets are dropped."""
 RELEASED_S = 2.0
-"""Maximum seconds until everything that was held up has left."""
+"""Maximum seconds to wait for the held packets to leave."""
 _ETHERTYPE = b"\x88\xb5"
 """For local experiments (IEEE 802): whoever receives such a frame drops it."""
 
 
 class Queue(NamedTuple):
+    """One tc class below our root queue. `discipline` has tc's arguments, and `holds` is True for a link on hold."""
+
     device: str
     minor: int
     discipline: str
@@ -68,24 +70,27 @@ class Queue(NamedTuple):
 
     @property
     def classid(self) -> str:
+        """The id of the queue's htb class, such as "7e1e:3"."""
         return "%s%x" % (ROOT, self.minor)
 
     @property
     def handle(self) -> str:
+        """The handle of the qdisc below that class, such as "7003:"."""
         return "%x:" % (0x7000 + self.minor)
 
 
 class Queues:
-    """The queues in force, by fault and address."""
+    """The tc queues of all active faults, by fault id and address."""
 
     def __init__(self) -> None:
         self.faults: dict[str, dict[str, Queue]] = {}
 
     def devices(self) -> list[str]:
+        """Returns the sorted names of the network devices on which a fault has a queue."""
         return sorted({queue.device for queues in self.faults.values() for queue in queues.values()})
 
     def plan(self, links: dict[str, Link]) -> dict[str, Queue]:
-        """The queues that the links need; nothing is done yet.  Raises Refused."""
+        """Returns the queue that each routable link needs, without creating it. Raises Refused if none has a route."""
         taken = {queue.minor for queues in self.faults.values() for queue in queues.values()}
         free = (minor for minor in range(3, 0xFFF) if minor not in taken)
         planned = {}
@@ -100,7 +105,10 @@ class Queues:
         return planned
 
     def add(self, fault_id: str, queues: dict[str, Queue]) -> dict[str, Any]:
-        """Make them, and read them back.  Raises Refused, and then there are none of the fault's."""
+        """Creates and verifies a fault's queues, and returns their number.
+
+        On failure, removes the queues and raises Refused.
+        """
         script = []
         for device in sorted({queue.device for queue in queues.values()}):
             if device not in self.devices():
@@ -126,13 +134,16 @@ class Queues:
                 if queue.holds:
                     _drain_tokens(queue)
         except Refused:
-            with contextlib.suppress(Refused):  # why they could not be made is what counts
+            with contextlib.suppress(Refused):  # the original error is the one to report
                 self.remove(fault_id)
             raise
         return {"queues": len(queues)}
 
     def remove(self, fault_id: str) -> None:
-        """Take the fault's queues away; packets that wait in them are lost.  Raises Refused if they are still there."""
+        """Removes a fault's queues. Raises Refused if they are still there.
+
+        Packets on hold are sent first. Packets that wait in other queues are lost.
+        """
         for queue in self.faults.get(fault_id, {}).values():
             if queue.holds:
                 _release(queue)
@@ -152,6 +163,7 @@ class Queues:
         self.faults.pop(fault_id, None)  # only now, or a second try would find nothing to undo, and succeed
 
     def heal(self) -> None:
+        """Removes the queues of all faults. Raises Refused at the first failure."""
         for fault_id in list(self.faults):
             self.remove(fault_id)
 
@@ -164,7 +176,7 @@ def check_routes(addresses: list[str]) -> None:
 
 
 def discipline(link: Link) -> str:
-    """The discipline's arguments for tc.  Raises Refused."""
+    """Returns the tc arguments of the tbf or netem qdisc that implements a link. Raises Refused if it is invalid."""
     verb, numbers = parse(link)
     if verb == "slow":
         rate = int(numbers["bytes_per_s"])
@@ -178,7 +190,7 @@ def discipline(link: Link) -> str:
 
 
 def parse(link: Link) -> tuple[str, dict[str, float]]:
-    """The verb of a link that is queued, and its numbers.  Raises Refused."""
+    """Returns a queued link's verb (such as "delay") and its numeric parameters. Raises Refused if they are invalid."""
     verb = next((verb for verb in VERBS if verb in link), "")
     if set(link) != {verb} or not isinstance(link[verb], dict):
         raise Refused("a queued link needs exactly one of %s, with an object as its value" % ", ".join(VERBS))
@@ -191,11 +203,12 @@ def parse(link: Link) -> tuple[str, dict[str, float]]:
 
 
 def _holding_tbf(bytes_per_s: int, burst: int) -> str:
+    """Returns the tc arguments of a tbf qdisc with this rate and burst that queues up to HELD_MAX_BYTES."""
     return "tbf rate %dbps burst %d limit %d" % (bytes_per_s, burst, HELD_MAX_BYTES)
 
 
 def _frame_bytes(device: str) -> int:
-    """The length of the longest frame."""
+    """Returns the device's maximum frame length: its MTU (by default 1500) plus the Ethernet header."""
     try:
         with open("/sys/class/net/%s/mtu" % device, encoding="ascii") as file:
             return int(file.read()) + 14
@@ -204,7 +217,10 @@ def _frame_bytes(device: str) -> int:
 
 
 def _drain_tokens(queue: Queue) -> None:
-    """Send a frame through the queue that is as long as what it would let through now.  Raises Refused."""
+    """Uses up a new tbf queue's burst allowance with a dummy frame, so that it holds back the next packet.
+
+    Raises Refused if the frame did not pass through the queue.
+    """
     _send_frame(queue, _frame_bytes(queue.device))
     sent = _statistics(queue).get("bytes", 0)
     if sent < _frame_bytes(queue.device):
@@ -212,7 +228,7 @@ def _drain_tokens(queue: Queue) -> None:
 
 
 def _release(queue: Queue) -> None:
-    """Everything in the queue leaves at once.  Packets that do not within `RELEASED_S` are lost, as by any switch."""
+    """Lets all packets leave a queue that is on hold, and waits up to RELEASED_S for that. Ignores failures."""
     where = "qdisc change dev %s parent %s handle %s " % (queue.device, queue.classid, queue.handle)
     try:
         _tc(*where.split(), *_holding_tbf(1_250_000_000, HELD_MAX_BYTES).split())
@@ -225,7 +241,7 @@ def _release(queue: Queue) -> None:
 
 
 def _send_frame(queue: Queue, length: int) -> None:
-    """A frame to nobody."""
+    """Sends a dummy Ethernet frame of `length` bytes, addressed to nobody, through the queue. Raises Refused."""
     frame = b"\x02" + bytes(5) + b"\x02" + bytes(5) + _ETHERTYPE
     try:
         with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as raw:
@@ -237,18 +253,19 @@ def _send_frame(queue: Queue, length: int) -> None:
 
 
 def _statistics(queue: Queue) -> dict[str, Any]:
+    """Returns tc's statistics for the queue, such as `bytes` and `qlen`, or {} if the queue does not exist."""
     qdiscs = json.loads(_tc("-json", "-s", "qdisc", "show", "dev", queue.device) or "[]")
     return next((qdisc for qdisc in qdiscs if qdisc["handle"] == queue.handle), {})
 
 
 def our_devices() -> list[str]:
-    """The devices that have a root queue of ours.  Raises Refused."""
+    """Returns the network devices that have our root queue. Raises Refused."""
     qdiscs = json.loads(_tc("-json", "qdisc", "show") or "[]")
     return [str(qdisc["dev"]) for qdisc in qdiscs if qdisc.get("root") and qdisc.get("handle") == ROOT]
 
 
 def delete_root(device: str) -> bool:
-    """Deletes our root queue of the device, if it is there.  False: it may still be."""
+    """Deletes our root queue from the device, if it has one. Returns False if the queue may still be there."""
     try:
         if _root(device).get("handle") == ROOT:
             _tc("qdisc", "del", "dev", device, "root")
@@ -259,30 +276,36 @@ def delete_root(device: str) -> bool:
 
 
 def _root(device: str) -> dict[str, Any]:
+    """Returns tc's description of the device's root qdisc, or {} if there is none."""
     qdiscs = json.loads(_tc("-json", "qdisc", "show", "dev", device) or "[]")
     return next((qdisc for qdisc in qdiscs if qdisc.get("root")), {})
 
 
 def _handles(device: str) -> list[str]:
+    """Returns the handles of all qdiscs on the device."""
     return [qdisc["handle"] for qdisc in json.loads(_tc("-json", "qdisc", "show", "dev", device) or "[]")]
 
 
-def device_to(address: str) -> str:
-    """The device that packets to the address leave by; empty if there is no route."""
+def device_to(address: str) -> str | None:
+    """Returns the network device through which packets to the address leave, or None if there is no route."""
     try:
         routes = json.loads(_run(["ip", "-json", "route", "get", address]) or "[]")
     except Refused as error:
-        if "RTNETLINK answers" not in str(error):  # the kernel's no: unreachable, prohibited, or a black hole
+        if "RTNETLINK answers" not in str(error):  # which means unreachable, prohibited or a black hole
             raise
-        return ""
-    return str(routes[0].get("dev", "")) if routes else ""
+        return None
+    if not routes:
+        return None
+    return str(routes[0].get("dev", "")) or None
 
 
 def _tc(*arguments: str, stdin: str = "") -> str:
+    """Runs `tc` with these arguments, and returns its stdout. Raises Refused if it fails."""
     return _run(["tc", *arguments], stdin)
 
 
 def _run(command: list[str], stdin: str = "") -> str:
+    """Runs an iproute2 command, and returns its stdout. Raises Refused, or NotInstalled if it is missing."""
     environment = dict(os.environ, PATH=os.environ.get("PATH", "") + ":/usr/sbin:/sbin", LC_ALL="C")
     try:
         result = subprocess.run(

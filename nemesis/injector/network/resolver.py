@@ -1,24 +1,26 @@
-"""The DNS resolver of a lab's host.  It runs in the host's process 1, listens on loopback, and never forwards.
+"""The DNS resolver of a lab host. It runs in the host's process 1, listens on loopback, and never forwards a query.
 
-The model.  A name leads to hosts, and a host has one address.  The lab gives each host two names, `n1` and
-`n1.lab.internal`.  A run adds names and faults as JSON files in `FOLDER`, which the resolver reads for each query:
+A name maps to hosts, and each host has one address. The lab gives each host two names, `n1` and `n1.lab.internal`. A
+run adds names and faults as JSON files in `FOLDER`, which the resolver reads for each query:
 
     records     {"names": {"etcd1": ["n1"], "etcd": ["n1", "n2"]}, "addresses": {"n2": "10.42.0.102"}}
     f3.fault    {"hosts": ["n2"], "answer": "stale", "addresses": {"n2": "10.42.0.2"}}
-    f3.met      {"n2.lab.internal": 4}      how often the fault has met each name; the resolver writes this one
+    f3.met      {"n2.lab.internal": 4}      how many lookups of each name the fault affected; written by the resolver
 
 The rules:
 
-1.  A fault hits every name of its hosts, except for a bare host name such as `n1` that no run has claimed.  Programs
-    look up the name of their own host, which is in /etc/hosts elsewhere.  No fault hits a reverse lookup.
-2.  A name of several hosts is hit only if all of them are.  A stale answer is the exception: it replaces one address.
+1.  A fault affects every name of its hosts, except for a bare host name such as `n1` that the run has not added to the
+    records. Programs look up their own host name, which real machines have in /etc/hosts. No fault affects a reverse
+    lookup.
+2.  A name with several hosts is affected only if all of them are. A stale answer is the exception: it replaces one
+    address.
 3.  When faults overlap, their delays add up, and the answer is the first of `ANSWERS` that any of them gives.
-4.  A slow answer that still waits when its fault ends is sent at once.
+4.  A slow answer that is still waiting when its fault ends is sent at once.
 5.  Only lookups of IPv4 addresses are counted, and not those from `PROBE_ADDRESS`.
 
-The wire format is that of RFC 1035, over UDP only.  An answer has as many records as fit in 512 bytes.
+The wire format is that of RFC 1035, over UDP only. An answer has as many records as fit in 512 bytes.
 
-A host runs a copy of this one file as a program, so it must import nothing else of ours.
+A host runs a copy of this one file as a program, so it must import nothing else from Onethrone.
 """
 
 from __future__ import annotations
@@ -37,6 +39,7 @@ from typing import Any, NamedTuple, NoReturn
 ADDRESS, PORT = "127.0.0.11", 53
 """The address is that of Docker's resolver, which some images have in their configuration."""
 PROBE_ADDRESS = "127.0.0.12"
+"""The source address of the injector's own test lookups, which are not counted."""
 FOLDER = "/run/onethrone-dns"
 DOMAIN = "lab.internal"
 RECORDS, FAULT, AFFECTED = "records", ".fault", ".met"
@@ -48,7 +51,7 @@ A, PTR = 1, 12
 NOERROR, SERVFAIL, NXDOMAIN = 0, 2, 3
 PACKET_MAX_BYTES = 512
 WAITING_MAX = 1000
-"""Maximum number of slow answers that wait.  Further queries get none."""
+"""Maximum number of slow answers that wait. Further queries get none."""
 RECHECK_S = 0.02
 """Seconds between two checks of whether a slow answer is due."""
 
@@ -61,15 +64,15 @@ _REVERSE = ".in-addr.arpa"
 
 
 def name_of(host: str) -> str:
-    """The full name of a host."""
+    """Returns a host's fully qualified name, such as "n1.lab.internal"."""
     return "%s.%s" % (host.lower(), DOMAIN)
 
 
 # ---- packets ---------------------------------------------------------------------------------------------------------
 
 
-class Query(NamedTuple):
-    """A question.  `name` is in lower case, and `question` is the section as it came."""
+class DnsQuery(NamedTuple):
+    """A parsed DNS query. `name` is in lower case, and `question` is the raw question section."""
 
     id: int
     flags: int
@@ -78,8 +81,8 @@ class Query(NamedTuple):
     question: bytes
 
 
-def parse_query(packet: bytes) -> Query | None:
-    """None for anything but a query with one question."""
+def parse_query(packet: bytes) -> DnsQuery | None:
+    """Parses a DNS packet. Returns None unless it is a well-formed standard query with one question."""
     try:
         number, flags, questions = _HEADER.unpack_from(packet)[:3]
         labels, at = [], _HEADER.size
@@ -91,16 +94,19 @@ def parse_query(packet: bytes) -> Query | None:
         return None
     if flags & (_RESPONSE | _OPCODE) or questions != 1 or end != 0 or at > _HEADER.size + 255:
         return None
-    return Query(number, flags, ".".join(labels), record_type, packet[_HEADER.size : at + 5])
+    return DnsQuery(number, flags, ".".join(labels), record_type, packet[_HEADER.size : at + 5])
 
 
 def pack_query(number: int, name: str) -> bytes:
-    """A query for the IPv4 addresses of a name."""
+    """Returns a DNS packet with the id `number` that asks for the IPv4 addresses of a name."""
     return _HEADER.pack(number, _RECURSION_DESIRED, 1, 0, 0, 0) + _pack_name(name) + struct.pack("!HH", A, 1)
 
 
-def pack_reply(query: Query, code: int, values: list[bytes]) -> bytes:
-    """No record may be cached: a resolver's cache is not what a run tests."""
+def pack_reply(query: DnsQuery, code: int, values: list[bytes]) -> bytes:
+    """Returns the reply packet with this response code, and a record for as many `values` as fit.
+
+    The TTL is 0, because a run does not test DNS caches.
+    """
     records = [_RECORD.pack(_QUESTION_NAME, query.type, 1, 0, len(value)) + value for value in values]
     while _HEADER.size + len(query.question) + sum(map(len, records)) > PACKET_MAX_BYTES:
         records.pop()
@@ -109,13 +115,14 @@ def pack_reply(query: Query, code: int, values: list[bytes]) -> bytes:
 
 
 def parse_reply(packet: bytes) -> tuple[int, int, list[str]]:
-    """The id, the code and the addresses in this resolver's reply to `pack_query`."""
+    """Returns the id, the response code and the addresses in this resolver's reply to `pack_query`."""
     number, flags, _, count = _HEADER.unpack_from(packet)[:4]
     ends = [len(packet) - index * (_RECORD.size + 4) for index in reversed(range(count))]
     return number, flags & 0xF, [socket.inet_ntoa(packet[end - 4 : end]) for end in ends]
 
 
 def _pack_name(name: str) -> bytes:
+    """Encodes a domain name in the DNS wire format, as length-prefixed labels."""
     return b"".join(bytes([len(label)]) + label for label in name.encode("ascii").split(b".")) + b"\0"
 
 
@@ -123,7 +130,7 @@ def _pack_name(name: str) -> bytes:
 
 
 def read(path: str) -> dict[str, Any]:
-    """The content of a file of the resolver; empty if there is none."""
+    """Returns the JSON object in one of the resolver's files, or {} if the file is missing or invalid."""
     try:
         with open(path, encoding="ascii") as file:
             return dict(json.load(file))
@@ -132,7 +139,7 @@ def read(path: str) -> dict[str, Any]:
 
 
 def write(path: str, content: Mapping[str, Any]) -> None:
-    """Replace a file of the resolver atomically.  Raises OSError."""
+    """Atomically replaces one of the resolver's files with `content` as JSON. Raises OSError."""
     with open(path + ".new", "w", encoding="ascii") as file:
         json.dump(content, file)
     os.replace(path + ".new", path)
@@ -142,7 +149,7 @@ def write(path: str, content: Mapping[str, Any]) -> None:
 
 
 class Zone:
-    """The names, addresses and faults at one instant.  `addresses` are the lab's own, by host."""
+    """A snapshot of the names, addresses and faults in `folder`. `addresses` has the lab's own addresses by host."""
 
     def __init__(self, folder: str, addresses: Mapping[str, str]) -> None:
         records = read(os.path.join(folder, RECORDS))
@@ -154,20 +161,26 @@ class Zone:
         """By the path of their files, without the suffix."""
 
     def faults_of(self, name: str) -> dict[str, dict[str, Any]]:
-        """The faults that hit a name."""
+        """Returns the faults that affect lookups of a name, by the path of their files without the suffix."""
         hosts = self.names.get(name)
-        return {
-            path: fault
-            for path, fault in self.faults.items()
-            if hosts and (any if fault["answer"] == "stale" else all)(host in fault["hosts"] for host in hosts)
-        }
+        if not hosts:
+            return {}
+        faults = {}
+        for path, fault in self.faults.items():
+            if fault["answer"] == "stale":
+                is_affected = any(host in fault["hosts"] for host in hosts)
+            else:
+                is_affected = all(host in fault["hosts"] for host in hosts)
+            if is_affected:
+                faults[path] = fault
+        return faults
 
     def delay_s(self, name: str) -> float:
-        """How long the answer to a query for the name is held back."""
+        """Returns the seconds by which faults delay the answer for this name."""
         return float(sum(fault.get("delay_s", 0) for fault in self.faults_of(name).values()))
 
     def lookup(self, name: str) -> tuple[int, list[str]] | None:
-        """The code and the addresses that a name gets; None for silence."""
+        """Returns the response code and the addresses for a name under the active faults, or None for no reply."""
         faults = self.faults_of(name).values()
         answers = {fault["answer"] for fault in faults}
         hosts = self.names.get(name, [name] if name in self.addresses else [])
@@ -180,8 +193,8 @@ class Zone:
         stale = {host: address for fault in faults for host, address in fault.get("addresses", {}).items()}
         return NOERROR, list(dict.fromkeys(stale.get(host, self.addresses[host]) for host in hosts))
 
-    def reply(self, query: Query) -> bytes | None:
-        """The packet that answers a query; None for silence."""
+    def reply(self, query: DnsQuery) -> bytes | None:
+        """Returns the packet that answers a forward or reverse query, or None if a fault suppresses the reply."""
         if query.name.endswith(_REVERSE):
             address = ".".join(reversed(query.name[: -len(_REVERSE)].split(".")))
             names = [_pack_name(name_of(host)) for host, own in self.addresses.items() if own == address]
@@ -194,7 +207,10 @@ class Zone:
 
 
 def listen(port: int = PORT) -> socket.socket:
-    """The resolver's socket.  A DNS server under test may still bind all addresses, if it sets either option."""
+    """Returns the resolver's bound UDP socket.
+
+    A DNS server under test can still bind the same port on all addresses, if it sets SO_REUSEADDR or SO_REUSEPORT.
+    """
     sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     for option in (socket.SO_REUSEADDR, socket.SO_REUSEPORT):
         sock.setsockopt(socket.SOL_SOCKET, option, 1)
@@ -202,16 +218,16 @@ def listen(port: int = PORT) -> socket.socket:
     return sock
 
 
-class Resolver:
-    """Answers the queries that come to a socket."""
+class LabResolver:
+    """Answers the DNS queries that arrive on a socket."""
 
     def __init__(self, sock: socket.socket, addresses: Mapping[str, str], folder: str = FOLDER) -> None:
         self._socket, self._addresses, self._folder = sock, addresses, folder
-        self._waiting: list[tuple[float, Query, Any]] = []
+        self._waiting: list[tuple[float, DnsQuery, Any]] = []
         """Each query that has no answer yet, with the time at which it came and its sender."""
 
     def serve(self) -> NoReturn:
-        """Never ends, since its host would end with it."""
+        """Answers queries forever. Exceptions go to the ERROR file, because an exit would end the whole host."""
         while True:
             try:
                 self.step()
@@ -221,7 +237,7 @@ class Resolver:
                 time.sleep(RECHECK_S)
 
     def step(self) -> None:
-        """Wait for one query, and send the answers that are due."""
+        """Waits for one query (only briefly if delayed answers are pending), and sends the answers that are due."""
         self._socket.settimeout(RECHECK_S if self._waiting else None)
         try:
             packet, sender = self._socket.recvfrom(PACKET_MAX_BYTES)
@@ -244,14 +260,15 @@ class Resolver:
 
 
 def _count(zone: Zone, name: str) -> None:
+    """Counts one lookup of the name in the counter file of each fault that affects it."""
     for path in zone.faults_of(name):
         affected = read(path + AFFECTED)
         write(path + AFFECTED, {**affected, name: affected.get(name, 0) + 1})
 
 
 def main(addresses_json: str, report_descriptor: str, ready_message: str) -> NoReturn:
-    """Listen, tell the lab's supervisor through an inherited socket that the host is ready, and serve for ever."""
-    resolver = Resolver(listen(), json.loads(addresses_json))
+    """Listens, sends `ready_message` to the lab's supervisor through an inherited socket, and serves forever."""
+    resolver = LabResolver(listen(), json.loads(addresses_json))
     with socket.socket(fileno=int(report_descriptor)) as report:
         report.send(ready_message.encode())
     resolver.serve()

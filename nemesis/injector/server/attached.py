@@ -1,24 +1,23 @@
-"""A server that somebody else runs: found, faulted, and restored.
+"""An attached server is one that somebody else runs. This module finds it, injects faults, and restores it.
 
-The model.  systemd, a container engine or a script has started the server, and may start it again at any time.  The
-controller names the commands to use:
+systemd, a container engine or a script has started the server, and may restart it at any time. The controller says how
+to control it:
 
-    find      prints the number of the server's process
-    start     starts it again; null: nobody knows how, and then it is never killed
-    hold      stops it, so that it does not come back by itself
-    program   what it runs (/proc/PID/exe): any other process under its number is not the server
+    find      a command that prints the server's pid
+    start     a command that starts the server; if it is null, the server is never killed
+    hold      a command that stops the server so that it is not restarted automatically
+    program   the server's executable (/proc/PID/exe); a process that runs another one is not the server
 
 The rules:
 
-1.  The server ends by a fault alone, and is started again when that is over: also when the host heals itself, when the
-    injector ends, and (by the watchdog) when that is killed.
-2.  Signals go to the tree of the server's process (`nemesis.injector.server.process_tree`), and never to a whole group.
-3.  Every command has a deadline, and is killed after it.
-4.  Where a text `log` is given, a line there says that the process is gone.  It comes a moment later, after the last
-    lines of the server itself, and before the server is started again.
-5.  A server that could not be resumed or started again stays in the watchdog's state, so `heal` tries again, and
-    reports it.
-6.  Processes that outlive the server's own process are their owner's again.  They are resumed, and no fault hits them.
+1.  We stop the server only for a fault, and start it again when the fault ends. That also happens when the host heals
+    itself, when the injector exits, and (through the watchdog) when the injector is killed.
+2.  Signals go to the server's process tree (`nemesis.injector.server.process_tree`), never to a whole process group.
+3.  Every command is killed when its timeout expires.
+4.  If a text `log` is given, we append a line to it when the process is gone. The line is written a moment later, after
+    the server's own last lines, and before the server is restarted.
+5.  A server that could not be resumed or restarted stays in the watchdog's state, so `heal` retries and reports it.
+6.  Processes that outlive the server's main process are resumed, and no fault affects them any more.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ COMMAND_S = 10.0
 UP_S = 15.0
 """Maximum seconds for the server to be up again."""
 LAST_LINES_S = 0.3
-"""Seconds that the last lines of a process may take into the log."""
+"""Seconds that the last lines of an exited process may take to reach the log."""
 OUTPUT_BYTES = 300
 LOG_PREFIX = "onethrone> "
 
@@ -57,7 +56,7 @@ Task = Generator[float, None, Any]
 
 
 class AttachedServer(ServerProcess):
-    """See the module, and `ServerProcess` for what may be asked of it."""
+    """A server that somebody else runs, controlled through its `find`, `start` and `hold` commands."""
 
     attached = True
 
@@ -75,12 +74,12 @@ class AttachedServer(ServerProcess):
         self._update_watchdog = update_watchdog
         self._last_lines_until = 0.0
         self._orphans: set[linux.Identity] = set()
-        """The processes that earlier starts of the server have left behind.  A fault may have stopped them."""
+        """The processes that earlier starts of the server have left behind. A fault may have stopped them."""
         self._starting = False
         """A start was requested, and the process has not been seen since."""
 
     def watch(self) -> Operation:
-        """Find the process, and monitor it from now on.  Raises Refused if it is not running."""
+        """Finds the server's process, monitors it from now on, and returns its pid. Raises Refused."""
         if not (yield from self._find()):
             raise Refused("%s is not running" % self.definition["what"])
         self._run_in_background(self._watch())
@@ -88,7 +87,10 @@ class AttachedServer(ServerProcess):
         return {"pid": self.proc.pid}
 
     def start(self) -> Operation:
-        """Raises Refused if it does not come up."""
+        """Runs the `start` command and waits for the process, unless it runs or a fault keeps it down.
+
+        Raises Refused if the server does not start.
+        """
         if self.proc is None and self.down:
             return {"pid": None, "held_down_by": sorted(self.down)}
         self._starting = True
@@ -101,9 +103,9 @@ class AttachedServer(ServerProcess):
         if not command:
             raise Refused("%s has exited, and there is no command to start it" % description)
         until = time.monotonic() + DEADLINES.scaled(UP_S)
-        code, printed = yield from _output(command, DEADLINES.scaled(UP_S))
+        code, printed = yield from _run_command(command, DEADLINES.scaled(UP_S))
         while not (yield from self._find()):
-            if self.down:  # another fault has it down since, and may have cancelled its start
+            if self.down:  # a new fault keeps it down, and may have canceled its start
                 return {"pid": None, "held_down_by": sorted(self.down)}
             if code or time.monotonic() > until:
                 raise Refused("%s failed to restart: %s" % (description, printed or "no process was found"))
@@ -114,7 +116,11 @@ class AttachedServer(ServerProcess):
         return {"pid": self.proc.pid, "paused": bool(self.paused)}
 
     def kill(self, how: str) -> Operation:
-        """Returns when it is gone, and does not come back by itself."""
+        """Kills the server, after a graceful stop if `how` is "stop", and returns once it is gone.
+
+        Runs the `hold` command to prevent an automatic restart. Raises Refused if there is no command to restart the
+        server.
+        """
         proc, hold = self.proc, self.definition["hold"]
         if not self.definition["start"]:
             raise Refused("%s was not killed, because there is no command to restart it" % self.definition["what"])
@@ -131,7 +137,7 @@ class AttachedServer(ServerProcess):
                 yield 0.001
             self.reap()
         if hold:
-            code, printed = yield from _output(hold, DEADLINES.scaled(COMMAND_S))
+            code, printed = yield from _run_command(hold, DEADLINES.scaled(COMMAND_S))
             if code:
                 raise Refused("%s might be restarted automatically: %s" % (self.definition["what"], printed))
         if proc is None:
@@ -139,9 +145,10 @@ class AttachedServer(ServerProcess):
         return {"pid": proc.pid, "gone": True, "killed_after_stop": escalated}
 
     def _stop(self, proc: linux.Identity) -> Generator[float, None, None]:
+        """Stops the server gracefully, with its `hold` command or else SIGTERM. Waits up to DEFAULT_STOP_S."""
         if self.definition["hold"]:
-            self.tree.members()  # while they still have their parents
-            yield from _output(self.definition["hold"], DEFAULT_STOP_S)
+            self.tree.members()  # remember the processes now, before they lose their parents
+            yield from _run_command(self.definition["hold"], DEFAULT_STOP_S)
             return
         self.tree.signal(signal.SIGTERM)
         until = time.monotonic() + DEFAULT_STOP_S
@@ -149,7 +156,10 @@ class AttachedServer(ServerProcess):
             yield 0.005
 
     def resume(self) -> Operation:
-        """A server that exited while it was paused, perhaps killed by systemd, is restarted."""
+        """Resumes the server and its orphaned processes, unless a fault still pauses them.
+
+        Restarts a server that exited while it was paused, perhaps because systemd killed it.
+        """
         self.reap()
         verified = yield from super().resume()
         if self._orphans:
@@ -160,17 +170,18 @@ class AttachedServer(ServerProcess):
         return verified
 
     def end(self, how: str) -> Operation:
-        """The run is over: the server is as it was."""
+        """Drops all faults at the end of the run, and leaves the server running. `how` is ignored."""
         self.down.clear()
         self.paused.clear()
         self.halted.clear()
         return (yield from self.resume())
 
     def release(self) -> bool:
-        return not restore(self.watchdog_state())
+        """Resumes or restarts the server at once, because the injector exits. Returns False on failure."""
+        return restore(self.watchdog_state()) is None
 
     def watchdog_state(self) -> dict[str, Any]:
-        """What `restore` takes."""
+        """Returns what `restore` needs to resume the server, and to restart it if we killed it."""
         proc = None if self.proc is None else list(self.proc)
         family = sorted(self.tree.known | self._orphans)
         state = {"who": proc, "family": family, "what": self.definition["what"], "start": None}
@@ -179,7 +190,7 @@ class AttachedServer(ServerProcess):
         return state
 
     def reap(self) -> None:
-        """Notice that the process has ended."""
+        """Checks whether the server's process has exited, and if so sends the event `stopped`."""
         proc = self.proc
         if proc is None or linux.alive(proc):
             return
@@ -191,13 +202,14 @@ class AttachedServer(ServerProcess):
         self._notify("stopped", server=self.name, pid=proc.pid, asked=requested or None, **killed)
 
     def _release_orphans(self) -> None:
-        """Resume what the server has left behind, and take it out of reach of the faults that are still in force."""
+        """Resumes the processes that the exited server left behind, and exempts them from faults."""
         orphans = self.tree.signal(signal.SIGCONT) if self.is_held or self.halted else self.tree.members()
         self._orphans = {*filter(linux.alive, self._orphans), *(process.identity for process in orphans)}
         self.tree = ProcessTree(None)
         self.halted = {fault_id: [] for fault_id in self.halted}
 
     def _log_exit(self, proc: linux.Identity) -> None:
+        """Appends a line to the server's `log`, if it has one, saying that this process is gone."""
         if not self.definition["log"]:
             return
         with contextlib.suppress(OSError), open(self.definition["log"], "a", encoding="utf-8") as log:
@@ -206,9 +218,14 @@ class AttachedServer(ServerProcess):
     # ---- its process -----------------------------------------------------------------------------------------------
 
     def _halt(self, number: int) -> bool:
+        """Sends signal `number` to the server's process tree. Returns True if there was any process."""
         return bool(self.tree.signal(number))
 
     def _watch(self) -> Task:
+        """Monitors the server forever: notices its exit, and searches for its next process.
+
+        If its owner restarts the server while a fault keeps it down or paused, the new process is killed or paused too.
+        """
         searched_at = 0.0
         while True:
             yield POLL_S
@@ -219,19 +236,19 @@ class AttachedServer(ServerProcess):
             with contextlib.suppress(OSError):  # a full disk, say: the next search may find it
                 yield from self._find()
             searched_at = time.monotonic()
-            if self.proc is not None and self.down and not starting:  # its owner does not know that it is to be down
+            if self.proc is not None and self.down and not starting:  # its owner restarted it during a kill fault
                 self._requested_stop = "kill"
                 _kill(self.tree)
-            elif self.proc is not None and self.paused:  # nor that it is to be paused
+            elif self.proc is not None and self.paused:  # its owner restarted it during a pause
                 with contextlib.suppress(Refused):  # without a watchdog, nobody would resume it if we died
                     self._update_watchdog()
                     self._halt(signal.SIGSTOP)
 
     def _find(self) -> Generator[float, None, bool]:
-        """Whether there is a process of the server."""
+        """Returns True if the server is running. Runs the `find` command if no process is known."""
         self.reap()
         if self.proc is None:
-            proc = yield from _process(self.definition)
+            proc = yield from _find_process(self.definition)
             if self.proc is None and proc is not None:
                 self.proc, self.tree = proc, ProcessTree(proc)
                 self.starts += 1
@@ -239,19 +256,22 @@ class AttachedServer(ServerProcess):
         return self.proc is not None
 
     def _run_in_background(self, task: Task) -> None:
-        """Run the task beside all requests, until the daemon exits."""
+        """Runs the task step by step in the event loop, until the daemon exits."""
         self._later(next(task), lambda: self._run_in_background(task))
 
 
-def _kill(tree: ProcessTree) -> list[linux.Process]:
-    """Returns the processes that got SIGKILL.  Without a guardian, a child born just before it would be lost to us."""
+def _kill(tree: ProcessTree) -> list[linux.ProcessInfo]:
+    """Sends SIGKILL to all processes in the tree, and returns them.
+
+    The processes are stopped first. Without a guardian, we would lose track of a child forked just before the kill.
+    """
     if len(tree.members()) > 1:
         tree.signal(signal.SIGSTOP)
     return tree.signal(signal.SIGKILL)
 
 
 def check_attached(definition: object) -> dict[str, Any]:
-    """The "server" of a request `attach`.  Raises Refused."""
+    """Returns the "server" of an `attach` request with its defaults filled in. Raises Refused if invalid."""
     if not isinstance(definition, dict) or not definition.get("find"):
         raise Refused('"server" must be an object that says how to find the server ("find")')
     checked: dict[str, Any] = {
@@ -267,22 +287,24 @@ def check_attached(definition: object) -> dict[str, Any]:
     return checked
 
 
-def restore(state: dict[str, Any]) -> str:
-    """Resume the server at once, and start it if a fault killed it.  For use when the daemon's loop is over.
+def restore(state: dict[str, Any]) -> str | None:
+    """Resumes an attached server, and restarts it if a fault killed it. Returns an error message, or None.
 
-    Returns why the server is not running; empty if it is.
+    This blocks, so it is for use after the daemon's loop has ended. `state` comes from `AttachedServer.watchdog_state`.
     """
     task = _restore(state)
     try:
         while True:
             time.sleep(next(task))
     except StopIteration as stop:
-        return str(stop.value)
+        problem: str | None = stop.value
+        return problem
     except OSError as error:
         return "%s may be down: %s" % (state["what"], error)
 
 
-def _restore(state: dict[str, Any]) -> Generator[float, None, str]:
+def _restore(state: dict[str, Any]) -> Generator[float, None, str | None]:
+    """Resumes the server, and restarts it if `state` asks for that. Returns an error message, or None."""
     known = [linux.Identity(*proc) for proc in (state["who"], *state.get("family", [])) if proc]
     problems = []
     try:
@@ -290,41 +312,47 @@ def _restore(state: dict[str, Any]) -> Generator[float, None, str]:
     except Refused as error:
         problems.append("%s is still paused (%s)" % (state.get("what", "the server"), error))
     if "find" in state:
-        problems.append((yield from _restart(state)))
-    return "; ".join(filter(None, problems))
+        problem = yield from _restart(state)
+        if problem is not None:
+            problems.append(problem)
+    return "; ".join(problems) or None
 
 
-def _restart(state: dict[str, Any]) -> Generator[float, None, str]:
+def _restart(state: dict[str, Any]) -> Generator[float, None, str | None]:
+    """Starts the server unless it is running, and waits for its process. Returns an error message, or None."""
     until = time.monotonic() + DEFAULT_STOP_S
     while state["who"] is not None and linux.alive(linux.Identity(*state["who"])) and time.monotonic() < until:
-        yield POLL_S  # a fault has just signalled it
-    if (yield from _process(state)):
-        return ""
+        yield POLL_S  # a fault has just signaled it, so it is about to exit
+    if (yield from _find_process(state)):
+        return None
     if not state["start"]:
         return "%s is down, and there is no command to start it" % state["what"]
     until = time.monotonic() + DEADLINES.scaled(UP_S)
-    code, printed = yield from _output(state["start"], DEADLINES.scaled(UP_S))
-    while not (yield from _process(state)):
+    code, printed = yield from _run_command(state["start"], DEADLINES.scaled(UP_S))
+    while not (yield from _find_process(state)):
         if code or time.monotonic() > until:
             return "%s is down, and failed to start (%s)" % (
                 state["what"],
                 " ".join(printed.split()) or "no process was found",
             )
         yield POLL_S
-    return ""
+    return None
 
 
-def _process(definition: dict[str, Any]) -> Generator[float, None, linux.Identity | None]:
-    """The server's process, if it has one."""
-    _, printed = yield from _output(definition["find"], DEADLINES.scaled(COMMAND_S), with_errors=False)
+def _find_process(definition: dict[str, Any]) -> Generator[float, None, linux.Identity | None]:
+    """Runs the `find` command. Returns the process that it names if that runs the server's program, or else None."""
+    _, printed = yield from _run_command(definition["find"], DEADLINES.scaled(COMMAND_S), with_errors=False)
     proc = linux.identity(int(printed)) if printed.isdecimal() and int(printed) > 1 else None
     return proc if proc is not None and linux.program(proc.pid) == definition["program"] else None
 
 
-def _output(
+def _run_command(
     command: list[str], deadline_s: float, *, with_errors: bool = True
 ) -> Generator[float, None, tuple[int, str]]:
-    """The exit status of a command, and the beginning of what it printed."""
+    """Runs a command, and returns its exit status and the beginning of its output (with stderr if `with_errors`).
+
+    The status is 127 if the command cannot start, and 124 if it is killed after `deadline_s`.
+    """
     with tempfile.TemporaryFile() as output:
         errors = subprocess.STDOUT if with_errors else subprocess.DEVNULL
         try:

@@ -1,14 +1,14 @@
-"""Notices the death of a child that serves, which a supervisor or a master process would hide.
+"""Notices when a serving child process dies, which a supervisor or a master process would otherwise hide.
 
-The model.  A process below a server's first one *serves* if it listens on a TCP or UDP port, or holds a connection that
-was accepted.  We hold a pidfd for each.  From Linux 6.15 on, that has the exit status even after the parent took it.
+A descendant of a server's first process *serves* if it listens on a TCP or UDP port, or holds an accepted connection.
+We keep a pidfd for each such child. From Linux 6.15 on, a pidfd has the exit status even after the parent reaped it.
 
 The rules:
 
-1.  An exit with 0 or by SIGTERM is not reported: that is how a system stops its own children.  Nor is any
+1.  An exit with status 0 or by SIGTERM is not reported, because that is how a system stops its own children. Nor is any
     other exit code, without a panic, of a child that does not listen: that is how PostgreSQL ends a session.
-2.  Without a status, only the death of a listener is reported.  Its last lines may still show an abort.
-3.  A death is reported after FOLLOW_S.  If the server exits by itself meanwhile, that is the same exit.
+2.  If the status is unknown, only the death of a listener is reported. Its last lines may still show an abort.
+3.  A death is reported after FOLLOW_S. If the server exits by itself meanwhile, both count as one exit.
 """
 
 from __future__ import annotations
@@ -34,45 +34,51 @@ CHILDREN_MAX = 200
 """Maximum number of children that are watched at once."""
 REPEATS_MAX = 20
 """Maximum number of deaths with the same status that are reported in one life of a server."""
-# linux/pidfd.h.  The first version of struct pidfd_info begins with a mask, and ends with the exit status.
+# linux/pidfd.h. The first version of struct pidfd_info begins with a mask, and ends with the exit status.
 _PIDFD_GET_INFO, _PIDFD_INFO_EXIT, _INFO = 0xC040FF0B, 8, struct.Struct("Q52xi")
 
 
 class _Child(NamedTuple):
+    """A watched child: its program name, whether it listens on a port, and its pidfd if we could open one."""
+
     program: str
     listens: bool
     pidfd: int | None
 
 
 class Children:
-    """The children in one life of the server with this definition."""
+    """Watches the serving children of a server, from one start of the server to its exit."""
 
     def __init__(self, tree: ProcessTree, definition: dict[str, Any]) -> None:
         self._tree, self._definition = tree, definition
         self._watched: dict[linux.Identity, _Child] = {}
         self._scan_at = time.monotonic() + SCAN_S
         self._offsets = (self._output_size(),) * 2
-        """The size of the output at the last two scans.  A child's last words come after the earlier one."""
+        """The size of the output at the last two scans. A child's last words come after the earlier one."""
         self._codes: list[int | None] = []
         self._deaths: list[dict[str, Any]] = []
 
     def poll(self) -> list[dict[str, Any]]:
-        """Returns the fields of the events `child-exited` that are due.  Called several times a second."""
+        """Looks for new and dead children, and returns the fields of the `child-exited` events that are due.
+
+        Call this several times a second.
+        """
         for process in [process for process in self._watched if not linux.alive(process)]:
             self._note_death(process)
         if time.monotonic() >= self._scan_at:
             self._scan()
-        due = [one for one in self._deaths if time.monotonic_ns() - one["host_time"] > FOLLOW_S * 1e9]
+        due = [death for death in self._deaths if time.monotonic_ns() - death["host_time"] > FOLLOW_S * 1e9]
         del self._deaths[: len(due)]
         return due
 
     def close(self) -> list[dict[str, Any]]:
-        """The server has ended.  Returns the events that were not due yet."""
+        """Stops watching because the server has exited, and returns the events that were not due yet."""
         for process in list(self._watched):
             self._forget(process)
         return self._deaths
 
     def _scan(self) -> None:
+        """Starts to watch each new child that listens on a port or holds an accepted connection."""
         self._scan_at, self._offsets = time.monotonic() + SCAN_S, (self._offsets[1], self._output_size())
         unwatched = {process.identity for process in self._tree.members()}.difference(self._watched, [self._tree.first])
         held = {process: sockets.held_by(process.pid) for process in unwatched}
@@ -80,7 +86,8 @@ class Children:
             return
         listening, accepted = sockets.serving()
         for process, before in held.items():
-            inodes = sockets.held_by(process.pid) if before & listening else before  # a fork loses it at its exec
+            # Look again: a fresh fork inherits its parent's listening socket, but closes it at its exec.
+            inodes = sockets.held_by(process.pid) if before & listening else before
             if inodes & (listening | accepted) and len(self._watched) < CHILDREN_MAX:
                 pidfd, program = _open_pidfd(process.pid), os.path.basename(linux.program(process.pid) or "")
                 self._watched[process] = _Child(program, bool(inodes & listening), pidfd)
@@ -88,6 +95,7 @@ class Children:
                     self._forget(process)
 
     def _note_death(self, process: linux.Identity) -> None:
+        """Stops watching a dead child, and queues a `child-exited` event unless its exit was normal."""
         child = self._watched[process]
         status = linux.zombie_status(process) or _reaped_status(child.pidfd)
         if status is None and os.path.exists("/proc/%d" % process.pid):  # its parent has yet to take the status
@@ -101,21 +109,24 @@ class Children:
             return
         self._codes.append(code)
         fields = {"pid": process.pid, "program": child.program, "host_time": time.monotonic_ns()}
-        how = {} if code is None else {"how": "signal" if code < 0 else "exit", "code": abs(code)}
-        self._deaths.append({**fields, **how, **ending})
+        if code is not None:
+            fields.update(how="signal" if code < 0 else "exit", code=abs(code))
+        self._deaths.append({**fields, **ending})
 
     def _forget(self, process: linux.Identity) -> None:
+        """Stops watching a child, and closes its pidfd."""
         if (pidfd := self._watched.pop(process).pidfd) is not None:
             os.close(pidfd)
 
     def _output_size(self) -> int:
+        """Returns the size in bytes of the server's stdout file, or 0 if it cannot be read."""
         with contextlib.suppress(OSError):
             return os.path.getsize(self._definition["stdout"])
         return 0
 
 
 def _open_pidfd(pid: int) -> int | None:
-    """Some builds of Python lack a function for this call."""
+    """Returns a pidfd for the process, or None. Uses ctypes, because some Python builds lack `os.pidfd_open`."""
     try:
         import ctypes
     except ImportError:
@@ -125,6 +136,7 @@ def _open_pidfd(pid: int) -> int | None:
 
 
 def _reaped_status(pidfd: int | None) -> int | None:
+    """Returns the wait status of a reaped process from its pidfd, or None if the kernel cannot tell."""
     if pidfd is not None:
         with contextlib.suppress(OSError):
             mask, status = _INFO.unpack(fcntl.ioctl(pidfd, _PIDFD_GET_INFO, _INFO.pack(_PIDFD_INFO_EXIT, 0)))

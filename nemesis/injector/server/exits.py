@@ -1,8 +1,8 @@
-"""What the output of a server says about an exit that nobody asked for: why, and whether it is the system's design.
+"""Reads a server's output after an unrequested exit, to find the cause and whether the system exits so by design.
 
-A server's definition lists the exits of its design as `exits`: [{"status": 3, "line": "lost quorum", "faults": [...]}].
-One matches if the status is the same, and the end of the output contains the text.  Either may be null.  Whether a
-fault permitted the exit is for the checker to decide.
+A server's definition lists its intentional exits as `exits`: [{"status": 3, "line": "lost quorum", "faults": [...]}].
+An entry matches if the status is the same and the end of the output contains the text. Either field may be null. The
+checker decides whether a fault permitted the exit.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from typing import Any
 from onethrone.nemesis.injector.errors import Refused
 
 TAIL_BYTES = 256 << 10
-"""How much of the output is searched for a panic.  A Go program prints the stack of each goroutine after that line."""
+"""How much of the output is searched for a panic. A Go program prints the stack of each goroutine after that line."""
 MATCHED_LINES = 50
-"""Number of last lines in which the text of an exit by design may stand, besides the line of a panic."""
+"""How many of the last lines are searched for the text of an intentional exit, besides the panic line."""
 QUOTED_LINES, QUOTED_CHARS = 4, 300
 OUR_PREFIX = "onethrone> "
 """Begins the lines that our wrappers add to the output."""
@@ -26,16 +26,19 @@ _PANIC = re.compile(r"""panic: |fatal error: |Exception in thread |thread '.*pan
 
 
 def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any]:
-    """Returns the fields `last_lines` and `permitted_by` of the event `stopped`, unless they are empty.
+    """Returns the non-empty fields `last_lines` and `permitted_by` for the event `stopped`.
 
-    `code` is negative for a signal.  The output of the process begins at byte `offset`.
+    `last_lines` starts with the line that most likely explains the exit. `permitted_by` lists the fault types under
+    which the system makes this exit by design. `code` is negative for a signal. The process's output begins at byte
+    `offset`.
     """
     lines = _tail(definition["stdout"], offset)
     # Without a panic, the last line is the likeliest to say why.
     cause = [line for line in lines if _PANIC.match(line)][-1:]
     cause = cause or [line for line in lines if not _SAYS_NOTHING.match(line)][-1:]
     quoted = [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
-    ending, status = "\n".join([*cause, *lines[-MATCHED_LINES:]]), code if code >= 0 else 128 - code
+    ending = "\n".join([*cause, *lines[-MATCHED_LINES:]])
+    status = code if code >= 0 else 128 - code  # as a shell reports death by a signal
     fault_types = {
         fault_type
         for design in definition.get("exits", [])
@@ -47,16 +50,17 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
 
 
 def has_panic(fields: dict[str, Any]) -> bool:
-    """Whether the result of `inspect` quotes one."""
+    """Returns True if the lines in a result of `inspect` show a panic, an uncaught exception or a fatal signal."""
     return any(_PANIC.match(line) for line in fields.get("last_lines", ()))
 
 
 def last_lines(definition: dict[str, Any], offset: int) -> list[str]:
-    """The end of the output of the process that began to write at byte `offset`."""
+    """Returns the last MATCHED_LINES lines that the server wrote to its stdout file after byte `offset`."""
     return _tail(definition["stdout"], offset)[-MATCHED_LINES:]
 
 
 def _tail(path: str, offset: int) -> list[str]:
+    """Returns the non-blank lines after byte `offset` in the file's last TAIL_BYTES, without our wrappers' lines."""
     try:
         with open(path, "rb") as output:
             output.seek(max(offset, output.seek(0, os.SEEK_END) - TAIL_BYTES))
@@ -67,12 +71,13 @@ def _tail(path: str, offset: int) -> list[str]:
 
 
 def check(designs: object) -> None:
-    """Raises Refused unless this is a valid value of `exits`."""
-    if not isinstance(designs, list) or not all(map(_is_design, designs)):
+    """Raises Refused unless `designs` is a valid value for `exits` in a server's definition."""
+    if not isinstance(designs, list) or not all(map(_is_valid_exit, designs)):
         raise Refused("server: exits: must be a list of objects with faults, and a status or a line")
 
 
-def _is_design(design: object) -> bool:
+def _is_valid_exit(design: object) -> bool:
+    """Returns True if this is a valid entry of `exits`: an object with a list of `faults` and an optional `line`."""
     if not isinstance(design, dict) or not isinstance(design.get("faults"), list):
         return False
     return all(isinstance(text, str) for text in [design.get("line") or "", *design["faults"]])

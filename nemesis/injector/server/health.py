@@ -1,15 +1,15 @@
-"""A server's health check, which runs for as long as the server does, by Docker's rules.
+"""Runs a server's health check for as long as the server runs, following Docker's rules.
 
-A server's definition has it as `health`: {"test", "interval_s", "timeout_s", "retries", "start_period_s"}.
+The server's definition has the check as `health`: {"test", "interval_s", "timeout_s", "retries", "start_period_s"}.
 
 The rules:
 
-1.  A process is `starting` until a check passes, and `healthy` from then on.  It is `unhealthy` after `retries`
-    failures in a row.  Failures within the start period do not count, unless a check has passed.
-2.  Until the first check has ever passed, more of them run than `interval_s` asks for, so that nothing waits without
-    need.  Each pause is then a quarter of the process's age.  The failures of these extra checks do not count.
-3.  A check is our process, and no fault reaches it.  None begins while the server is down or paused.
-4.  The event `health` reports each change, and each failure before the first success.  Nothing is restarted.
+1.  A process is `starting` until a check passes, and `healthy` from then on. It is `unhealthy` after `retries`
+    failures in a row. Failures within the start period do not count, unless a check has passed.
+2.  Until the first success, checks run more often than `interval_s`, so that nobody waits needlessly. Each pause is
+    then a quarter of the process's age. The failures of these extra checks do not count.
+3.  A check is our own process, so no fault affects it. No check starts while the server is down or paused.
+4.  The event `health` reports each change, and each failure before the first success. Nothing is restarted.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ OUTPUT_BYTES = 600
 
 
 class Health:
-    """Checks the server with this definition.  Call `poll` several times a second."""
+    """Runs the health check in a server's definition. Call `poll` several times a second."""
 
     def __init__(self, definition: dict[str, Any], notify: Callable[..., None]) -> None:
         self._definition = definition
@@ -39,14 +39,14 @@ class Health:
         self.on_start()
 
     def on_start(self) -> None:
-        """The server has a new process."""
+        """Resets the status to "starting" and schedules the first check, because the server has restarted."""
         self.close()
         self._status, self._failures = "starting", 0
         self._started_at = self._counted_at = time.monotonic()
         self._plan_next()
 
     def poll(self, server_runs: bool) -> None:
-        """Collect the check that is over, or begin the one that is due."""
+        """Records the result of a finished check, or starts the next check if it is due and `server_runs`."""
         if self._check is None:
             if server_runs and time.monotonic() >= self._due_at:
                 self._begin()
@@ -59,15 +59,16 @@ class Health:
             self._record(code == 0)
 
     def close(self) -> None:
-        """Kill the check that runs, if one does."""
+        """Kills the running check, if there is one."""
         check, self._check = self._check, None
         if check is not None:
             with contextlib.suppress(OSError):
                 os.killpg(check.pid, signal.SIGKILL)
-            with check:
+            with check:  # closes its pipe and reaps it
                 pass
 
     def _begin(self) -> None:
+        """Starts the check's command in the background. If it cannot start, records a failure."""
         self._output = b""
         try:
             self._check = subprocess.Popen(
@@ -88,6 +89,7 @@ class Health:
         os.set_blocking(self._check.stdout.fileno(), False)
 
     def _record(self, passed: bool) -> None:
+        """Updates the status with a check's result, sends a `health` event if needed, and schedules the next."""
         now, rules, before = time.monotonic(), self._rules, self._status
         in_start_period = before == "starting" and now - self._started_at < rules["start_period_s"]
         if passed:
@@ -100,6 +102,7 @@ class Health:
         self._plan_next()
 
     def _plan_next(self) -> None:
+        """Sets the time of the next check: after `interval_s`, or sooner if no check has passed yet."""
         now, interval_s = time.monotonic(), self._rules["interval_s"]
         pause_s = interval_s if self._has_passed else min(interval_s, (now - self._started_at) / 4)
         self._due_at = now + max(PAUSE_MIN_S, pause_s)

@@ -1,26 +1,26 @@
-"""Every process of a server: which they are, and signals to all of them.
+"""Finds all processes of a server, and sends signals to them.
 
-The model.  A process can leave its parent, group, session, environment and user behind.  It cannot leave a
-*subreaper*, which adopts every orphan below it.  So each start of a server has one, the *guardian*:
+A process can leave its parent, group, session, environment and user behind. It cannot escape a *subreaper*, which
+adopts every orphan among its descendants. So each start of a server gets a subreaper, the *guardian*:
 
     injector
-      guardian           no fault reaches it.  It outlives the injector, and exits when it has no children left
+      guardian           no fault affects it. It outlives the injector, and exits when it has no children left
         first process    leads a session; its exit is the server's exit
           ...
         daemons
 
-A *tree* is the first process, what it and the guardian have below them, and the sessions that these lead.  An
-attached server has no guardian, so a daemon that had left both its parent and its session before we looked is not in
-its tree.  The same holds where Python has no ctypes.
+A *tree* consists of the first process, its descendants, the guardian's descendants, and the sessions that any of them
+lead. An attached server has no guardian, so its tree misses a daemon that left both its parent and its session before
+we looked. The same is true if Python has no ctypes.
 
 The rules:
 
-1.  A fault reaches `ProcessTree.members`: the whole tree except our helpers.  The clean-up reaches the helpers, too.
-2.  A *helper* has HELPER_MARK as its limit of file locks.  Linux ignores that limit, children inherit it, and everybody
-    may read it.  What runs below a helper is spared with it, unless it is unmarked and in the first process's session,
-    or in the server's container.
-3.  The first process is always a member, so a wrapper of ours can mark itself to have its later children spared.
-4.  A process is signalled only while it has the start time with which it was found.
+1.  A fault affects `ProcessTree.members`: the whole tree except our helpers. The cleanup also kills the helpers.
+2.  A *helper* is marked by having HELPER_MARK as its file lock limit. Linux ignores that limit, children inherit it,
+    and everybody may read it. Faults also spare a helper's descendants, except for unmarked ones that are in the first
+    process's session or in the server's container.
+3.  The first process is always a member, so one of our wrappers can mark itself to have its later children spared.
+4.  A process is signaled only if it still has the start time with which it was found.
 """
 
 from __future__ import annotations
@@ -73,77 +73,98 @@ while True:
     except OSError:
         pass
 """
-"""A program of its own, so that it holds none of the injector's files, and survives a `pkill -f` of the injector."""
+"""The guardian's code. As a separate program, it holds none of the injector's files and survives its `pkill -f`."""
 
 
 class ProcessTree:
-    """The processes that descend from these.  It remembers them, in case they become orphans."""
+    """The processes that descend from `first`, `others` and `guardians`.
+
+    The tree remembers the processes that it has seen, so it still finds them after they become orphans.
+    """
 
     def __init__(self, first: linux.Identity | None, others: Identities = (), guardians: Identities = ()) -> None:
         self.first = first
-        self.known = {*others, *guardians, *([first] if first else [])}
-        """All that lived when we last looked."""
+        self.known = {*others, *guardians}
+        """The processes that were alive when we last looked."""
+        if first:
+            self.known.add(first)
         self._guardians = set(guardians)
 
-    def members(self, helpers: bool = False) -> list[linux.Process]:
-        """The living processes of the server, each after its parent.  Every fault of a process must use these."""
+    def members(self, helpers: bool = False) -> list[linux.ProcessInfo]:
+        """Returns the server's living processes, each after its parent. Every process fault must use these.
+
+        Guardians are never included, and our helper processes only if `helpers` is True.
+        """
         table = linux.processes()
         below: dict[int, list[int]] = {}
         for process in table.values():
             for above in (process.parent, process.session):
                 below.setdefault(above, []).append(process.pid)
         pids = [pid for pid, process in table.items() if process.identity in self.known]
-        for pid in pids:
+        for pid in pids:  # a breadth-first search: the list grows during the loop
             pids += [child for child in dict.fromkeys(below.pop(pid, ())) if child not in pids]
         tree = {pid: table[pid] for pid in pids}
         self.known = {process.identity for process in tree.values() if process.lives}
-        lines = [_ancestry(process, tree) for process in tree.values() if process.lives]
-        members = [line[0] for line in sorted(lines, key=len) if helpers or not self._is_spared(line)]
+        ancestries = [_ancestry(process, tree) for process in tree.values() if process.lives]
+        members = [ancestry[0] for ancestry in sorted(ancestries, key=len) if helpers or not self._is_spared(ancestry)]
         return [process for process in members if process.identity not in self._guardians]
 
     def daemons(self) -> list[int]:
-        """The processes that faults spare although they are no helpers: those of a candidate in other sessions."""
+        """Returns the pids that faults spare although they are not marked as helpers.
+
+        These are the daemons that a lease candidate has started in other sessions.
+        """
         spared = {process.pid for process in self.members(helpers=True)} - {process.pid for process in self.members()}
         return sorted(pid for pid in spared if linux.identity(pid) and not _is_marked(pid))
 
-    def _is_spared(self, ancestry: list[linux.Process]) -> bool:
+    def _is_spared(self, ancestry: list[linux.ProcessInfo]) -> bool:
+        """Returns True if faults spare `ancestry[0]`, because it is a helper or runs below one.
+
+        `ancestry` lists the process, its parent, and so on.
+        """
         for process in ancestry:
             if process.identity == self.first:
                 return False
             if _is_marked(process.pid):
-                return process == ancestry[0] or not container.is_inside(ancestry[0].pid)
+                return process == ancestry[0] or not container.is_in_container(ancestry[0].pid)
             if self.first is not None and ancestry[0].session == self.first.pid:
                 return False
         return False
 
     def signal(
         self, number: int, helpers: bool = False, spared: Collection[linux.Identity] = ()
-    ) -> list[linux.Process]:
-        """Signal each member once, unless it is `spared`, and return them as they were before.
+    ) -> list[linux.ProcessInfo]:
+        """Sends signal `number` once to each member that is not `spared`, and returns those members.
 
-        A process with SIGSTOP or SIGKILL pending cannot fork, so these two are also sent to children that are born
-        meanwhile.  Other signals are not: those children may be how the server shuts down.
+        A process with SIGSTOP or SIGKILL pending cannot fork, so these two signals are also sent to children that were
+        forked meanwhile. Other signals are not, because those children may be how the server shuts down.
         """
-        signalled: dict[linux.Identity, linux.Process] = {}
-        for _ in range(ROUNDS_MAX if number in (signal.SIGSTOP, signal.SIGKILL) else 1):
-            fresh = [process for process in self.members(helpers) if process.identity not in signalled]
+        signaled: dict[linux.Identity, linux.ProcessInfo] = {}
+        rounds = ROUNDS_MAX if number in (signal.SIGSTOP, signal.SIGKILL) else 1
+        for _ in range(rounds):
+            fresh = [process for process in self.members(helpers) if process.identity not in signaled]
             fresh = [process for process in fresh if process.identity not in spared]
             if not fresh:
                 break
-            # `su` and `sudo` stop themselves when they see their child stopped.
-            for process in reversed(fresh) if number == signal.SIGCONT else fresh:
+            if number == signal.SIGCONT:
+                # Resume children first: `su` and `sudo` stop themselves when they see their child stopped.
+                fresh.reverse()
+            for process in fresh:
                 linux.send(process.identity, number)
-                signalled[process.identity] = process
-        return list(signalled.values())
+                signaled[process.identity] = process
+        return list(signaled.values())
 
     def terminate(self, daemons: bool = True) -> None:
-        """SIGTERM.  Without `daemons` only to the first process's session, which then stops them in its own order."""
+        """Sends SIGTERM to all members, or without `daemons` only to the first process's session.
+
+        In the second case, the server stops its daemons itself, in its own order.
+        """
         for process in self.members():
             if daemons or self.first is None or process.session == self.first.pid:
                 linux.send(process.identity, signal.SIGTERM)
 
     def running(self, held: Sequence[int] = ()) -> list[int]:
-        """The members that are not stopped.
+        """Returns the pids of the members that are not stopped.
 
         The `held` threads count as stopped, and so does a parent that waits in vfork for a stopped child.
         """
@@ -151,11 +172,16 @@ class ProcessTree:
         threads = {process.pid: linux.thread_states(process.pid) for process in members}
         states = {pid: {own[t] for t in own if t not in held} - set("TtZX") for pid, own in threads.items()}
         waiting = {process.parent for process in members if not states[process.pid]}
-        running = [pid for pid, letters in states.items() if letters - ({"D"} if pid in waiting else set())]
+        running = []
+        for pid, letters in states.items():
+            harmless = {"D"} if pid in waiting else set()  # a parent sleeps uninterruptibly during vfork
+            if letters - harmless:
+                running.append(pid)
+        # A member that appeared while we read the states has not been stopped either.
         return running or [process.pid for process in self.members() if process.pid not in states]
 
     def destroy(self, deadline_s: float = 5.0) -> list[int]:
-        """Kill everything, also the helpers, and wait until it is gone.  Returns the processes that are left."""
+        """Kills all processes, including helpers, and waits up to `deadline_s`. Returns the surviving pids."""
         until = time.monotonic() + deadline_s
         while (left := [process.pid for process in self.signal(signal.SIGKILL, True)]) and time.monotonic() < until:
             time.sleep(0.002)
@@ -163,7 +189,7 @@ class ProcessTree:
 
 
 class GuardedProcessTree(ProcessTree):
-    """Starts a server below a guardian.  `options` are those of `Popen`.  Raises OSError."""
+    """Starts the command `argv` below a new guardian. `options` are passed to `Popen`. Raises OSError."""
 
     first: linux.Identity
 
@@ -179,7 +205,8 @@ class GuardedProcessTree(ProcessTree):
             raise
         finally:
             os.close(writer)
-        line = b"".join(iter(lambda: os.read(self._reports, 1).strip(b"\n"), b""))  # the exit code may follow
+        # Read one byte at a time up to the newline, because the exit code may follow in the same pipe.
+        line = b"".join(iter(lambda: os.read(self._reports, 1).strip(b"\n"), b""))
         report = json.loads(line or b'{"error": "its guardian died"}')
         if "error" in report:
             os.close(self._reports)
@@ -190,7 +217,10 @@ class GuardedProcessTree(ProcessTree):
         super().__init__(linux.Identity(*report["first"]), guardians=[self.guardian])
 
     def exit_code(self) -> int | None:
-        """That of the first process, as `Popen.poll` gives it.  The guardian's death counts as a kill."""
+        """Returns the first process's exit code like `Popen.poll`: None while it is running.
+
+        If the guardian died without reporting a code, the server counts as killed by SIGKILL.
+        """
         if self._code is None:
             with contextlib.suppress(BlockingIOError):
                 self._code = int(os.read(self._reports, 16) or -signal.SIGKILL)
@@ -198,16 +228,20 @@ class GuardedProcessTree(ProcessTree):
         return self._code
 
     def is_over(self) -> bool:
-        """Whether the guardian has exited, which is then reaped."""
+        """Returns True if the guardian has exited, and reaps it in that case."""
         return os.waitpid(self.guardian.pid, os.WNOHANG) != (0, 0)
 
 
 def _guard(reports: int, argv: list[str], options: dict[str, Any]) -> NoReturn:
-    """In a fork of the injector: start the server, report who it is, and become the guardian."""
+    """Starts the server, and turns this fork of the injector into its guardian.
+
+    Writes the identities of both processes, or an error, as a line of JSON to the pipe `reports`.
+    """
     try:
         injector = os.getppid()
         signal.set_wakeup_fd(-1)
-        for ignored in (signal.SIGHUP, signal.SIGQUIT):  # by the injector, or the shell of `nohup onethrone ... &`
+        # The server must not inherit that the injector, or the shell of `nohup onethrone ... &`, ignores these.
+        for ignored in (signal.SIGHUP, signal.SIGQUIT):
             signal.signal(ignored, signal.SIG_DFL)
         os.setsid()
         if ctypes is not None:
@@ -226,8 +260,8 @@ def _guard(reports: int, argv: list[str], options: dict[str, Any]) -> NoReturn:
         os._exit(1)
 
 
-def _ancestry(process: linux.Process, tree: dict[int, linux.Process]) -> list[linux.Process]:
-    """The process, its parent, and so on, within the tree."""
+def _ancestry(process: linux.ProcessInfo, tree: dict[int, linux.ProcessInfo]) -> list[linux.ProcessInfo]:
+    """Returns the process, its parent, its grandparent and so on, as far as they are in the tree."""
     line = [process]
     while line[-1].parent in tree and len(line) < len(tree):
         line.append(tree[line[-1].parent])
@@ -235,6 +269,7 @@ def _ancestry(process: linux.Process, tree: dict[int, linux.Process]) -> list[li
 
 
 def _is_marked(pid: int) -> bool:
+    """Returns True if the process is marked as one of our helpers, by its file lock limit."""
     try:
         with open("/proc/%d/limits" % pid, "rb") as limits:
             return re.search(rb"file locks +%d " % HELPER_MARK, limits.read()) is not None

@@ -1,32 +1,31 @@
-"""The server under test as a process: started, killed, stopped, paused, and its end noticed.
+"""The process of the server under test: starts, kills, stops and pauses it, and notices when it exits.
 
-The model.  Faults *hold* a server: down or paused.  It runs freely when no fault holds it.  So two faults may overlap,
-and the first that ends does not release what the second still holds.  A server that starts under a fault that pauses
-it is paused at once.
+Faults *hold* a server down or paused, and it runs freely when no fault holds it. So two faults may overlap, and the
+first to end does not release what the second still holds. A server that starts during a pause is paused at once.
 
 The rules:
 
-1.  Signals go to every process of the server (`nemesis.injector.server.process_tree`).  When its first process exits,
-    the others are killed, and the server has ended once they are gone.
-2.  A signal counts when /proc shows what it did to each process: gone, or every thread stopped, or none stopped.
-3.  An end that nobody asked for is reported too: how (exit or signal), its code, and when it was noticed.  So are its
-    last lines, and whether it is one of the system's `exits` (`nemesis.injector.server.exits`).
-4.  After each end, and before any other start, the files are read in which the server persists epochs and votes
-    (`disk`).  If the definition says `watch`, they are read while the server runs, too
+1.  Signals go to every process of the server (`nemesis.injector.server.process_tree`). When its first process exits,
+    the others are killed, and the server has exited once they are gone.
+2.  A signal is verified in /proc: each process is gone, or every thread is stopped, or no thread is stopped.
+3.  An unrequested exit is reported too, with its exit code or signal, the time, the server's last lines, and whether it
+    is one of the system's intentional `exits` (`nemesis.injector.server.exits`).
+4.  After each exit, and before the next start, we read the files in which the server persists epochs and votes
+    (`disk`). If the definition says `watch`, they are also read while the server runs
     (`nemesis.injector.disk.state_files`).
-5.  With `restart_s`, a server that exits by itself is started again, unless a fault or a `stop` comes first.  So is
-    one whose exit is by design, or for which the controller asks.  In a crash loop the delay doubles, up to
-    RESTART_MAX_S.
-    `restart` is a policy of Docker's, such as `on-failure:3`.  An exit that it follows is still reported in full.
-6.  With `reader`, the server writes to a terminal (`nemesis.injector.server.terminal`).  ONETHRONE_STARTED_NS then
+5.  With `restart_s`, a server that exits by itself is restarted, unless a fault or a `stop` comes first. So is a server
+    whose exit is by design, or whose restart the controller requests. In a crash loop the delay doubles, up to
+    RESTART_MAX_S. `restart` is a Docker restart policy, such as `on-failure:3`; an exit is still reported in full if
+    the policy restarts the server.
+6.  With `reader`, the server writes to a terminal (`nemesis.injector.server.terminal`). ONETHRONE_STARTED_NS then
     tells it when it was started, because its own clock may be skewed.
 7.  Once a fault has changed the server's data, ONETHRONE_DATA_CHANGED is set at every start.
-8.  With `syncs`, a supervisor answers the server's syncs (`nemesis.injector.disk.syncs`).  If it dies, the server is
-    killed, since it could never sync again.  Only one with `restart_s` is started again, with a new supervisor.
-    An exit that our filter may have caused is not the server's own.
-9.  With `container`, a stop signals only its process 1 (`nemesis.injector.container`).  A container that we fail to
-    start is no exit of the server's own.
-10. The death of a child that serves is reported (`children`), unless we are stopping the server.
+8.  With `syncs`, a supervisor intercepts the server's disk syncs (`nemesis.injector.disk.syncs`). If the supervisor
+    dies, the server is killed, since it could never sync again. Only a server with `restart_s` is then restarted, with
+    a new supervisor. An exit that our seccomp filter may have caused is not blamed on the server.
+9.  With `container`, a stop signals only the container's process 1 (`nemesis.injector.container`). If we fail to start
+    a container, that is not blamed on the server.
+10. The death of a serving child is reported (`nemesis.injector.server.children`), unless we are stopping the server.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ from typing import Any, Callable
 
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.clock import clocks
-from onethrone.nemesis.injector.container import Container
+from onethrone.nemesis.injector.container import ServerContainer
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.disk import state_files, syncs
 from onethrone.nemesis.injector.errors import Refused
@@ -57,9 +56,12 @@ Operation = Generator[float, None, dict[str, Any]]
 DEFAULT_STOP_S = 10.0
 """Seconds between SIGTERM and SIGKILL."""
 CONTAINER_END_S = 3.0
-"""The same for a container at the end of a run.  Without a handler, its process 1 ignores SIGTERM."""
+"""Seconds between SIGTERM and SIGKILL for a container at the end of a run.
+
+A container's process 1 ignores SIGTERM unless it has a handler.
+"""
 BRIEF_LIFE_S, BRIEF_LIVES = 5.0, 20
-"""A crash loop is this many lives in a row, each shorter than this."""
+"""A server is in a crash loop after BRIEF_LIVES starts in a row that each lasted less than BRIEF_LIFE_S."""
 RESTART_MAX_S = 15.0
 DESIGNED_RESTART_S = 1.0
 """Seconds between an exit by design and the next start."""
@@ -67,9 +69,9 @@ SURVIVED = "process %d survived SIGKILL (it may be in uninterruptible sleep)"
 TRACER_S = 0.1
 """Maximum seconds to wait for a tracer to pass on a SIGCONT, before we send another."""
 FOLLOWING_END_S = 1.0
-"""Seconds to wait for a server to end with one of its programs."""
+"""Seconds to wait for a server to exit after one of its programs was killed."""
 PARENTS_S = 0.1
-"""Maximum seconds to wait for resumed parents to sleep.  One that saw its child stop may stop itself, as `su` does."""
+"""Maximum seconds to wait for resumed parents to sleep. One that saw its child stop may stop itself, as `su` does."""
 
 
 class ServerProcess:
@@ -87,25 +89,29 @@ class ServerProcess:
         self.tree = ProcessTree(None)
         """The processes of its latest start."""
         self.trees: list[GuardedProcessTree] = []
-        """The starts of which something may still run, such as a helper.  The latest is last."""
+        """One tree for each start of which a process, such as a helper, may still run. The latest is last."""
         self.should_run = False
+        """Whether the server is meant to run whenever no fault keeps it down."""
         self.down: set[str] = set()
+        """The ids of the faults that keep the server down."""
         self.paused: set[str] = set()
+        """The ids of the faults that keep the server paused."""
         self.throttled: set[str] = set()
-        """The faults that have it stopped for a part of their period (`nemesis.injector.server.throttle`)."""
+        """The throttling faults that are in their stop phase (`nemesis.injector.server.throttle`)."""
         self.halted: dict[str, list[linux.Identity]] = {}
-        """By fault that holds only one program, its processes (`nemesis.injector.server.programs`)."""
+        """For each fault on a single program, its processes (`nemesis.injector.server.programs`)."""
         self.starts = 0
         self.own_exits = 0
-        """How often it has ended although nobody asked it to."""
+        """How often the server has exited although nobody asked it to."""
         self.data_changed = False
         self._requested_stop = ""
+        """"kill" or "stop" while we are ending the current process, and "" otherwise."""
         self._last_code: int | None = None
         self._terminal: Terminal | None = None
-        self.syncs: syncs.Syncs | None = None
+        self.syncs: syncs.SyncSupervisorClient | None = None
         """The supervisor of its syncs, from its first start until its `end`."""
         self.sync_faults: dict[str, dict[str, Any]] = {}
-        """The faults of its syncs, by id.  They also hold for a new server that joins on this host."""
+        """The active sync faults by id. They also apply to a new server that joins on this host."""
         self._started_at = 0.0
         self._output_offset = 0
         """Where the output of the current process begins."""
@@ -114,16 +120,19 @@ class ServerProcess:
         self.restart_at: float | None = None
         """When to start it again, on the monotonic clock."""
         self.restarts_until = 0.0
-        """Until when it is started again after any exit of its own, on that clock."""
+        """The monotonic time until which the server is restarted after any unrequested exit."""
         self.health = Health(definition, notify) if definition.get("health") else None
-        self._container = Container(definition.get("container"))
+        self._container = ServerContainer(definition.get("container"))
         mode = definition.get("clock")
         self.clock = clocks.FakeClock(mode, lambda why: notify("unsupported", kind="clock", why=why)) if mode else None
 
     # ---- operations: generators that yield seconds to wait and return what was verified -----------------
 
     def start(self) -> Operation:
-        """Raises Refused when the process does not come up."""
+        """Starts the server unless it is running or a fault keeps it down, and returns the evidence.
+
+        A server that a fault pauses is paused right after its start. Raises Refused if the server fails to start.
+        """
         self.should_run = True
         self.restart_at = None
         if self._requested_stop and not self.down:  # a process that is on its way out does not count as up
@@ -147,7 +156,10 @@ class ServerProcess:
         return {"pid": proc.pid, "paused": bool(self.paused)}
 
     def kill(self, how: str) -> Operation:
-        """SIGKILL, or SIGTERM and after `stop_s` SIGKILL; returns when every process is gone."""
+        """Ends the server, and returns the evidence once all its processes are gone.
+
+        If `how` is "kill", sends SIGKILL. If it is "stop", sends SIGTERM, and SIGKILL after the definition's `stop_s`.
+        """
         proc, self.restart_at = self.proc, None
         if proc is None:
             return {"pid": None, "already": True}
@@ -173,10 +185,11 @@ class ServerProcess:
 
     @property
     def _stop_s(self) -> float:
+        """The seconds that the server gets between SIGTERM and SIGKILL."""
         return float(self.definition.get("stop_s", DEFAULT_STOP_S))
 
     def _await_end(self, deadline_s: float) -> Generator[float, None, None]:
-        """Returns when the present process is gone.  Raises Refused."""
+        """Waits until the current process has exited. Raises Refused after `deadline_s`."""
         proc, until = self.proc, time.monotonic() + deadline_s
         while proc is not None and self._is_alive() and self.proc == proc:
             if time.monotonic() > until:
@@ -184,7 +197,7 @@ class ServerProcess:
             yield 0.001
 
     def pause(self) -> Operation:
-        """SIGSTOP; returns when every thread is stopped."""
+        """Sends SIGSTOP, and returns the evidence once every thread is stopped. Add the fault to `paused` first."""
         proc = self.proc
         if proc is None:
             return {"pid": None, "down": True}
@@ -192,7 +205,7 @@ class ServerProcess:
         return {"pid": proc.pid, "states": self._states(), **self._spared()}
 
     def resume(self) -> Operation:
-        """SIGCONT if no fault pauses it any more; returns when no thread is stopped.  Raises Refused."""
+        """Sends SIGCONT unless a fault still pauses the server, and returns the evidence. Raises Refused."""
         proc = self.proc
         if proc is None:
             return {"pid": None, "down": True}
@@ -203,14 +216,18 @@ class ServerProcess:
 
     @property
     def halted_processes(self) -> set[linux.Identity]:
-        """Those that stay stopped when the rest of the server resumes."""
+        """The processes that faults on single programs keep stopped when the server resumes."""
         return {process for processes in self.halted.values() for process in processes}
 
-    def lose_program(self, signalling: Operation) -> Operation:
-        """Kill one program by this operation.  If the server ends with it, now or later, that is our kill."""
-        before, self._requested_stop = self._requested_stop, "kill" if self.proc else ""
+    def kill_program(self, signaling: Operation) -> Operation:
+        """Runs the operation `signalling`, which kills one program, and waits briefly for the server's exit.
+
+        If the server exits, now or later, that counts as our kill. The evidence says whether the server is `gone`.
+        """
+        before = self._requested_stop
+        self._requested_stop = "kill" if self.proc else ""
         try:
-            verified = yield from signalling
+            verified = yield from signaling
         except Refused:
             self._requested_stop = before
             raise
@@ -222,11 +239,11 @@ class ServerProcess:
         return {**verified, "gone": self.proc is None}
 
     def spread_skew(self) -> list[int]:
-        """Give each process the skew of the clock.  Returns those to try again."""
+        """Applies the current clock skew to each process. Returns the pids that must be retried."""
         return self.clock.spread(self.own_members()) if self.clock else []
 
     def end(self, how: str) -> Operation:
-        """Stop the server permanently.  This is not a fault."""
+        """Stops the server permanently ("stop" or "kill"), along with its helpers. This is not a fault."""
         self.should_run = False
         self.halted.clear()
         if self.definition.get("container"):
@@ -238,12 +255,13 @@ class ServerProcess:
             yield from self._close_terminal()
             raise
         yield from self._close_terminal()
-        for pid in self._destroy():
-            raise Refused(SURVIVED % pid)
+        survivors = self._destroy()
+        if survivors:
+            raise Refused(SURVIVED % survivors[0])
         return verified
 
     def release(self) -> bool:
-        """Dispose of the server at once, because the injector exits.  Returns False if that failed."""
+        """Kills the server and its helpers at once, because the injector exits. Returns False on failure."""
         if self.proc is not None:
             self._halt(signal.SIGKILL)
         for wait_s in self._close_terminal():
@@ -251,7 +269,10 @@ class ServerProcess:
         return not self._destroy()
 
     def _destroy(self) -> list[int]:
-        """Kill what faults spare.  The reader comes first, since it ends a candidate's daemons gently."""
+        """Kills all remaining processes, the health check and the sync supervisor. Returns surviving pids.
+
+        Close the terminal first, because its reader stops a lease candidate's daemons gracefully.
+        """
         if self.health is not None:
             self.health.close()
         left = [pid for tree in self.trees for pid in tree.destroy()]
@@ -261,6 +282,7 @@ class ServerProcess:
         return left
 
     def _close_terminal(self) -> Generator[float, None, None]:
+        """Stops the program that reads the server's terminal, if there is one."""
         terminal, self._terminal = self._terminal, None
         if terminal is not None:
             yield from terminal.close()
@@ -268,7 +290,11 @@ class ServerProcess:
     # ---- the process -----------------------------------------------------------------------------------------------
 
     def reap(self) -> None:
-        """Notice that the process has ended; called whenever a child may have."""
+        """Checks whether the server, its terminal reader or its sync supervisor has exited, and handles that.
+
+        Once all of the server's processes are gone, sends the event `stopped`, reports the state files, and schedules a
+        restart if one is needed. Call this whenever a child may have exited.
+        """
         if self._terminal is not None and self._terminal.exit_code() is not None:
             self._notify("reader-failed", server=self.name, code=self._terminal.exit_code())
             self.should_run = False
@@ -279,8 +305,18 @@ class ServerProcess:
         proc, requested = self.proc, self._requested_stop
         code = None if proc is None else self.trees[-1].exit_code()
         self.trees = [tree for tree in self.trees if tree.first == proc or not tree.is_over()]
-        if proc is None or code is None or self.tree.signal(signal.SIGKILL) or self._container.has_output():
+        if proc is None or code is None:
             return
+        # The first process has exited. Kill the others, and report the exit once they and their output are done.
+        if self.tree.signal(signal.SIGKILL) or self._container.has_output():
+            return
+        self._on_exit(proc, code, requested)
+
+    def _on_exit(self, proc: linux.Identity, code: int, requested: str) -> None:
+        """Reports the server's exit and its state files, and schedules a restart if one is needed.
+
+        `code` is negative for a signal. `requested` is "kill" or "stop" if we ended the server, and "" otherwise.
+        """
         if failure := self._container.pop_failure():
             self._notify("container-failed", server=self.name, error=failure)
             requested = requested or "kill"
@@ -289,7 +325,8 @@ class ServerProcess:
         self._close_children(was_asked=bool(self._requested_stop))
         self.proc, self._requested_stop = None, ""
         self._last_code = code
-        self.own_exits += not requested
+        if not requested:
+            self.own_exits += 1
         always_restarts = self.definition.get("restart_s") is not None
         details = {} if requested or always_restarts else exits.inspect(self.definition, code, self._output_offset)
         if not requested and self.should_run and self._policy_restarts(code):
@@ -309,26 +346,38 @@ class ServerProcess:
             self.plan_restart()
 
     def open_sockets(self) -> set[str]:
-        """The inodes of the sockets that the server's processes have open, without those of our helpers."""
+        """Returns the inodes of the sockets that the server's processes, without helpers, have open."""
         return {inode for process in self.tree.members() for inode in sockets.held_by(process.pid)}
 
     def check_children(self) -> None:
-        """Rule 10.  Called several times a second."""
+        """Reports serving child processes that have died, unless we are stopping the server.
+
+        Call this several times a second.
+        """
         if self._children is not None and not self._requested_stop:
             self._report_children(self._children.poll())
 
     def _close_children(self, was_asked: bool) -> None:
+        """Stops watching the children of the exited server.
+
+        Their pending deaths are reported only if we requested the exit (`was_asked`). Otherwise they are part of that
+        exit.
+        """
         children, self._children = self._children, None
         deaths = children.close() if children else []
         self._report_children(deaths if was_asked else [])
 
     def _report_children(self, deaths: list[dict[str, Any]]) -> None:
+        """Sends a `child-exited` event for each death, unless our seccomp filter may be to blame."""
         for fields in deaths:
             if not self._filter_is_to_blame():
                 self._notify("child-exited", server=self.name, **fields)
 
     def _filter_is_to_blame(self) -> bool:
-        """Rule 8.  A candidate's exit accuses nobody."""
+        """Returns True, and sends `filter-failed`, if our seccomp filter may have caused an exit.
+
+        Returns False for a lease candidate (a server with `restart_s`), because its exits never fail a run.
+        """
         if self.syncs is None or self.definition.get("restart_s") is not None:
             return False
         if why := self.syncs.blame(exits.last_lines(self.definition, self._output_offset)):
@@ -336,41 +385,54 @@ class ServerProcess:
         return bool(why)
 
     def _policy_restarts(self, code: int) -> bool:
+        """Returns True if the Docker-style `restart` policy restarts the server after this exit code."""
         policy, _, count = self.definition.get("restart", "no").partition(":")
         if policy == "on-failure":
-            return code != 0 and not 0 < int(count or 0) < self.own_exits
+            if code == 0:
+                return False
+            restarts_max = int(count or 0)  # 0 means no limit
+            return restarts_max <= 0 or self.own_exits <= restarts_max
         return bool(policy != "no")
 
     def check_health(self) -> None:
-        """Called several times a second."""
+        """Advances the health check, or cancels it if the server is down. Call this several times a second."""
         if self.health is not None and self.proc is None:
             self.health.close()
         elif self.health is not None:
             self.health.poll(server_runs=not self.paused)
 
     def _on_supervisor_exit(self, code: int | None) -> None:
-        """Rule 8.  A candidate must come back, or it would be accused of not taking over."""
+        """Reports that the sync supervisor died, and kills the server, which can no longer sync.
+
+        Only a lease candidate (a server with `restart_s`) is restarted. Otherwise it would be blamed for not taking
+        over.
+        """
         self._notify("syncs-failed", server=self.name, code=code)
         if self.definition.get("restart_s") is None:
-            self.should_run, self._requested_stop = False, "kill" if self.proc else ""
+            self.should_run = False
+            self._requested_stop = "kill" if self.proc else ""
         self._halt(signal.SIGKILL)
         self._destroy()
 
     @property
     def _restarts(self) -> bool:
-        """Whether it may be started again after an exit of its own, as any server is while it rejoins."""
+        """Whether the server may be restarted after an unrequested exit, so an early exit is no error.
+
+        That is true of any server from its second start on.
+        """
         by_design = any(map(self.definition.get, ("restart_s", "exits", "restart")))
         return by_design or self.starts > 1 or time.monotonic() < self.restarts_until
 
     def plan_restart(self) -> None:
-        """The server has exited by itself, or could not be started."""
+        """Schedules a restart after an exit or a failed start, with exponential backoff in a crash loop."""
         now, delay_s = time.monotonic(), self.definition.get("restart_s") or DESIGNED_RESTART_S
         self._brief_lives = self._brief_lives + 1 if now - self._started_at < BRIEF_LIFE_S else 0
-        backoff_s = delay_s * 2 ** min(max(0, self._brief_lives - BRIEF_LIVES), 20)
+        doublings = min(max(0, self._brief_lives - BRIEF_LIVES), 20)
+        backoff_s = delay_s * 2**doublings
         self.restart_at = now + max(delay_s, min(backoff_s, RESTART_MAX_S))
 
     def report_disk(self) -> None:
-        """Report the files of `disk`, while no process runs."""
+        """Sends the stopped server's state files (`disk`) as a `stored` event, or else `disk-failed`."""
         if self.definition["disk"]:
             at = time.monotonic_ns()
             try:
@@ -380,7 +442,7 @@ class ServerProcess:
                 self._notify("disk-failed", server=self.name, error=str(error))
 
     def report_changes(self, paths: list[str]) -> None:
-        """Report these files of `disk`, which have changed, if the server runs."""
+        """Sends these changed state files as a `stored` event, if the server is running."""
         if self.proc is None or not paths:
             return
         at = time.monotonic_ns()
@@ -388,6 +450,7 @@ class ServerProcess:
             self._notify("stored", server=self.name, files=state_files.read(paths), running=True, host_time=at)
 
     def status(self) -> dict[str, Any]:
+        """Returns the server's pid, whether it should run, its active faults and its number of starts."""
         return {
             "pid": self.proc.pid if self.proc else None,
             "wanted": self.should_run,
@@ -398,60 +461,73 @@ class ServerProcess:
         }
 
     def pids(self) -> list[int]:
-        """Every process of the server."""
+        """Returns the pids of all the server's processes, without our helpers."""
         return [process.pid for process in self.tree.members()]
 
-    def own_members(self) -> list[linux.Process]:
-        """The same without the first one, if that is a `supervisor` of ours: its clock and its pace must stay true."""
+    def own_members(self) -> list[linux.ProcessInfo]:
+        """Returns the server's processes, without the first one if that is our own `supervisor` wrapper.
+
+        The wrapper must not be skewed or throttled.
+        """
         ours = self.tree.first if self.definition.get("supervisor") else None
         return [process for process in self.tree.members() if process.identity != ours]
 
     def own_processes(self) -> list[linux.Identity]:
+        """Returns the identities of the server's processes, without our `supervisor` wrapper."""
         return [process.identity for process in self.own_members()]
 
     @property
     def is_held(self) -> bool:
-        """Whether a fault wants its processes stopped right now."""
+        """Whether a pause or a throttle wants the server's processes stopped right now."""
         return bool(self.paused or self.throttled)
 
     def _spared(self) -> dict[str, list[int]]:
-        """For the evidence of a fault: the daemons that a candidate has left running, in this life or before."""
+        """Returns `{"daemons": pids}` for the daemons of a lease candidate that faults spare, or else {}."""
         daemons = [pid for tree in self.trees for pid in tree.daemons()] if self._terminal is not None else []
         return {"daemons": daemons} if daemons else {}
 
     def _states(self) -> list[str]:
+        """Returns the distinct /proc state letters of all the server's threads."""
         return linux.states_of(self.pids())
 
     def _halt(self, number: int) -> bool:
-        """Send SIGSTOP or SIGKILL to every process.  Returns whether there was any."""
-        if self.proc is not None:  # most are in its group, and a triggered fault has no time to search first
+        """Sends SIGSTOP or SIGKILL (`number`) to every process of the server. Returns True if there was any."""
+        if self.proc is not None:  # signal the group first: a triggered fault has no time to search the tree
             for leader in filter(None, (self._container.init, self.proc)):
                 linux.signal_group(leader, number)
         return bool(self.tree.signal(number))
 
     def _is_alive(self) -> bool:
+        """Handles a pending exit (see `reap`), and returns True if the server still has a process."""
         self.reap()
         return self.proc is not None
 
     def _stop_threads(self, proc: linux.Identity) -> Generator[float, None, None]:
-        """Returns when it is stopped, or when no fault pauses it any more."""
+        """Sends SIGSTOP until all threads are stopped, or until no fault pauses the server any more.
+
+        Raises Refused on a timeout, or if the process exits and will not be restarted.
+        """
         until = time.monotonic() + DEADLINES.scaled(5)
         while linux.alive(proc) and self.paused:
             self._halt(signal.SIGSTOP)
             running = self.tree.running()
             if running and self.syncs is not None:  # a thread whose sync is held stops as soon as that returns
                 held = (yield from self.syncs.ask("held"))["threads"]
-                syncs.stop_beside(held, running if self.paused else ())
+                syncs.stop_sibling_threads(held, running if self.paused else ())
                 running = self.tree.running(held)
             if not running:
                 break
             if time.monotonic() > until:
                 raise Refused("process %d did not stop after SIGSTOP" % running[0])
             yield 0.001
-        if not linux.alive(proc) and not self._restarts:  # else the fault holds its successor
+        if not linux.alive(proc) and not self._restarts:  # otherwise the pause applies to the restarted process
             raise Refused("process %d exited before it could be paused" % proc.pid)
 
     def _spawn(self) -> None:
+        """Launches the server below a guardian, with its terminal and sync supervisor if it needs them.
+
+        Raises Refused if the command cannot be started.
+        """
         definition = self.definition
         environment = dict(os.environ)
         for name in ("LD_PRELOAD", "SSH_CONNECTION", "SSH_CLIENT", "SSH_TTY"):
@@ -467,7 +543,9 @@ class ServerProcess:
                     self._terminal = self._terminal or Terminal(definition, environment, stdout)
                     environment["ONETHRONE_STARTED_NS"] = str(time.monotonic_ns())
                 if definition.get("syncs"):
-                    self.syncs = self.syncs or syncs.Syncs(self._run_folder, definition, self.sync_faults)
+                    self.syncs = self.syncs or syncs.SyncSupervisorClient(
+                        self._run_folder, definition, self.sync_faults
+                    )
                 tree = GuardedProcessTree(
                     self.syncs.wrapped(definition) if self.syncs else definition["argv"],
                     cwd=definition.get("cwd") or None,
@@ -483,7 +561,7 @@ class ServerProcess:
         self.starts += 1
         if definition.get("service"):  # nobody parses its log
             self._notify("service-started", server=self.name)
-        elif definition.get("restart_s") is None:  # a candidate's exits are not judged
+        elif definition.get("restart_s") is None:  # a lease candidate's exits are not checked
             self._children = Children(tree, definition)
         if self.health is not None:
             self.health.on_start()
@@ -494,13 +572,14 @@ def resume_tree(
     spared: Callable[[], Collection[linux.Identity]] = tuple,
     is_paused: Callable[[], bool] = lambda: False,
 ) -> Generator[float, None, None]:
-    """Send SIGCONT until /proc shows that no thread of the tree is stopped.  Raises Refused after 5 s.
+    """Sends SIGCONT until /proc shows that no thread of the tree is stopped. Raises Refused after 5 s.
 
-    Other faults may begin meanwhile.  The `spared` processes are left stopped, and all of them once `is_paused`.
+    Other faults may begin meanwhile. The processes that `spared` returns stay stopped, and the function gives up as
+    soon as `is_paused` returns True.
     """
     started = time.monotonic()
 
-    def expected_to_run() -> list[linux.Process]:
+    def expected_to_run() -> list[linux.ProcessInfo]:
         return [process for process in tree.members() if process.identity not in spared()]
 
     while not is_paused():
@@ -518,7 +597,10 @@ def resume_tree(
 
 
 def _still_traced(pids: list[int]) -> Generator[float, None, list[int]]:
-    """The threads that their tracer does not let go on.  Each signal stops a traced thread briefly, SIGCONT too."""
+    """Returns the threads of these processes that a tracer keeps stopped for longer than TRACER_S.
+
+    A brief stop is normal: every signal, even SIGCONT, stops a traced thread for a moment.
+    """
 
     def stopped() -> set[int]:
         return {thread for pid in pids for thread, state in linux.thread_states(pid).items() if state == "t"}
@@ -531,7 +613,7 @@ def _still_traced(pids: list[int]) -> Generator[float, None, list[int]]:
 
 
 def check_definition(definition: object) -> dict[str, Any]:
-    """The "server" of a start request.  Raises Refused, naming the field."""
+    """Returns the "server" of a `start` request with defaults filled in. Raises Refused, naming the bad field."""
     if not isinstance(definition, dict):
         raise Refused('"server" must be an object')
     argv = definition.get("argv")

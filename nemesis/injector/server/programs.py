@@ -1,16 +1,16 @@
-"""One program of a server is paused or killed, and its others go on: Patroni without its PostgreSQL.
+"""Pauses or kills one program of a server while its other programs keep running, such as Patroni but not PostgreSQL.
 
-The model.  A program is every process of the server with one name.  A process has the name of its command, and that
-of its script or module if it is an interpreter:
+A program is all the server's processes with a given name. A process is named after its command, and an interpreter also
+after its script or module:
 
     /usr/bin/python3 /usr/bin/patroni patroni.yml        python3, patroni
     postgres: checkpointer                               postgres
 
 The rules:
 
-1.  The fault holds the program.  If it starts again, it gets the same signal within SEARCH_S.
-2.  No other fault resumes a paused program (`ServerProcess.halted`).  Nor does `su` or `sudo`, which is paused with it.
-3.  The signal comes from outside a container, so it also reaches process 1.
+1.  If the program restarts during the fault, it gets the same signal within SEARCH_S.
+2.  No other fault resumes a paused program (`ServerProcess.halted`). Nor does `su` or `sudo`, which is paused with it.
+3.  The signal comes from outside a container, so it also reaches the container's process 1.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ _RESUME_THEIR_CHILD = {"su", "sudo", "runuser"}
 
 
 def names_of(pid: int) -> set[str]:
-    """The names of a process; none if it is gone."""
+    """Returns the names by which a fault can select a process: its command, and its script if it is an interpreter.
+
+    The set is empty if the process is gone.
+    """
     try:
         with open("/proc/%d/comm" % pid, "rb") as comm, open("/proc/%d/cmdline" % pid, "rb") as cmdline:
             name, words = os.fsdecode(comm.read().strip()), os.fsdecode(cmdline.read()).split("\0")
@@ -49,7 +52,10 @@ def names_of(pid: int) -> set[str]:
 
 
 class HeldProgram:
-    """One fault, which sends the signal `number`.  `on_found` is as for a `Throttle`."""
+    """A fault that keeps sending signal `number` to the program named in `request["process"]`.
+
+    `on_found` is called before new processes are signaled, and raises Refused to prevent that.
+    """
 
     def __init__(
         self, server: ServerProcess, request: dict[str, Any], number: int, later: Later, on_found: Callable[[], None]
@@ -59,7 +65,10 @@ class HeldProgram:
         self._name = str(request["process"])
 
     def start(self) -> Operation:
-        """Returns when /proc shows each process stopped or gone.  Raises Refused."""
+        """Signals the program, and returns its pids and states once each process is stopped or gone.
+
+        Raises Refused if the server has no such program, or if the signal has no effect.
+        """
         server, until = self._server, time.monotonic() + DEADLINES.scaled(5)
         if server.proc is not None and not self._processes():
             names = sorted({name for process in server.own_members() for name in names_of(process.pid)})
@@ -67,15 +76,17 @@ class HeldProgram:
         server.halted[self._fault_id] = []
         pids = [process.pid for process in self._signal()]
         self._later(SEARCH_S, self._hold)
-        while not set(states := linux.states_of(pids)).isdisjoint("RS"):
+        while True:
+            states = linux.states_of(pids)
+            if set(states).isdisjoint("RS"):  # no thread is running or sleeping
+                return {"pids": pids, "states": states}
             if time.monotonic() > until:
                 raise Refused("%s is still running after the signal" % self._name)
             yield 0.001
             pids = [process.pid for process in server.halted.get(self._fault_id, ())]
-        return {"pids": pids, "states": states}
 
     def _processes(self) -> list[linux.Identity]:
-        """Each after its parent."""
+        """Returns the program's processes and any `su` or `sudo` above them, each after its parent."""
         members, found, parents = self._server.own_members(), [], set()
         for process in reversed(members):
             names = names_of(process.pid)
@@ -85,6 +96,7 @@ class HeldProgram:
         return found[::-1]
 
     def _signal(self) -> list[linux.Identity]:
+        """Finds the program's processes, records them in the server's `halted`, signals and returns them."""
         found = self._processes()
         if found != self._server.halted[self._fault_id]:
             self._on_found()
@@ -94,6 +106,7 @@ class HeldProgram:
         return found
 
     def _hold(self) -> None:
+        """Signals the program again every SEARCH_S until the fault ends, to catch new processes."""
         if self._fault_id in self._server.halted:
             with contextlib.suppress(Refused):  # no watchdog would resume the new ones
                 self._signal()

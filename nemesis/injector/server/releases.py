@@ -1,8 +1,8 @@
-"""Puts another release of a server in place, and finds the evidence that a process runs it.
+"""Switches a server to another release, and verifies that its processes run that release.
 
-The model.  The controller has put each release's files beside the server's.  A switch links them to the server's own
-paths, so a file is never half of one release, and the way back needs no upload.  The *marks* of a release are the files
-and folders that no other has.  A process runs it if it has executed, mapped or was given one of them.
+The controller has uploaded each release's files next to the server's. A switch links them to the server's own paths, so
+no file is ever half replaced, and switching back needs no upload. The *marks* of a release are the files and folders
+that no other release has. A process runs the release if it executes or maps a mark, or has one among its arguments.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from onethrone.nemesis.injector.errors import Refused
 
 
 def check(request: dict[str, Any]) -> None:
-    """Raises Refused unless everything that the request would put in place is there."""
+    """Raises Refused unless all the source files of an `upgrade` request exist on this host."""
     for field in ("files", "symlinks"):
         if not isinstance(request.get(field), dict):
             raise Refused('"%s" must be an object: path -> replacement' % field)
@@ -29,7 +29,7 @@ def check(request: dict[str, Any]) -> None:
 
 
 def switch(request: dict[str, Any]) -> list[str]:
-    """Put the release's files and links in place, and return their paths.  Raises OSError."""
+    """Links the release's files to the server's paths, and returns those paths. Raises OSError."""
     for make_link, sources in ((os.link, request["files"]), (os.symlink, request["symlinks"])):
         for path, source in sources.items():
             os.makedirs(os.path.dirname(path), exist_ok=True)
@@ -40,9 +40,10 @@ def switch(request: dict[str, Any]) -> list[str]:
 
 
 def mark_in_use(pids: list[int], marks: list[str], imports: bool) -> str | None:
-    """A file at or below one of `marks` that one of these processes uses.  Without marks, the first one's program.
+    """Returns a path at or below one of `marks` that one of these processes uses, or None if there is none.
 
-    With `imports`, it is enough that a Python looks there first: a module that it has imported leaves no trace.
+    Without marks, returns the first process's executable. With `imports`, an entry of PYTHONPATH is enough, because an
+    imported Python module leaves no trace in /proc.
     """
     if not marks:
         return linux.program(pids[0]) if pids else None
@@ -52,7 +53,10 @@ def mark_in_use(pids: list[int], marks: list[str], imports: bool) -> str | None:
 
 
 def _paths_of(pid: int, imports: bool) -> Iterator[str]:
-    """Its image, program and libraries, its arguments as paths, and the folders from which its Python imports first."""
+    """Yields the paths that a process uses: its container image, its mapped files and its arguments.
+
+    With `imports`, also yields the PYTHONPATH entries of a Python process.
+    """
     folder = "/proc/%d/" % pid
     with contextlib.suppress(OSError):  # it has exited
         yield from container.image_of(pid)
@@ -65,5 +69,6 @@ def _paths_of(pid: int, imports: bool) -> Iterator[str]:
 
 
 def _read(path: str) -> str:
+    """Returns a file's content, decoded like a file name."""
     with open(path, "rb") as file:
         return os.fsdecode(file.read())

@@ -19,7 +19,7 @@ _NO_OWNER = "0"
 
 
 def rows(protocol: str, folder: str = "/proc/net") -> Iterator[list[str]]:
-    """The fields of each socket of "tcp" or "udp", over IPv4 and IPv6."""
+    """Yields the fields of each IPv4 and IPv6 socket in /proc/net. `protocol` is "tcp" or "udp"."""
     for name in (protocol, protocol + "6"):
         with (
             contextlib.suppress(OSError),
@@ -32,7 +32,7 @@ def rows(protocol: str, folder: str = "/proc/net") -> Iterator[list[str]]:
 
 
 def address(end: str) -> ipaddress._BaseAddress:
-    """The address in one end of a socket, such as "0100007F:1B59"."""
+    """Returns the IP address of an endpoint from /proc/net, such as 127.0.0.1 for "0100007F:1B59"."""
     words = [int(end[at : at + 8], 16) for at in range(0, end.index(":"), 8)]
     parsed = ipaddress.ip_address(struct.pack("=%dI" % len(words), *words))
     mapped = parsed.ipv4_mapped if isinstance(parsed, ipaddress.IPv6Address) else None
@@ -40,12 +40,12 @@ def address(end: str) -> ipaddress._BaseAddress:
 
 
 def port(end: str) -> int:
-    """The port in one end of a socket."""
+    """Returns the port of an endpoint from /proc/net, such as 7001 for "0100007F:1B59"."""
     return int(end.partition(":")[2], 16)
 
 
 def held_by(pid: int) -> set[str]:
-    """The inodes of the sockets that a process has open."""
+    """Returns the inodes of the sockets that a process has open."""
     links = []
     with contextlib.suppress(OSError):
         for name in os.listdir("/proc/%d/fd" % pid):
@@ -55,14 +55,14 @@ def held_by(pid: int) -> set[str]:
 
 
 def serving() -> tuple[set[str], set[str]]:
-    """The inodes of the sockets that wait for anybody, and those of the connections that were accepted."""
+    """Returns the inodes of the host's listening TCP and UDP sockets, and those of its accepted TCP connections."""
     tcp = list(rows("tcp"))
     ports = {port(row[_LOCAL]) for row in tcp if row[_STATE] == _LISTENING}
     listening = {row[_INODE] for row in [*tcp, *rows("udp")] if not port(row[_REMOTE])}
     return listening, {row[_INODE] for row in tcp if port(row[_LOCAL]) in ports} - listening
 
 
-class Peer(NamedTuple):
+class SocketPeer(NamedTuple):
     """The other end of a connection.
 
     Attributes:
@@ -80,20 +80,20 @@ class Peers:
     """Finds out who connects to whom, from the host's table of sockets.
 
     One end of a closed TCP connection stays in that table for a minute, so one look per second misses no connection.
-    For the same reason, the table may start with connections from before the run.  Those are ignored.
+    For the same reason, the table may start with connections from before the run. Those are ignored.
     """
 
     def __init__(self) -> None:
         self._ports: set[int] = set()
         """The ports on which somebody has ever listened."""
-        self._seen: set[Peer] = set()
+        self._seen: set[SocketPeer] = set()
         self._earlier = {(row[_LOCAL], row[_REMOTE]) for row in rows("tcp") if row[_INODE] == _NO_OWNER}
 
-    def new(self, client_ports: Collection[int], server_sockets: Callable[[], set[str]]) -> list[Peer]:
-        """Returns the peers that were not returned before.
+    def new(self, client_ports: Collection[int], server_sockets: Callable[[], set[str]]) -> list[SocketPeer]:
+        """Returns the peers of this host's connections that no earlier call has returned.
 
         Args:
-            client_ports: The ports of other hosts to which our own clients connect.  A connection to such a port may
+            client_ports: The ports of other hosts to which our own clients connect. A connection to such a port may
                 be ours, unless the server has it open.
             server_sockets: Returns the inodes of the sockets that the server has open.
         """
@@ -111,7 +111,7 @@ class Peers:
             else:
                 may_be_ours = port(row[_REMOTE]) in client_ports and row[_INODE] not in of_server
             ends.add((row[_REMOTE].partition(":")[0], inbound, may_be_ours))
-        peers = {Peer(str(address(remote + ":")), inbound, may_be_ours) for remote, inbound, may_be_ours in ends}
+        peers = {SocketPeer(str(address(remote + ":")), inbound, may_be_ours) for remote, inbound, may_be_ours in ends}
         fresh = sorted(peers - self._seen)[: PEERS_MAX - len(self._seen)]
         self._seen.update(fresh)
         return fresh

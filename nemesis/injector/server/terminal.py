@@ -1,14 +1,14 @@
-"""A terminal for a server's output, and the program that reads it.
+"""A pseudo-terminal for a server's output, and the program that reads it.
 
-The model.  Most programs flush each line only if they write to a terminal.  A server whose definition names a `reader`
-gets one as its stdout and stderr.  The reader has the other end as its stdin, and the server's files as its output.
+Most programs flush each line only if they write to a terminal. A server whose definition names a `reader` gets a
+terminal as its stdout and stderr. The reader has the other end as its stdin, and writes to the server's log file.
 
 The rules:
 
-1.  The reader is in a session of its own, so no fault reaches it.  It lasts through all restarts of the server.
-2.  It gets SIGTERM at the server's final stop.  It must also exit when its parent is no longer the process in
+1.  The reader has its own session, so no fault affects it. It keeps running across restarts of the server.
+2.  It gets SIGTERM at the server's final stop. It must also exit when its parent is no longer the process in
     ONETHRONE_INJECTOR.
-3.  The terminal is raw: no echo, and no carriage returns.  It is nobody's controlling terminal, so it sends no signals.
+3.  The terminal is raw: no echo, and no carriage returns. It is nobody's controlling terminal, so it sends no signals.
 """
 
 from __future__ import annotations
@@ -32,7 +32,10 @@ ROWS, COLUMNS = 50, 500
 
 
 class Terminal:
-    """Starts the reader.  Raises OSError."""
+    """Opens a pseudo-terminal, and starts the definition's `reader` on it. Raises OSError.
+
+    The server writes to `descriptor`.
+    """
 
     def __init__(self, definition: dict[str, Any], environment: dict[str, str], stdout: IO[bytes]) -> None:
         master, self.descriptor = os.openpty()
@@ -55,11 +58,11 @@ class Terminal:
             os.close(master)
 
     def exit_code(self) -> int | None:
-        """None while the reader runs."""
+        """Returns the reader's exit code, or None while it is running."""
         return self._reader.poll()
 
     def close(self) -> Generator[float, None, None]:
-        """End the reader.  Yields seconds to wait."""
+        """Stops the reader with SIGTERM, or SIGKILL after END_S, and closes the terminal. Yields seconds to wait."""
         self._reader.terminate()
         until = time.monotonic() + DEADLINES.scaled(END_S)
         while self._reader.poll() is None and time.monotonic() < until:

@@ -1,1 +1,1 @@
-"""The table of facts, and its doubts."""
+"""The table of facts, and its uncertainties."""

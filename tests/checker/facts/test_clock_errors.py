@@ -1,7 +1,7 @@
-"""An error in the time of a report accuses nobody, as long as the report states it.
+"""An error in a report's timestamp never fails a run, as long as the report states that error.
 
 The referee cannot show that: it reads the same page as the checkers.  The simulator can, since it knows the true times.
-The stories below test each rule about such errors, on both sides of its boundary.
+The histories below test each rule about such errors, on both sides of its boundary.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.facts.loading import load
 from onethrone.checker.history import Op
+from onethrone.checker.loading import load
 from onethrone.checker.verdict import Verdict, check_table
 from onethrone.harness.simulator.run import simulate
 from tests.checker.clock_errors import NANOSECOND_S, SECOND, assert_spans, nemesis, report, split
@@ -24,7 +24,7 @@ from tests.checker.history_builder import HistoryBuilder, partition
 
 
 def at_its_deadlines(seed: int) -> list[Op]:
-    """A simulated run without its clients, with bounds that its servers keep by a millisecond."""
+    """A simulated run without its clients, with deadlines that its servers meet by a millisecond."""
     run = simulate(seed)
     stats = {result.name: result.stats for result in run.verdict.results}
     run.ops[0].value["bounds"] = {

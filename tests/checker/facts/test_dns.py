@@ -1,4 +1,4 @@
-"""A wrong name excuses what it can cause, and nothing else."""
+"""A DNS fault explains only the failures that it can cause."""
 
 from __future__ import annotations
 
@@ -200,7 +200,7 @@ def test_writes_have_the_allowance_too(until: int, violated: list[str], tmp_path
     ("askers", "works_at", "violated"), [("n3 n4", 68, []), ("n3 n4", 71, ["failover"]), ("n3", 68, ["failover"])]
 )
 def test_candidates_that_look_up_the_store(askers: str, works_at: int, violated: list[str], tmp_path: Path) -> None:
-    """From 30 s: the bound is 15 s, the negative cache 4 s, and the clients back off for the fault's 21 s."""
+    """From 30 s: the deadline is 15 s, the negative cache 4 s, and the clients back off for the fault's 21 s."""
     builder = LeaseHistoryBuilder(run={"lookup_times": TIMES, "known_limits": []})
     builder.works("n2", 1, 10)
     add_dns_fault(builder, {host: ["n1"] for host in askers.split()}, 9, 30)
@@ -227,7 +227,7 @@ def test_a_move_of_an_unknown_host_is_malformed(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("step", ["change", "stop"])
 def test_a_server_boots_from_the_step_that_ends_its_down(step: str, tmp_path: Path) -> None:
-    """So a server that then stays silent has exceeded the bound on booting.  It has not crashed."""
+    """So a server that then stays silent has missed the boot deadline.  It has not crashed."""
     builder = outage(until=5)
     builder.entries = [entry for entry in builder.entries if entry[2].process != "n1" or entry[2].time < 2e9]
     builder.fault("f1", "new-address", [{"down": ["n1"]}], 2, 69 if step == "change" else 2.5)

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from onethrone.checker.facts.conditions import certain_majority, converged
 from onethrone.checker.facts.fact import EFFECTS, View
 from onethrone.checker.facts.intervals import Intervals, sweep
-from onethrone.checker.facts.loading import load
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
+from onethrone.checker.loading import load
 from onethrone.checker.quorums import Quorum
 from onethrone.checker.schema import InvalidValue
 from tests.checker.history_builder import SETTINGS, partition

@@ -1,6 +1,6 @@
-"""Forged histories with changes of membership, each with its right answer.
+"""Forged histories with membership changes, each with its right answer.
 
-They come in pairs: one that a change excuses, and one that differs in a detail, so that the change excuses nothing.
+They come in pairs: one that a change explains, and one that differs in a detail, so that the change explains nothing.
 A leader is due within 3.2 s, and one without a quorum must step down within 1.7 s.
 """
 

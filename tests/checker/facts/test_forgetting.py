@@ -21,7 +21,7 @@ WITHOUT_2 = [[1, 1], [3, 3]]
 
 
 def outcome(verdict: Verdict) -> tuple[Any, set[str], set[str]]:
-    """The verdict, the codes of the violations, and those of the damage beyond forgotten epochs."""
+    """The verdict, the codes of the violations, and those of the impact beyond forgotten epochs."""
     impact = {one.code for one in verdict.fault_impact} - {"epoch-decreased"}
     return verdict.valid, {violation.code for violation in verdict.violations}, impact
 
@@ -459,7 +459,7 @@ def test_only_the_wiped_server_may_lead_from_behind(tmp_path: Path, leader: str,
     assert outcome(builder.finish(6).check(tmp_path)) == expected
 
 
-# ---- groups, and custom promises ----
+# ---- groups, and custom guarantees ----
 
 
 def test_fault_impact_names_its_group_and_a_server_outside_the_group_explains_nothing(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Which violations a disk that loses synced data excuses."""
+"""Which violations a disk that loses synced data explains."""
 
 from __future__ import annotations
 

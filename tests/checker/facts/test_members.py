@@ -1,4 +1,6 @@
-"""Changes of membership: malformed ops, the fields of a verdict, and the cost.  `test_forged_changes` has the rules."""
+"""Membership changes: malformed ops, the fields of a verdict, and the cost.  `test_forged_membership_changes` has the
+rules.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The classes of clients' ops give `availability` to a custom workload.  Its bound is 5.2 s here."""
+"""The classes of clients' ops give `availability` to a custom workload.  Its deadline is 5.2 s here."""
 
 from __future__ import annotations
 

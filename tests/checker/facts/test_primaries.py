@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.facts.loading import load
+from onethrone.checker.loading import load
 from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, ConvergenceWatch
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.changes.elections import elections_of
+from onethrone.harness.timeline.timeline import Timeline
 from tests.checker.history_builder import partition
 from tests.checker.primary_builder import DEADLINES, LOCK, PrimaryHistoryBuilder
 
@@ -206,7 +206,7 @@ def test_a_replica_may_stream_from_another(source: str, violated: list[str], tmp
 
 @pytest.mark.parametrize(("isolated", "valid"), [("n1", True), ("n2", "unknown")])
 def test_majority_recovery_asks_only_for_what_is_due(isolated: str, valid: Any, tmp_path: Path) -> None:
-    """No replica follows.  That is no matter while n1 is cut off, since both are stale."""
+    """No replica follows.  That is no matter while n1 is isolated, since both are stale."""
     builder = PrimaryHistoryBuilder(3, ineligible=["n3"], **LOCK)
     builder.idles("n2 n3", 57)
     builder.hit(partition(isolated, " ".join({"n1", "n2", "n3", "d1", "d2", "d3"} - {isolated})), 60.1, 60.99)

@@ -1,4 +1,4 @@
-"""A service's failure casts doubt on the outages and crashes of its users, for a time, and on nothing else."""
+"""A service's failure makes the outages and crashes of its users uncertain for a while, and affects nothing else."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_a_server_is_not_blamed_for_what_a_service_may_have_caused(
 
 
 def served(used_by: list[str]) -> HistoryBuilder:
-    """n1 crashes at 20 s, and nobody leads from 3 s to 30 s.  The bound is about 10 s."""
+    """n1 crashes at 20 s, and nobody leads from 3 s to 30 s.  The deadline is about 10 s."""
     ensemble: dict[str, Any] = {f"n{sid}": {"sid": sid} for sid in (1, 2, 3)}
     ensemble["n4"] = {"sid": 4, "role": "service", "name": "store", "used_by": used_by}
     ensemble["n5"] = {"sid": 5, "role": "service", "name": "proxy", "used_by": ["n1"]}
@@ -113,18 +113,18 @@ def test_a_passing_run_says_what_exited(tmp_path: Path) -> None:
     assert "out of memory" in write_report(tmp_path, verdict, tmp_path / "report.html", "").read_text()
 
 
-@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize("is_truncated", [False, True])
 @pytest.mark.parametrize(("exits_at", "violated"), [(5, []), (11, ["no-crash"]), (20, ["convergence", "no-crash"])])
 def test_an_exit_explains_nothing_that_came_before_it(
-    exits_at: int, violated: list[str], is_cut_off: bool, tmp_path: Path
+    exits_at: int, violated: list[str], is_truncated: bool, tmp_path: Path
 ) -> None:
-    """n1 crashes at 3.5 s, and the bound runs out at about 13 s."""
+    """n1 crashes at 3.5 s, and the deadline runs out at about 13 s."""
     builder = outage()
     builder.add("n1", "info", "stopped", {"how": "exit", "code": 2}, at=3.5)
     builder.started("n1", at=3.6)
     builder.state("n1", at=3.7)
     builder.add("controller", "info", "service-exited", {"service": "store"}, at=exits_at)
-    builder.entries = [entry for entry in builder.entries if not (is_cut_off and entry[2].f == "end")]
+    builder.entries = [entry for entry in builder.entries if not (is_truncated and entry[2].f == "end")]
     assert sorted(builder.check(tmp_path).violated) == violated
 
 

@@ -1,4 +1,4 @@
-"""A host that is starved of CPU time: its server is not accused of being late, and everybody else still is."""
+"""A host that is starved of CPU time: its server is not blamed for being late, and everybody else still is."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def led() -> HistoryBuilder:
 
 
 def leaderless() -> HistoryBuilder:
-    """Nobody leads from 1 s to 1 s after the bound."""
+    """Nobody leads from 1 s to 1 s after the deadline."""
     builder = led()
     for host in builder.hosts:
         builder.state(host, at=1.0)
@@ -76,7 +76,7 @@ def test_a_majority_that_has_recovered_has_its_whole_deadline_again_and_no_more(
 
 
 def test_a_stall_is_dated_back_to_its_beginning(tmp_path: Path) -> None:
-    """The whole host stood still for longer than the bound, and its injector says so only afterwards."""
+    """The whole host stood still for longer than the deadline, and its injector says so only afterwards."""
     builder = led()
     for host in builder.hosts:
         builder.state(host, at=1.0)
@@ -92,7 +92,7 @@ def test_a_stall_is_dated_back_to_its_beginning(tmp_path: Path) -> None:
 
 
 def outage(builder: HistoryBuilder, length_s: float) -> HistoryBuilder:
-    """The story `good`, with another election from 7.6 s on, which takes this long."""
+    """The history of `good`, with another election from 7.6 s on, which takes this long."""
     builder.drop("phase", 8.0)
     builder.drop("end", 9.0)
     builder.create(6, at=7.55)  # n1 has followed only since 7.5 s
@@ -121,7 +121,7 @@ def test_a_host_that_stood_still_gets_an_allowance_for_its_delay_only(
 def test_a_stall_explains_an_outage_only_if_what_follows_it_meets_the_deadline(
     stall_at: float, verdict: str, tmp_path: Path
 ) -> None:
-    """Two servers crash, so nobody can be accused."""
+    """Two servers crash, so nobody can be blamed."""
     builder = outage(good(), 6)
     for host in ("n1", "n2"):
         builder.stopped(host, at=7.65)
@@ -136,7 +136,7 @@ def test_a_stall_explains_an_outage_only_if_what_follows_it_meets_the_deadline(
 
 
 def alone() -> HistoryBuilder:
-    """n3 leads on without a quorum from 1.02 s to 1 s after the bound."""
+    """n3 leads on without a quorum from 1.02 s to 1 s after the deadline."""
     builder = led()
     builder.fault("p", "partition", ALONE, begin=1.0)
     builder.state("n3", at=2.02 + STEPPING_DOWN_S)

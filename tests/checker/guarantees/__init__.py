@@ -1,1 +1,1 @@
-"""The promises of servers that elect a leader."""
+"""The guarantees of servers that elect a leader."""

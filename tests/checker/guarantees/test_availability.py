@@ -1,6 +1,6 @@
-"""`availability`: each condition has a case that it convicts, and one that it must not.
+"""`availability`: each condition has a case that must fail, and one that must not.
 
-The bound is 5.2 s here: 3.2 s of `convergence`, and the clients' timeout of 2 s.  Tries may be 2 s apart.
+The deadline is 5.2 s here: 3.2 s of `convergence`, and the clients' timeout of 2 s.  Tries may be 2 s apart.
 """
 
 from __future__ import annotations

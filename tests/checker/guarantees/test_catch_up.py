@@ -1,4 +1,4 @@
-"""The promise `catch-up`.  Its bound is 10 s here.  n3 leads, and n1 is the member in question."""
+"""The guarantee `catch-up`.  Its deadline is 10 s here.  n3 leads, and n1 is the member in question."""
 
 from __future__ import annotations
 

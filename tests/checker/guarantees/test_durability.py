@@ -1,4 +1,4 @@
-"""The promise `durability`, and the validation of what clients report."""
+"""The guarantee `durability`, and the validation of what clients report."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.checker.history_builder import HistoryBuilder, good, partition
 @pytest.mark.parametrize(("before", "now"), [("ok", "fail"), ("fail", "ok")])
 @pytest.mark.parametrize("read_between", [False, True])
 def test_a_create_with_two_outcomes_is_refused(before: Any, now: Any, read_between: bool, tmp_path: Path) -> None:
-    """The record contradicts itself, so it accuses nobody."""
+    """The record contradicts itself, so it blames nobody."""
     builder = good()
     builder.add(3, "invoke", "create", 77, at=3.4, server="n1")
     builder.add(3, before, "create", 77, at=3.5, server="n1")

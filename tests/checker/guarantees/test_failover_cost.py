@@ -1,4 +1,4 @@
-"""Lost writes and two primaries are measured, and convict only under a claim (docs/checking.md, "Primaries")."""
+"""Lost writes and two primaries are measured, and fail a run only if enforced (docs/checking.md, "Primaries")."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def enforcing(guarantee: str, **limits: float) -> dict[str, Any]:
 
 
 def split_brain(run: dict[str, Any] | None = None, until: int = 30, **replication: Any) -> PrimaryHistoryBuilder:
-    """n1 is cut off at 10 s, and takes the writes from 10 on.  n2 takes those from 115 on, beginning at 15 s."""
+    """n1 is isolated at 10 s, and takes the writes from 10 on.  n2 takes those from 115 on, beginning at 15 s."""
     builder = PrimaryHistoryBuilder(run=run, loss_setting="min-replicas", fencing_setting="watchdog", **replication)
     builder.writes("n1", 1, 1, until)
     builder.hit(partition("n1", "n2 d1 d2 d3"), 10, 30)

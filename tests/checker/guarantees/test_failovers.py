@@ -50,7 +50,7 @@ def test_a_fault_must_take_the_leader_away(faults: Faults, winner: str, failover
     default = checked(election_after(faults, winner, default_faults=True, known_limits=[]), tmp_path)
     assert (default.failovers, default.valid) == (failovers, True if failovers else "unknown")
     assert [reason.code for reason in default.inconclusive] == ["no-failover"] * (not failovers)
-    assert default.valid_among_many is True
+    assert default.valid_in_campaign is True
     chosen = checked(election_after(faults, winner, known_limits=[]), tmp_path)
     assert (chosen.valid, "no failover was tested" in chosen.headline) == (True, not failovers)
 
@@ -62,7 +62,7 @@ def test_a_fault_that_was_not_verified_makes_no_failover(tmp_path: Path) -> None
             if op.process == "nemesis":
                 op.value.pop("evidence", None)
         verdict = checked(builder, tmp_path)
-        assert (verdict.failovers, verdict.valid_among_many) == (0, "unknown")
+        assert (verdict.failovers, verdict.valid_in_campaign) == (0, "unknown")
 
 
 @pytest.mark.parametrize(

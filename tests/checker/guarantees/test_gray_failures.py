@@ -1,4 +1,4 @@
-"""A fault excuses only what it can cause: small faults, `gray-failures`, and known limits (docs/checking.md)."""
+"""A fault explains only what it can cause: small faults, `gray-failures`, and known limits (docs/checking.md)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.faults import Fault, ResolvedFault
+from onethrone.nemesis.faults import FaultSpec, ResolvedFault
 from tests.checker.gray_histories import DEADLINES, DEAF_LEADER, deafen, gray, outage
 from tests.checker.history_builder import HistoryBuilder, partition
 
@@ -19,7 +19,7 @@ def inject(
 ) -> None:
     """A fault on n1, or between n1 and n2, with the value that the nemesis gives it."""
     on_links = fault_type not in ("clock", "host-clock", "disk-slow")
-    fault = Fault(name, fault_type, 0, targets="follower", shape="link" if on_links else "", params=params)
+    fault = FaultSpec(name, fault_type, 0, targets="follower", shape="link" if on_links else "", params=params)
     hosts = ("n1", "n2") if on_links else ("n1",)
     value = ResolvedFault(fault, hosts, hosts, "", BETWEEN_FOLLOWERS if on_links else {}).value("start")
     fields = {key: field for key, field in value.items() if key not in ("fault", "step", "effects")}
@@ -92,7 +92,7 @@ def test_the_deadline_grows_by_what_a_small_fault_can_add(
 
 
 def test_the_loss_of_all_packets_is_a_partition(tmp_path: Path) -> None:
-    fault = Fault("f1", "loss", 0, targets="leader", shape="isolate", params={"percent": 100})
+    fault = FaultSpec("f1", "loss", 0, targets="leader", shape="isolate", params={"percent": 100})
     effects = ResolvedFault(fault, ("n3",), ("n3",), "", partition("n3", "n1 n2")[0]["drops"]).effects
     (builder := outage()).fault("f1", "loss", effects, 2.0, 29.0)
     assert builder.check(tmp_path).violated == ["convergence"]
@@ -259,7 +259,7 @@ def test_no_limit_explains_an_outage_after_the_fault_or_a_second_leader(tmp_path
     assert "unique-leader" in builder.check(tmp_path).violated
 
 
-# ---- what must not excuse ----
+# ---- what must not explain an outage ----
 
 
 @pytest.mark.parametrize("effect", [{"disk": ["n1"]}, {"clock": ["n1"]}])

@@ -1,4 +1,4 @@
-"""The promise `linearizable`, and what a report shows of it.  In `good()`, n2 replaces n3 between 2.0 s and 2.6 s."""
+"""The guarantee `linearizable`, and what a report shows of it.  In `good()`, n2 replaces n3 between 2.0 s and 2.6 s."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import pytest
 from onethrone.checker.guarantees.linearizable import GUARANTEE, TRIES_MIN
 from onethrone.checker.history import HistoryError
 from onethrone.harness.report import list_picture
-from onethrone.harness.report.causes.record import RunRecord
-from onethrone.harness.report.explanation import tell
+from onethrone.harness.report.causes.record import RunEvidence
+from onethrone.harness.report.explanation import explain_violation
 from tests.checker.forgetful import Forgetful
 from tests.checker.history_builder import HistoryBuilder, good
 from tests.checker.random_lists import compare
@@ -51,8 +51,8 @@ def test_each_anomaly_has_a_proof_an_explanation_and_a_picture(
     (violation,) = verdict.violations
     assert "lost" not in verdict.unharmed
     assert (violation.code, len(violation.ops)) == (code, 2 * len(calls))
-    record = RunRecord.of(builder.ops, [violation])
-    assert sum(line.op in violation.ops for line in tell(record, violation).lines) == len(calls)
+    record = RunEvidence.of(builder.ops, [violation])
+    assert sum(line.op in violation.ops for line in explain_violation(record, violation).lines) == len(calls)
     picture = list_picture.draw(violation, record.proof(violation))
     assert picture is not None
     assert [row.start < row.end for row in picture.rows] == [True] * len(calls)

@@ -1,4 +1,4 @@
-"""The promise `linearizable-reads`.  In `good()`, n3 is cut off at 2.0 s, and n2 acknowledges the value 5 at 3.01 s."""
+"""`linearizable-reads`.  In `good()`, n3 is isolated at 2.0 s, and n2 acknowledges the value 5 at 3.01 s."""
 
 from __future__ import annotations
 

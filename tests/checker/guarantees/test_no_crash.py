@@ -1,6 +1,6 @@
 """`no-crash`: each explanation of an exit has a case that it explains, and one that it must not.
 
-The bound for booting is 15 s.
+The boot deadline is 15 s.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.facts.loading import load
+from onethrone.checker.loading import load
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.report.explanation import explanation_of
 from tests.checker.history_builder import HistoryBuilder, good, partition
@@ -43,7 +43,7 @@ def stats(verdict: Verdict) -> dict[str, Any]:
 
 
 def answer(verdict: Verdict) -> str:
-    """ "passed", or the code of the promise's first violation or reason."""
+    """ "passed", or the code of the guarantee's first violation or reason."""
     [result] = [result for result in verdict.results if result.name == "no-crash"]
     if result.valid is True:
         return "passed"

@@ -1,4 +1,4 @@
-"""A leader that goes on in its own epoch, and a first leader that has none: what is excused, and what is not."""
+"""A leader that goes on in its own epoch, and a first leader that has none: what is explained, and what is not."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Promises `epochs`, `votes` and `stored`: what a server granted, what it says of that, and what its disk holds."""
+"""Guarantees `epochs`, `votes` and `stored`: what a server granted, what it says of that, and what its disk holds."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def report_vote(builder: HistoryBuilder, host: str, at: float, **fields: Any) ->
 
 
 def valid(verdict: Verdict, guarantee: str) -> Any:
-    """What came out of the promise; None: it is not judged."""
+    """What came out of the guarantee; None: it is not checked."""
     result = next(result for result in verdict.results if result.name == guarantee)
     return result.valid if result.checked else None
 
@@ -152,7 +152,9 @@ def test_a_line_alone_fails_the_run_only_if_it_follows_the_sync(
 
 
 @pytest.mark.parametrize(("vote", "at", "holds"), [((5, 1), 2.1, False), ((5, 3), 2.1, True), ((5, 1), 6, True)])
-def test_a_vote_for_a_candidate_shows_that_it_had_acted(vote: Vote, at: float, holds: bool, tmp_path: Path) -> None:
+def test_a_vote_for_a_candidate_shows_that_it_had_campaigned(
+    vote: Vote, at: float, holds: bool, tmp_path: Path
+) -> None:
     builder = restarted()
     lose_a_vote(builder, 1)
     log(builder, "n2", at, granted=granted(vote))
@@ -164,9 +166,9 @@ def test_a_vote_for_a_candidate_shows_that_it_had_acted(vote: Vote, at: float, h
     [
         ("silent", True),
         ("agrees", True),
-        ("cut off later", True),
+        ("isolated later", True),
         ("rival", False),
-        ("truncated", False),
+        ("isolated", False),
         ("down", False),
     ],
 )
@@ -179,7 +181,7 @@ def test_a_winner_shows_a_vote_only_if_it_needed_it(third: str, holds: bool, tmp
     elif third == "down":
         builder.stopped("n3", at=1)
     elif third != "silent":
-        builder.fault("f1", "partition", partition("n3", "n1 n2"), 1 if third == "truncated" else 2.05, 3)
+        builder.fault("f1", "partition", partition("n3", "n1 n2"), 1 if third == "isolated" else 2.05, 3)
     assert all_three(builder, tmp_path) == {holds}
 
 

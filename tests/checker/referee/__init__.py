@@ -2,7 +2,7 @@
 
 The checker computes with intervals.  The referee cuts time at every op, and asks of each piece what surely holds and
 what may hold.  It finds a majority by trying all subsets.  Where a rule leaves a detail out, it accepts several
-outcomes.  It does not ask whether a promise was tested, and knows neither sentences nor figures.
+outcomes.  It does not ask whether a guarantee was tested, and knows neither sentences nor figures.
 
     answers      the outcomes that it accepts
     case         the ops as plain JSON, and what the history lacks
@@ -10,6 +10,6 @@ outcomes.  It does not ask whether a promise was tested, and knows neither sente
     members      who may vote
     moments      what holds in each piece of time, and the healthy majorities
     waits        the two clocks
-    safety, values, exits, liveness, leases        the promises
+    safety, values, exits, liveness, leases        the guarantees
     trial        all of them, and the verdict
 """

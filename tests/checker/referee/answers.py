@@ -11,7 +11,7 @@ NOT_VIOLATED, NOT_HELD, OPEN = HELD | UNCERTAIN, UNCERTAIN | VIOLATED, frozenset
 
 
 def with_uncertainty(answer: Answer) -> Answer:
-    """What is unknown never accuses."""
+    """Missing information never fails a run."""
     return answer - VIOLATED | UNCERTAIN if answer & VIOLATED else answer
 
 

@@ -56,7 +56,7 @@ class Case:
         run = self.run = ops[0]["value"]
         self.clients = [op for op in ops if isinstance(op["process"], int)]
         self.end: Op = ops[-1].get("value", {}) if ops[-1]["f"] == "end" else {}
-        self.is_cut_off = ops[-1]["f"] != "end"
+        self.is_truncated = ops[-1]["f"] != "end"
         made = {op["value"]["group"]: op["value"]["members"] for op in ops if op["f"] == "group"}
         self.groups: dict[str, list[str]] = run.get("groups", {}) | made
         self.roles = {host: entry.get("role", "participant") for host, entry in run["ensemble"].items()}
@@ -70,14 +70,14 @@ class Case:
         self._find_ends()
 
     def _find_ends(self) -> None:
-        """Bounds run from `first` to `horizon`."""
+        """Deadlines run from `first` to `horizon`."""
         ran = next((op["time"] for op in self.those("started", "state") if op["process"] in self.voters), 0)
         self.first = max([ran, *(op["time"] for op in self.those("group") if self.group)])
         self.last = max(op["time"] for op in self.ops)
         self.shutdown = min((since for since, _ in self.phases("end")), default=inf)
         stops = [op for op in self.those("stopped") if op["time"] >= self.shutdown]
         ours = [op for op in stops if op["value"].get("asked") == "stop"] or stops
-        in_flight = ns(2 * self.run["lease_s"] + 10 if "lease_s" in self.run else 30) if self.is_cut_off else 0
+        in_flight = ns(2 * self.run["lease_s"] + 10 if "lease_s" in self.run else 30) if self.is_truncated else 0
         stopping = self.end.get("stopping_at", min((op["time"] for op in ours), default=inf))
         self.horizon = min(stopping, self.file[-1]["time"] - in_flight)
 
@@ -113,7 +113,7 @@ class Case:
     def _lacks_events(self, host: str) -> bool:
         if self.lines_missing or self.those("unreadable", by=host):
             return True
-        if self.is_cut_off or (self.roles[host] in ("spare", "service") and not self.those(*LIFE, by=host)):
+        if self.is_truncated or (self.roles[host] in ("spare", "service") and not self.those(*LIFE, by=host)):
             return False
         stream = self.end.get("streams", {}).get(host, {})
         return "sent" not in stream or stream["sent"] != stream.get("received")

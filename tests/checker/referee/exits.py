@@ -1,4 +1,4 @@
-"""The promise `no-crash`: the page's table of exits, row by row."""
+"""The guarantee `no-crash`: the page's table of exits, row by row."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def _rows(case: Case, stop: Op, before: list[Op], after: list[Op]) -> Iterator[A
     active = [fault for fault in begun if earliest(stop) <= fault.until]
     during = [moment for moment in moments(case) if moment.since <= latest(stop) and earliest(stop) <= moment.until]
     graceful = _signal(stop) == SIGTERM or (value.get("how"), value.get("code", 0)) == ("exit", 0)
-    orderly = case.shutdown < inf and case.end.get("complete", not case.is_cut_off) and host not in case.silent
+    orderly = case.shutdown < inf and case.end.get("complete", not case.is_truncated) and host not in case.silent
     if "asked" in value or value.get("how") == "power":
         yield HELD
     if kills := [fault for fault in active if any(("down", host) in fault.at(m.since)[1] for m in during)]:

@@ -145,7 +145,7 @@ def steps(case: Case, *outcomes: str) -> list[Span]:
 
 
 def allowances(case: Case) -> Iterator[tuple[set[str], Span]]:
-    """The host that asked and the one that it looked up, and the time that they may need after a wrong name."""
+    """The host that asked and the one that it looked up, and the time that they may need after a DNS fault."""
     times = {"timeout_s": 10, "cache_s": 30, "negative_cache_s": 10} | case.run.get("lookup_times", {})
     for fault in faults(case):
         lookups = fault.value.get("lookups", {})

@@ -1,4 +1,4 @@
-"""The promises of an election through a lease."""
+"""The guarantees of an election through a lease."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.checker.referee.answers import HELD, NOT_VIOLATED, OPEN, UNCERTAIN, V
 from tests.checker.referee.case import SECOND, Case, Op, Span, earliest, latest, ns
 from tests.checker.referee.faults import GRAY, OF_LINKS, faults, periods, with_effect
 from tests.checker.referee.moments import Moment, certain, drops, has, leaders, moments, works
-from tests.checker.referee.waits import Tick, mildly_late, within
+from tests.checker.referee.waits import Tick, late_in_best_case, within
 
 
 def _term(case: Case, name: str) -> int:
@@ -106,7 +106,7 @@ def _data_losses(case: Case) -> list[Span]:
 
 
 def _causes(case: Case, hosts: set[str]) -> Iterator[Span]:
-    """All that may excuse these candidates, each with the most that it can cover."""
+    """All that may explain the behavior of these candidates, each with the most time that it can cover."""
     tail = max(_term(case, "duration_s"), _term(case, "grace_s"))
     probed = case.run["lease"].get("probed")
     spans = [*_data_losses(case), *(period.may for period in periods(case) if period.host in hosts)]
@@ -123,7 +123,7 @@ def _causes(case: Case, hosts: set[str]) -> Iterator[Span]:
 
 
 def _too_long(case: Case, span: Span, holder: str, *rivals: str) -> Answer:
-    """What it counts as that the holder acted in this time.  Of the excuses, only a long pause is weighed exactly."""
+    """Classifies the holder's work in this interval.  Of the allowances, only a long pause is weighed exactly."""
     lease, tolerance = _term(case, "duration_s"), _term(case, "tolerance_s")
     if span[1] - span[0] <= tolerance:
         return HELD
@@ -223,7 +223,7 @@ def _not_ready(case: Case, host: str) -> list[Span]:
 
 
 def failover(case: Case) -> Iterator[Answer]:
-    """An outage is left open if it is longer than the bound, but not with the longest back-off and boot."""
+    """An outage is left open if it is longer than the deadline, but not with the longest back-off and boot."""
     terms, deadline, working = case.run["lease"], _term(case, "takeover_s"), list(_working(case))
     if not working:
         yield NOT_VIOLATED
@@ -246,7 +246,7 @@ def failover(case: Case) -> Iterator[Answer]:
                 )
                 for m in outage
             )
-            late = not gray and any(mildly_late(case, ticks, deadline))
+            late = not gray and any(late_in_best_case(case, ticks, deadline))
             yield (UNCERTAIN if late else NOT_VIOLATED) if guessed else VIOLATED if late else OPEN
     if max(until for _, until in working) - blur < max([end - _term(case, "duration_s"), *steps]):
         yield NOT_VIOLATED

@@ -1,4 +1,4 @@
-"""The promises about time, among servers."""
+"""The guarantees about time, among servers."""
 
 from __future__ import annotations
 
@@ -22,24 +22,24 @@ from tests.checker.referee.moments import (
     leaders,
     moments,
 )
-from tests.checker.referee.waits import Tick, Wait, harshly_late, length, mildly_late, waits, within
+from tests.checker.referee.waits import Tick, Wait, late_in_best_case, late_in_worst_case, length, waits, within
 
 NOBODY: Hosts = frozenset()
-MILD, HARSH = "mild", ("with faults in doubt", "without them")
+BEST_CASE, WORST_CASE = "best case", ("with uncertain faults", "without them")
 RECOVERIES = ("majority", "core"), ("everyone", "all")
 
 
 def _due(case: Case, moment: Moment, reading: str) -> Majority | None:
-    if reading == MILD:
+    if reading == BEST_CASE:
         return certain(case, moment)
-    return expected(case, moment.may if reading == HARSH[0] else moment.sure, moment.may, moment.members)
+    return expected(case, moment.may if reading == WORST_CASE[0] else moment.sure, moment.may, moment.members)
 
 
 def _leaders(case: Case, moment: Moment, reading: str) -> Hosts:
     stalls = [period for period in periods(case) if period.delay >= case.detection]
-    stalled = {("stalled", p.host) for p in stalls if within(moment, [p.may if reading == MILD else p.stalled])}
-    roles = moment.may if reading == MILD else moment.sure
-    return leaders(case, roles | stalled, moment.may if reading == HARSH[0] else moment.sure, moment.members)
+    stalled = {("stalled", p.host) for p in stalls if within(moment, [p.may if reading == BEST_CASE else p.stalled])}
+    roles = moment.may if reading == BEST_CASE else moment.sure
+    return leaders(case, roles | stalled, moment.may if reading == WORST_CASE[0] else moment.sure, moment.members)
 
 
 def _acks(case: Case) -> list[int]:
@@ -73,12 +73,14 @@ def _is_brief(case: Case, since: float, until: float) -> bool:
 
 
 def _outages(case: Case, reading: str, *, gray: bool) -> Iterator[Wait]:
-    late = (mildly_late if reading == MILD else harshly_late)(case, _leaderless(case, reading), case.convergence)
+    late = (late_in_best_case if reading == BEST_CASE else late_in_worst_case)(
+        case, _leaderless(case, reading), case.convergence
+    )
     return (wait for wait in late if any((due := certain(case, t.moment)) and due.is_gray for t in wait) == gray)
 
 
 def _unless_witnessed(case: Case, wait: Wait) -> Answer:
-    """What a mild wait counts as.  The referee asks only whether there is a witness, and not what it says."""
+    """Classifies a best-case wait.  The referee asks only whether there is independent evidence, not what it says."""
     since, until = wait[0].moment.since, wait[-1].moment.until
     witnessed = case.run.get("complete_reports") is False and (
         any(since <= latest(op) and earliest(op) <= until for op in case.those("status"))
@@ -98,14 +100,14 @@ def _may_be_known_limit(case: Case, wait: Wait) -> bool:
 
 
 def _uncertain(case: Case, wait: Wait) -> Answer:
-    """What a harsh wait counts as.  The mild clock of the referee stops for the whole period of a standstill."""
+    """Classifies a worst-case wait.  The referee's best-case clock stops for the whole period of a standstill."""
     stood_still = any(p.stood_still and within(tick.moment, [p.may]) for p in periods(case) for tick in wait)
     return OPEN if stood_still else NOT_VIOLATED if _may_be_known_limit(case, wait) else UNCERTAIN
 
 
 def convergence(case: Case) -> Iterator[Answer]:
-    yield from (_unless_witnessed(case, wait) for wait in _outages(case, MILD, gray=False))
-    yield from (_uncertain(case, wait) for reading in HARSH for wait in _outages(case, reading, gray=False))
+    yield from (_unless_witnessed(case, wait) for wait in _outages(case, BEST_CASE, gray=False))
+    yield from (_uncertain(case, wait) for reading in WORST_CASE for wait in _outages(case, reading, gray=False))
     yield from (_recovery(case, names) for names in RECOVERIES)
     yield from (_boots(case, host) for host in (case.voters if case.group else case.roles))
 
@@ -119,14 +121,14 @@ def _recovery(case: Case, names: tuple[str, str]) -> Answer:
     answer = UNCERTAIN
     for moment in moments(case):
         due = certain(case, moment) if since <= moment.since < until else None
-        if not due or due.beside or not _leaders(case, moment, MILD):
+        if not due or due.beside or not _leaders(case, moment, BEST_CASE):
             continue
         if "everyone" in names and (due.hosts != moment.members.voters or moment.members.changing):
             continue
         answer = NOT_VIOLATED
         faulted = "everyone" in names and any(fault.at(moment.since)[1] for fault in faults(case))
         shown = all(has(moment.sure, host, "joined") and not has(moment.may, host, "assumed") for host in due.hosts)
-        if shown and not faulted and not within(moment, blurred) and _leaders(case, moment, HARSH[0]):
+        if shown and not faulted and not within(moment, blurred) and _leaders(case, moment, WORST_CASE[0]):
             return HELD
     return answer
 
@@ -153,12 +155,12 @@ def _is_too_old(case: Case, wait: Wait) -> bool:
 
 
 def gray_failures(case: Case) -> Iterator[Answer]:
-    for wait in _outages(case, MILD, gray=True):
+    for wait in _outages(case, BEST_CASE, gray=True):
         if _is_too_old(case, wait):
             yield UNCERTAIN
         else:
             yield OPEN if _may_be_known_limit(case, wait) else _unless_witnessed(case, wait)
-    for wait in (wait for reading in HARSH for wait in _outages(case, reading, gray=True)):
+    for wait in (wait for reading in WORST_CASE for wait in _outages(case, reading, gray=True)):
         always_gray = all((due := certain(case, tick.moment)) and due.is_gray for tick in wait)
         yield _uncertain(case, wait) | (UNCERTAIN if always_gray else HELD)  # or else `convergence` may have it
 
@@ -167,11 +169,11 @@ def stepping_down(case: Case) -> Iterator[Answer]:
     deadline = case.stepping_down
     for host in {op["process"] for op in case.those("state") if op["value"].get("established")}:
         alone = frozenset([host])
-        mild = [Tick(m, _is_alone(case, m, host, m.sure, m.may), alone) for m in moments(case)]
-        harsh = [Tick(m, _is_alone(case, m, host, m.may, m.sure), alone) for m in moments(case)]
+        best_case = [Tick(m, _is_alone(case, m, host, m.sure, m.may), alone) for m in moments(case)]
+        worst_case = [Tick(m, _is_alone(case, m, host, m.may, m.sure), alone) for m in moments(case)]
         asked = case.run.get("complete_reports") is False and case.those("status", by=host)
-        yield from (NOT_HELD if asked else VIOLATED for _ in mildly_late(case, mild, deadline))
-        for wait in harshly_late(case, harsh, deadline):
+        yield from (NOT_HELD if asked else VIOLATED for _ in late_in_best_case(case, best_case, deadline))
+        for wait in late_in_worst_case(case, worst_case, deadline):
             verifying = any(within(tick.moment, steps(case, "ok", "info")) for tick in wait)
             yield _uncertain(case, wait) | (HELD if verifying and length(wait) <= 4 * deadline else UNCERTAIN)
 
@@ -196,10 +198,10 @@ def availability(case: Case) -> Iterator[Answer]:
     if not acks:
         yield NOT_VIOLATED
         return
-    outages = [wait for gray in (False, True) for wait in _outages(case, MILD, gray=gray)]
+    outages = [wait for gray in (False, True) for wait in _outages(case, BEST_CASE, gray=gray)]
     counted = [(wait[0].moment.since, wait[-1].moment.until) for wait in outages]
     unclear = case.groups or any(fault.value.get("cuts_clients") for fault in faults(case))
-    for wait in mildly_late(case, _unserved(case, MILD), deadline):
+    for wait in late_in_best_case(case, _unserved(case, BEST_CASE), deadline):
         twice = any(within(tick.moment, counted) for tick in wait)
         yield (
             OPEN
@@ -210,7 +212,9 @@ def availability(case: Case) -> Iterator[Answer]:
         )
     busy = "client_timeout_s" in case.run
     failures = [time for invoke, op in _failed(case) for time in (invoke["time"], op["time"])]
-    for wait in (wait for reading in HARSH for wait in harshly_late(case, _unserved(case, reading), deadline)):
+    for wait in (
+        wait for reading in WORST_CASE for wait in late_in_worst_case(case, _unserved(case, reading), deadline)
+    ):
         if busy and not unclear and not any(within(tick.moment, counted) for tick in wait):
             yield _uncertain(case, wait)
         elif busy or any(wait[0].moment.since <= time <= wait[-1].moment.until for time in failures):
@@ -219,7 +223,7 @@ def availability(case: Case) -> Iterator[Answer]:
         last = max((time for time in acks if since <= time <= until), default=None)
         if (
             (busy and last is None)
-            or case.is_cut_off
+            or case.is_truncated
             or (unclear and failures)
             or any((last or since - deadline) <= time <= until for time in failures)
         ):
@@ -231,14 +235,14 @@ def _unserved(case: Case, reading: str) -> Iterator[Tick]:
     first = min(op["time"] for op in case.clients)
     for moment in moments(case):
         due = _due(case, moment, reading) if first <= moment.since < case.shutdown else None
-        if due and reading == MILD:
-            servers = due.hosts | (_leaders(case, moment, MILD) if case.run.get("leader_reads") else NOBODY)
+        if due and reading == BEST_CASE:
+            servers = due.hosts | (_leaders(case, moment, BEST_CASE) if case.run.get("leader_reads") else NOBODY)
             due = (
                 due
                 if within(moment, _trying(case, servers & moment.members.sure_voters - moment.members.joining))
                 else None
             )
-        duty = due and (due, sum(time <= moment.since for time in restarts), reading == MILD and moment.members)
+        duty = due and (due, sum(time <= moment.since for time in restarts), reading == BEST_CASE and moment.members)
         yield Tick(moment, duty, due.hosts if due else NOBODY)
 
 
@@ -272,7 +276,9 @@ def _trying(case: Case, servers: Hosts) -> list[Span]:
         for invoke, op in _failed(case)
         if op["server"] in servers and op["time"] - invoke["time"] <= 2 * case.timeout
         if not case.run.get("leader_reads")
-        or any(op["server"] in _leaders(case, m, MILD) for m in moments(case) if m.since <= invoke["time"] < m.until)
+        or any(
+            op["server"] in _leaders(case, m, BEST_CASE) for m in moments(case) if m.since <= invoke["time"] < m.until
+        )
     ]
     due = [(m.since, m.until) for m in moments(case) if certain(case, m)] if tries else []
     tries = [span for span in tries if all(any(since <= time < until for since, until in due) for time in span)]
@@ -282,7 +288,7 @@ def _trying(case: Case, servers: Hosts) -> list[Span]:
 
 
 def catch_up(case: Case) -> Iterator[Answer]:
-    """The referee only acquits: a violation takes two misses that are more than a bound apart."""
+    """The referee only rules violations out: a violation takes two misses that are more than a deadline apart."""
     since = min((since for since, _ in case.phases(*RECOVERIES[1])), default=inf)
     unchecked = {"durability", "best-history"} & set(case.run.get("unjudged", ()))
     for host in case.roles:

@@ -1,4 +1,4 @@
-"""Cuts time wherever anything may change, and says what holds in each piece."""
+"""Partitions time wherever anything may change, and says what holds in each piece."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def is_healthy(facts: Facts, host: str) -> bool:
 
 
 def drops(facts: Facts, one: str, other: str) -> int:
-    """In how many directions the link is cut."""
+    """In how many directions the link is blocked."""
     return (("drops", one, other) in facts) + (("drops", other, one) in facts)
 
 

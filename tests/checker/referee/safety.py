@@ -1,4 +1,4 @@
-"""The promises that servers break by what they report.  Every report is compared with every earlier one."""
+"""The guarantees that servers violate by what they report.  Every report is compared with every earlier one."""
 
 from __future__ import annotations
 

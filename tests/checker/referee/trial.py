@@ -42,7 +42,7 @@ OF_TIME = ("convergence", "gray-failures", "stepping-down", "availability", "cat
 
 
 def referee_answers(path: Path) -> dict[str, Answer]:
-    """The answer for each promise that the system claims, and for the "verdict"."""
+    """The answer for each enforced guarantee, and for the "verdict"."""
     run = Case(read(path))
     groups = [Case(run.file, name) for name in run.groups] or [run]
     answers = {
@@ -53,7 +53,7 @@ def referee_answers(path: Path) -> dict[str, Answer]:
 
 
 def referee_answer(path: Path, guarantee: str) -> Answer:
-    """The answer for one promise, in a run without groups.  Judging all takes long on the history of a real run."""
+    """The answer for one guarantee, in a run without groups.  Checking all takes long on the history of a real run."""
     return _answer(Case(read(path)), guarantee)
 
 
@@ -85,6 +85,6 @@ def _answer(case: Case, name: str) -> Answer:
 
 def _earned(case: Case) -> Answer:
     """The referee knows only some of the ways in which a run can test too little."""
-    incomplete = case.is_cut_off or case.silent or case.end.get("complete") is False or case.end.get("hindered")
+    incomplete = case.is_truncated or case.silent or case.end.get("complete") is False or case.end.get("hindered")
     tested = case.those("reconfigure") or any(f.verified and (f.effects or not f.had_no_effect) for f in faults(case))
     return UNCERTAIN if incomplete or not tested else NOT_VIOLATED

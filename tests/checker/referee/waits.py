@@ -1,4 +1,4 @@
-"""The two clocks of a promise about time.  They advance one moment at a time."""
+"""The two clocks of a guarantee about time.  They advance one moment at a time."""
 
 from __future__ import annotations
 
@@ -46,13 +46,13 @@ def grown(case: Case, wait: Wait, deadline: float) -> float:
 
 
 def is_unobserved(case: Case) -> bool:
-    """Whether all waits are in doubt."""
+    """Whether all waits are uncertain."""
     contenders = set(case.hosts("candidate")).union(*(members.voters for _, members in changes(case).timeline))
     return not contenders.isdisjoint([*case.silent, *case.end.get("hindered", ())])
 
 
-def mildly_late(case: Case, ticks: Iterable[Tick], deadline: float) -> Iterator[Wait]:
-    """The waits that exceed the bound even in the mild reading."""
+def late_in_best_case(case: Case, ticks: Iterable[Tick], deadline: float) -> Iterator[Wait]:
+    """The waits that exceed the deadline even in the best case."""
     for wait in () if is_unobserved(case) else waits(case, ticks):
         starved = [period for period in periods(case) if period.host in wait[0].hosts]
         stalls = [period.may for period in starved if period.delay >= case.detection]
@@ -67,7 +67,7 @@ def mildly_late(case: Case, ticks: Iterable[Tick], deadline: float) -> Iterator[
 
 
 def explained_by_cpu_waits(case: Case, wait: Wait, deadline: float) -> float:
-    """The time that the hosts lost by waiting for a CPU, and one more bound for each stall."""
+    """The time that the hosts lost by waiting for a CPU, and one more deadline for each stall."""
     reports = [op for op in case.those("cpu-wait") if op["process"] in wait[0].hosts]
 
     def lost_share(tick: Tick) -> float:
@@ -88,8 +88,8 @@ def explained_by_cpu_waits(case: Case, wait: Wait, deadline: float) -> float:
     return explained + deadline * len([lost for lost in stretches if lost > 0 and lost >= case.detection])
 
 
-def harshly_late(case: Case, ticks: Iterable[Tick], deadline: float) -> Iterator[Wait]:
-    """The waits that exceed the bound in the harsh reading."""
+def late_in_worst_case(case: Case, ticks: Iterable[Tick], deadline: float) -> Iterator[Wait]:
+    """The waits that exceed the deadline in the worst case."""
     for wait in waits(case, ticks):
         if length(wait) <= deadline or length(wait) <= (most := grown(case, wait, deadline)):
             continue

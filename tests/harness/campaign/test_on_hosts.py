@@ -62,7 +62,7 @@ def parent_of(pid: int) -> int:
 
 
 def histories_in_fault_phase(campaign: Path) -> list[Path]:
-    """Histories of runs that are in their storm."""
+    """Histories of runs that are in their fault phase."""
     histories = campaign.glob("runs/*/*/2*/history.jsonl")
     return [path for path in histories if b'{"phase":"storm"}' in path.read_bytes()]
 
@@ -98,7 +98,7 @@ def test_a_campaign_killed_with_its_labs_busy_leaves_nothing_and_runs_the_aborte
 
     process = start_campaign("--resume", campaign, "--for", "1h", log=log)
     try:
-        until(lambda: canaries_found(campaign), "the canary, whose run was cut, is found")
+        until(lambda: canaries_found(campaign), "the canary, whose run was interrupted, is found")
         until(lambda: b'"replaces":"h00002"' in (campaign / "campaign.jsonl").read_bytes(), "the other runs again")
         created = labs_of(children(campaign))
         process.send_signal(signal.SIGINT)

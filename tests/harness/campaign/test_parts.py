@@ -27,8 +27,8 @@ from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, Target
-from onethrone.harness.common.terminal import printable
 from onethrone.harness.series.child import ChildProcess
+from onethrone.harness.terminal.printing import printable
 from tests.checker.history_builder import HistoryBuilder
 from tests.support.campaign_folders import make_job
 from tests.support.campaigns import until
@@ -244,7 +244,7 @@ def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_righ
         controller._on_exit(worker, -signal.SIGKILL, why)
         assert worker.shared.backoff_until > began + 2 * plan.heal_after_s
     finally:
-        controller._kill_all()
+        controller._stop_all_and_wait()
         controller.state.close()
 
 
@@ -274,7 +274,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
             until(lambda: child.poll() == -signal.SIGKILL, "it is killed")
             worker.child = None
     finally:
-        controller._kill_all()
+        controller._stop_all_and_wait()
         controller.state.close()
 
 

@@ -38,7 +38,7 @@ SERVER_EXITED = f"{CUT_OFF}{json.dumps(json.loads(GOOD.splitlines()[-1]) | _EXIT
 
 @pytest.fixture
 def state(tmp_path: Path) -> Iterator[CampaignState]:
-    """Of a night whose canary was found."""
+    """Of a campaign whose canary was found."""
     opened = CampaignState(fake_campaign(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
     yield opened
     opened.close()

@@ -1,4 +1,4 @@
-"""What a long night keeps on disk, and that its outputs stay small."""
+"""What a long campaign keeps on disk, and that its outputs stay small."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.reported_errors import LoggedError
 from onethrone.checker.summary import LongestTimes
 from onethrone.harness.campaign.analysis import outcome_sum, results
 from onethrone.harness.campaign.analysis.totals import RunCounts, read_totals
@@ -69,7 +69,7 @@ def test_a_run_stays_if_the_page_points_to_it_or_a_shrink_needs_it(tmp_path: Pat
     runs[1] = failing("epoch-decreased", "lost-write")
     runs[2].longest = LongestTimes(5.0)
     runs[3].coverage = Coverage(slowest=[SlowElection(900.0, "kill", 1.0)])
-    runs[4].reported_errors = runs[7].reported_errors = [ReportedError("panic", 1, ["n1"], 0, 0, "")]
+    runs[4].reported_errors = runs[7].reported_errors = [LoggedError("panic", 1, ["n1"], 0, 0, "")]
     shrink = Job("g9-shrink", "shrink", "lab:3", group="g9", run="runs/h00006/h00006/1Z")
     assert kept_runs(tmp_path, runs, shrink) == [1, 2, 3, 4, 5, 6]
 

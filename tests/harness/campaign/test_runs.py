@@ -240,7 +240,7 @@ def test_a_campaign_under_nohup_outlives_its_terminal_and_waits_while_the_disk_i
 
 
 def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_inconclusive(tmp_path: Path) -> None:
-    hidden = "connects-for-ever"  # which no storm of crashes shows
+    hidden = "connects-for-ever"  # which random crashes never show
     text = QUICK + f"ensemble.bug = '{hidden}'\n[canary]\nbug = '{hidden}'\n"
     (tmp_path / "nightly.toml").write_text(text)
     campaign, code = interrupted(tmp_path / "nightly.toml", tmp_path / "results", counted_seeds, "a run is counted")
@@ -368,6 +368,6 @@ def test_hosts_that_are_gone_are_a_failure_of_the_harness(tmp_path: Path, monkey
     assert len(result["harness"]) >= 1
     ends = [entry for entry in entries(campaign, "end") if entry["id"].startswith("h")]
     started = [entry["at"] for entry in entries(campaign, "begin") if entry["id"].startswith("h")]
-    # Our Ctrl-C may meet a later run while its Python starts.
+    # Our Ctrl-C may hit a later run while its Python starts.
     assert {entry["code"] for entry in ends if entry.get("why") != "interrupted"} <= {254, 255}
     assert started[1] - ends[0]["at"] >= 3  # it rested

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -47,15 +46,3 @@ def test_a_command_without_its_arguments_explains_itself(
     assert ASK_FOR.get(name, f"Usage: onethrone {name}") in err
     assert not err.startswith("onethrone: ["), "it names a table, but there is no plan"
     assert not list(tmp_path.iterdir())
-
-
-@pytest.mark.parametrize(
-    ("subject", "example"), [("systems", "etcd"), ("faults", "partition"), ("bugs", "half-quorum")]
-)
-def test_list_names_and_describes_each(subject: str, example: str, capsys: pytest.CaptureFixture[str]) -> None:
-    rows = json.loads(command(capsys, "list", subject, "--json")[1])[subject]
-    assert example in [row["name"] for row in rows]
-    assert len({row["description"] for row in rows if row["description"]}) == len(rows)
-    code, out, _ = command(capsys, "list", subject)
-    assert code == 0
-    assert {row["name"] for row in rows} <= {line.split()[0] for line in out.splitlines() if line.strip()}

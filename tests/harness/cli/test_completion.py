@@ -210,7 +210,7 @@ def test_help_is_whole_within_80_columns(argv: tuple[str, ...]) -> None:
     assert all(len(line) <= 80 for line in text.splitlines()), text
     assert "RANGE" not in text
     assert "<=x" not in text
-    assert "..." not in re.sub(r"[A-Z]]?\.\.\.", "", text), "a summary is cut"
+    assert "..." not in re.sub(r"[A-Z]]?\.\.\.", "", text), "a summary is truncated"
     command: Any = onethrone
     for word in argv:
         command = command.get_command(click.Context(command), word)

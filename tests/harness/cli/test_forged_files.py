@@ -1,4 +1,4 @@
-"""Damaged measurements, bisections, nights and logs: refused or skipped, never a failure of ours."""
+"""Damaged measurements, bisections, campaigns and logs: refused or skipped, never a failure of ours."""
 
 from __future__ import annotations
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import Op, encode, read
-from onethrone.harness.common import files
+from onethrone.harness.filesystem import files
 from onethrone.harness.simulator.run import simulate
 from tests.checker.history_builder import good
 from tests.journeys.command import CommandResult, onethrone
@@ -133,7 +133,7 @@ def test_a_report_does_without_a_journal(called: Command, saved_run: Path, tmp_p
     assert done.code == 0, done
 
 
-def test_a_file_is_read_up_to_its_bound_and_not_a_byte_further(tmp_path: Path) -> None:
+def test_a_file_is_read_up_to_its_limit_and_not_a_byte_further(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"x" * (2 << 20))
     assert files.read(tmp_path / "file", 2 << 20) == b"x" * (2 << 20)
     with pytest.raises(OSError, match="larger than 1 MB"):
@@ -171,10 +171,10 @@ def test_what_holds_no_op_is_refused_and_gives_no_file(
     assert not out.exists()
 
 
-def test_a_cut_line_after_a_whole_one_is_still_what_a_crash_leaves(tmp_path: Path) -> None:
+def test_a_truncated_line_after_a_whole_one_is_still_what_a_crash_leaves(tmp_path: Path) -> None:
     good().write(tmp_path / "history.jsonl")
     with (tmp_path / "history.jsonl").open("ab") as file:
         file.write(b'{"index":')
     history = read(tmp_path / "history.jsonl")
     assert len(list(history)) > 1
-    assert history.cut
+    assert history.is_truncated

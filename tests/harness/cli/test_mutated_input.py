@@ -14,7 +14,7 @@ from onethrone.harness.cli import commands
 from onethrone.harness.simulator.run import simulate
 from onethrone.node.agent.agent import Agent, EventsFile
 from onethrone.node.agent.storage import Storage, StorageError
-from onethrone.node.config import Config, Member
+from onethrone.node.config import EnsembleMember, ServerConfig
 from onethrone.node.protocol.events import StoreSnapshot
 from onethrone.node.protocol.server import Server
 from tests.support.simulations import killed_leader
@@ -191,6 +191,6 @@ def test_a_snapshot_that_is_whole_and_none_is_refused_at_the_start(tmp_path: Pat
     storage.load()
     storage.perform(StoreSnapshot(5, stream, ()))
     storage.close()
-    config = Config(1, (Member(1, "127.0.0.1", 2888, 3888),), data_dir=str(tmp_path))
+    config = ServerConfig(1, (EnsembleMember(1, "127.0.0.1", 2888, 3888),), data_dir=str(tmp_path))
     with pytest.raises(StorageError, match="txnlog: corrupt at offset 19: snapshot"):
         Agent(config, Server, bug="", events=EventsFile(None), journal=None)

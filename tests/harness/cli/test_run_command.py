@@ -15,13 +15,13 @@ from onethrone.checker.verdict import check
 from onethrone.harness import HostError, Message, Option, UsageError, as_keyword
 from onethrone.harness.cli import run
 from onethrone.harness.cli.commands import main, onethrone
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan, TimePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run as runs
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.nemesis.faults import Fault
+from onethrone.harness.terminal.progress import Progress
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.checker.history_builder import good
 
@@ -181,7 +181,7 @@ def folder_of(path: Path, servers: int = 5, bug: str = "half-quorum") -> Path:
         heal_after_s = 11
         """
     )
-    faults = (Fault("f1", "kill", 3.0, 1.0, "leader"), Fault("f2", "pause", 3.0, 1.0, "leader"))
+    faults = (FaultSpec("f1", "kill", 3.0, 1.0, "leader"), FaultSpec("f2", "pause", 3.0, 1.0, "leader"))
     Schedule(
         seed=9,
         servers=servers,
@@ -227,7 +227,7 @@ def test_the_bug_of_a_plan_can_be_left_out(
 
 
 def test_a_given_schedule_of_fault_types_that_spoil_each_other_is_refused_until_one_is_left_out(tmp_path: Path) -> None:
-    faults = (Fault("f1", "power-cut", 3.0, 1.0, "leader"), Fault("f2", "disk-full", 3.0, 1.0, "leader"))
+    faults = (FaultSpec("f1", "power-cut", 3.0, 1.0, "leader"), FaultSpec("f2", "disk-full", 3.0, 1.0, "leader"))
     Schedule(
         seed=9, servers=3, duration_s=44.0, warm_up_s=2.0, majority_at_s=14.0, full_recovery_at_s=22.0, faults=faults
     ).save(tmp_path / "schedule.json")
@@ -251,9 +251,9 @@ def test_a_run_names_the_usual_fault_types_that_its_hosts_rule_out() -> None:
     plan = Plan(hosts=HostsPlan(make="lab:3"))
     system, ensemble = system_of(plan), ensemble_of(plan)
     capabilities = run_schedule.perfect_capabilities(ensemble.nodes, system)
-    assert run_schedule.lost_on_hosts(plan, system, ensemble, capabilities) == []
+    assert run_schedule.describe_unsupported_on_hosts(plan, system, ensemble, capabilities) == []
     capabilities["n2"] |= {"numgen": "no numgen", "dup": "no numgen", "vdso": "not x86-64"}
-    lines = run_schedule.lost_on_hosts(plan, system, ensemble, capabilities)
+    lines = run_schedule.describe_unsupported_on_hosts(plan, system, ensemble, capabilities)
     assert sorted(lines) == ["the clock fault: not x86-64", "the loss and duplicate faults: no numgen"]
 
 
@@ -311,9 +311,9 @@ def test_a_schedule_that_hosts_cannot_do_is_refused_a_line_a_fault_type_with_the
     names = ("n1", "n2", "n3")
     plan = Plan(hosts=HostsPlan(names=names))
     faults = (
-        Fault("f1", "kill", 3.0, 1.0, "leader"),
-        Fault("f2", "delay", 3.0, 1.0, "leader", params={"delay_ms": 50}),
-        Fault("f3", "corrupt", 3.0, 1.0, "leader", params={"percent": 5}),
+        FaultSpec("f1", "kill", 3.0, 1.0, "leader"),
+        FaultSpec("f2", "delay", 3.0, 1.0, "leader", params={"delay_ms": 50}),
+        FaultSpec("f3", "corrupt", 3.0, 1.0, "leader", params={"percent": 5}),
     )
     capabilities = {name: {"netem": "no netem here", "delay-line": "too old"} for name in names}
     schedule = Schedule(

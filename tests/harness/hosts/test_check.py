@@ -84,8 +84,8 @@ def test_every_need_of_a_fault_is_looked_at(reports: dict[str, HostReport]) -> N
 def test_hosts_that_share_this_machines_clock_show_it_themselves(reports: dict[str, HostReport]) -> None:
     facts = reports[FINE].facts
     assert "shares its clock" in facts["own_clock"]
-    assert "shares its clock" in clock_permission.obstacle(facts)
-    assert "shares its clock" in clock_permission.obstacle({**facts, "boot_id": "another"})
+    assert "shares its clock" in str(clock_permission.why_clock_cannot_be_set(facts))
+    assert "shares its clock" in str(clock_permission.why_clock_cannot_be_set({**facts, "boot_id": "another"}))
 
 
 def test_a_missing_capability_has_its_reason_its_faults_and_its_remedy(reports: dict[str, HostReport]) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import pyz
+from onethrone.harness.formats import pyz
 from onethrone.harness.hosts.injector_client import ARCHIVE
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote

@@ -7,7 +7,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from onethrone.harness import HarnessError
-from onethrone.harness.hosts.host_clock import STALL_MIN_NS, HostClock, Stall, TimeUnknown, WallClock
+from onethrone.harness.hosts.host_clock import STALL_MIN_NS, HostClock, HostStall, HostWallClock, TimeUnknown
 
 MS = 1_000_000
 S = 1000 * MS
@@ -19,7 +19,7 @@ class Host:
     def __init__(self, ahead: int = 0, drift: float = 0.0, frozen: tuple[tuple[int, int], ...] = ()) -> None:
         self.ahead, self.drift, self.frozen = ahead, drift, frozen
         self.clock = HostClock()
-        self.stalls: list[Stall] = []
+        self.stalls: list[HostStall] = []
         self.arrived: list[int] = []
         self.answered: list[int] = []
 
@@ -42,7 +42,7 @@ class Host:
         return answered + back
 
     def is_true(self, when: int) -> None:
-        """Our time of what happened at `when` is what it was, within the bound."""
+        """The controller's time for an event at `when` is correct to within the error bound."""
         ours, error = self.clock.to_controller_time(self.time(when))
         assert abs(ours - when) <= error + 2, (ours - when, error)  # clocks show whole nanoseconds
 
@@ -198,12 +198,12 @@ WALL = 1_700_000_000 * S
 JITTER = 20_000
 
 
-def seen(clock: WallClock, host_ns: int, ahead: int) -> None:
+def seen(clock: HostWallClock, host_ns: int, ahead: int) -> None:
     clock.add_reading(host_ns, ahead, ahead + JITTER)
 
 
 def test_a_wall_clock_that_nobody_sets_is_as_good_as_its_measurement() -> None:
-    clock = WallClock()
+    clock = HostWallClock()
     for half_s in range(100):
         seen(clock, half_s * 500 * MS, WALL)
     host, error = clock.to_host_time(WALL + 30 * S, 500_000)
@@ -216,7 +216,7 @@ def test_a_step_between_two_exchanges_never_gives_an_error_that_is_less_than_the
     step_ns: int, set_at: int
 ) -> None:
     """The clock is set at some time between the exchanges at 10.0 s and 10.5 s."""
-    clock, read_at = WallClock(), 12 * S
+    clock, read_at = HostWallClock(), 12 * S
     for now in range(0, read_at + 1, 500 * MS):
         seen(clock, now, WALL + (step_ns if now >= set_at else 0))
     for truth in range(1 * S, read_at, 10 * MS):
@@ -229,7 +229,7 @@ def test_a_step_between_two_exchanges_never_gives_an_error_that_is_less_than_the
 
 def test_a_line_that_came_before_the_next_exchange_is_mapped_by_the_stamp_it_came_with() -> None:
     """A step of +2 s at 10.2 s, a line of 10.3 s, and the message with that line stamped at 10.31 s."""
-    clock = WallClock()
+    clock = HostWallClock()
     for half_s in range(21):
         seen(clock, half_s * 500 * MS, WALL)
     with pytest.raises(TimeUnknown):
@@ -241,7 +241,7 @@ def test_a_line_that_came_before_the_next_exchange_is_mapped_by_the_stamp_it_cam
 
 def test_a_wall_clock_that_creeps_is_followed() -> None:
     """Twenty steps of 0.4 ms each: none is seen as one, and none is lost."""
-    clock = WallClock()
+    clock = HostWallClock()
     for second in range(21):
         seen(clock, second * S, WALL + second * 400_000)
     for second in range(20):
@@ -250,7 +250,7 @@ def test_a_wall_clock_that_creeps_is_followed() -> None:
 
 
 def test_a_time_that_the_wall_clock_never_showed_is_no_guess() -> None:
-    clock = WallClock()
+    clock = HostWallClock()
     with pytest.raises(TimeUnknown):
         clock.to_host_time(WALL)
     seen(clock, 10 * S, WALL)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness import DeadlinePassed, HostError
-from onethrone.harness.hosts.injector_client import Answer, Injector, Line
+from onethrone.harness.hosts.injector_client import Injector, InjectorAnswer, Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.nemesis.injector.daemon import timestamps
@@ -249,8 +249,8 @@ def test_nothing_was_done_before_it_was_asked_for_or_after_its_answer_whatever_t
 
 def test_a_refusal_is_an_error_with_the_host_and_an_answer_holds_what_was_verified() -> None:
     with pytest.raises(HostError, match="n1: nft is not installed"):
-        Answer(False, error="nft is not installed", host="n1").expect()
-    assert Answer(True, {"rules": 1}).expect() == {"rules": 1}
+        InjectorAnswer(False, error="nft is not installed", host="n1").expect()
+    assert InjectorAnswer(True, {"rules": 1}).expect() == {"rules": 1}
 
 
 def test_an_injector_that_never_started_is_not_waited_for_at_the_end() -> None:

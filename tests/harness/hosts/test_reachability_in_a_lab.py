@@ -11,7 +11,6 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.interface import Hosts
 from onethrone.harness.hosts.provision.lab import Lab
@@ -19,9 +18,10 @@ from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, system_of
-from onethrone.harness.runs.cluster import Cluster, open_cluster
+from onethrone.harness.runs.cluster import ConnectedHosts, open_cluster
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.terminal.progress import Progress
 from tests.support import sudoers
 from tests.support.paths import ROOT
 from tests.support.processes import ONETHRONE
@@ -73,7 +73,7 @@ def plan_of(config: Path, **hosts: object) -> Plan:
     return Plan(hosts=HostsPlan(names=NAMES, allowed=NAMES, ssh_config=str(config), **hosts))  # type: ignore[arg-type]
 
 
-def cluster_of(plan: Plan) -> Cluster:
+def cluster_of(plan: Plan) -> ConnectedHosts:
     with open_cluster(plan, Progress(quiet=True)) as result:
         return result
 
@@ -93,7 +93,7 @@ def refusal(plan: Plan) -> list[str]:
     return [problem.what for problem in result.problems]
 
 
-def firsts(result: Cluster | Reachability) -> list[str]:
+def firsts(result: ConnectedHosts | Reachability) -> list[str]:
     return [addresses[0] for addresses in result.addresses.values()]
 
 
@@ -291,7 +291,7 @@ ssh_config = "lab/ssh_config"
 start_s = 15
 limit_s = 35
 """
-"""The bound of convergence is less than the 15 s after which a run gives up."""
+"""The deadline of convergence is less than the 15 s after which a run gives up."""
 
 
 def run_without_leader(tmp_path: Path, plan: str) -> tuple[int, Path]:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import describe_unexpected
-from onethrone.harness.common.pyz import build
+from onethrone.harness.formats.pyz import build
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.provision.lab import Lab

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import HostError
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts import STATE_DIRECTORY, leftovers
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.privileges import SUDO, SharedFolder
@@ -18,6 +17,7 @@ from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.runs import programs
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.terminal.progress import Progress
 from tests.support import sudoers
 from tests.support.lab_runs import onethrone
 from tests.support.programs import write_toy

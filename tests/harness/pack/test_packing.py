@@ -20,13 +20,13 @@ from typing import Any, NoReturn
 import pytest
 
 from onethrone.checker.verdict import check
-from onethrone.harness.experiments import pytest_file
 from onethrone.harness.masking import Mask
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.schema import Plan, own_settings, system_of
 from onethrone.harness.results import shrink_file
 from onethrone.harness.runs.options import plan_of
+from onethrone.harness.series.shrink_on_hosts import pytest_file
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.toml_system import schema
@@ -339,7 +339,7 @@ def test_the_test_in_a_pack_takes_the_same_supplies(monkeypatch: pytest.MonkeyPa
     shutil.copytree(Path(plan.system).parent, "small/runs/1/now")
     schedule = written_schedule.complete([{"type": "kill", "targets": "n2", "for_s": 1.0}], servers=3, seed=7)
     pytest_file.write(plan, schedule, measured("unique-leader", 3, 3), "", Path("small"))
-    cases = [shrink_file.Case("unique-leader", folder=".", run="runs/1/now")]
+    cases = [shrink_file.ShrunkCase("unique-leader", folder=".", run="runs/1/now")]
     search = shrink_file.ShrunkOnHosts(
         "unique-leader", "", 3, 1, 1, [], "runs/1/now", 1, 1, 3, 3, 3, 1.0, whole=True, cases=cases
     )

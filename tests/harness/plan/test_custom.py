@@ -1,4 +1,4 @@
-"""Custom promises and workloads: from options to a plan, and from a run's folder back to the code."""
+"""Custom guarantees and workloads: from options to a plan, and from a run's folder back to the code."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 @pytest.fixture
 def run(checks: Path) -> Path:
-    """A run that broke the promise, with a note."""
+    """A run that violated the guarantee, with a note."""
     folder, reference = checks.parent / "run", f"{checks}:no_put_fails"
     folder.mkdir()
     builder = good(promises={NAME: reference})

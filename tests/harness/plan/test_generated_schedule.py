@@ -1,4 +1,4 @@
-"""Every drawn schedule tests both bounds: it cuts the leader off until the cluster has answered."""
+"""Every generated schedule tests both deadlines: it isolates the leader until the cluster has reacted."""
 
 from __future__ import annotations
 

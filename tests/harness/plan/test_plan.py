@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import toml
-from onethrone.harness.common.toml import Problem, line_of
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Problem, line_of
 from onethrone.harness.plan import checks
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load

@@ -18,7 +18,7 @@ from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.servers import releases
 from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import registry
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.harness.plan.planning import planned, run_op
 from tests.support.paths import ROOT
@@ -117,7 +117,7 @@ def test_a_runs_faults_stretch_as_its_failure_detection_does(
 ) -> None:
     fast = planned(system=system, speedup=10)
     save(fast, tmp_path / "plan.toml")
-    delay = Fault("f1", "delay", 1.0, 0.5, "leader", "isolate", {"delay_ms": 20, "jitter_ms": 0})
+    delay = FaultSpec("f1", "delay", 1.0, 0.5, "leader", "isolate", {"delay_ms": 20, "jitter_ms": 0})
     Schedule.fault_phase_only([delay], servers=3, end_s=2.0).save(tmp_path / "schedule.json")
     with ExitStack() as resources:
         plan, _ = plan_of(again | {"schedule": tmp_path}, resources, dry_run=True)

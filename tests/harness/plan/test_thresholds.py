@@ -55,8 +55,8 @@ def test_what_the_user_chose_stays(settings: dict[str, Any], lowered: str, write
 
 
 def test_a_run_that_can_lower_nothing_is_refused(tmp_path: Path) -> None:
-    assert not thresholds.why_not(planned())
-    assert thresholds.why_not(planned().replace(attach=AttachPlan(unit="etcd")))
+    assert not thresholds.why_cannot_lower(planned())
+    assert thresholds.why_cannot_lower(planned().replace(attach=AttachPlan(unit="etcd")))
     for entries in ("", "every = 5000"):
         with pytest.raises(UsageError, match=r"low.thresholds"):
             planned(system=thing(tmp_path, entries), low_thresholds=True)
@@ -64,8 +64,8 @@ def test_a_run_that_can_lower_nothing_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("version", "has_them"), [("1.4.9", False), ("1.5.0", True), ("1.11.3", True)])
 def test_a_release_that_lacks_the_thresholds_lowers_none(version: str, has_them: bool) -> None:
-    why = thresholds.why_not(planned(system=f"nomad@{version}"))
-    assert why == ("" if has_them else "this release has no snapshot or batch settings")
+    why = thresholds.why_cannot_lower(planned(system=f"nomad@{version}"))
+    assert why == (None if has_them else "this release has no snapshot or batch settings")
 
 
 @pytest.mark.parametrize("entry", ["other = 1", "mode = 1", "every = -1", "every = 0.5", "election_ms = 5"])

@@ -23,22 +23,22 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.cli.commands import main
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.common.toml import hints_of
-from onethrone.harness.experiments.bisect.bisection import Bisection, Release
-from onethrone.harness.experiments.bisect.versions import Installer
-from onethrone.harness.experiments.failover.metrics import Failover
+from onethrone.harness.formats.toml import hints_of
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import packed_run as packed
+from onethrone.harness.series.bisect.bisection import BisectedRelease, Bisection
+from onethrone.harness.series.bisect.versions import Installer
+from onethrone.harness.series.failover.metrics import Failover
 from onethrone.harness.series.runner import Series
 from onethrone.harness.shrink import test_template
 from onethrone.harness.shrink.case_file import SavedCase
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from onethrone.nemesis.faults import Fault, When
+from onethrone.harness.terminal.progress import Progress
+from onethrone.nemesis.faults import FaultSpec, When
 from onethrone.nemesis.schedule import Schedule
 from tests.support.campaign_folders import fake_campaign
 from tests.support.paths import HISTORIES
@@ -51,7 +51,7 @@ SCHEDULE = Schedule(
     warm_up_s=3.0,
     majority_at_s=30.0,
     full_recovery_at_s=45.0,
-    faults=(Fault("f1", "kill", 4.0, 1.0, "leader"),),
+    faults=(FaultSpec("f1", "kill", 4.0, 1.0, "leader"),),
 )
 NAMES = ("n1", "n2", "n3")
 MINE = "--yes-i-own-these-hosts"
@@ -287,7 +287,7 @@ def text_keys(table: type, at: str = "") -> Iterator[str]:
 
 
 def test_every_text_of_a_plan_was_thought_about() -> None:
-    """A new key is distrusted.  If it is plain data, list it in `trust`, or foreign runs that have it need --trust."""
+    """A new key is distrusted.  If it is plain data, list it in `trust`, or untrusted runs with it need --trust."""
     keys = {*text_keys(Plan), *text_keys(campaigns.CampaignPlan)} - {"ensemble.weights.x"}
     assert {key for key in keys if trust.unsafe_values({key: "a:b; c"})} == {
         *("system", "systems.x", "hosts.systems.x", "hosts.make", "hosts.names", "hosts.ensembles", "notify.url"),
@@ -361,7 +361,7 @@ def test_a_resumed_copy_makes_no_links_around_itself() -> None:
 def test_an_untrusted_bisection_runs_its_installer_only_with_trust(onethrone: Command) -> None:
     folder = run_with(system="etcd")
     installer = Installer(f"{TOUCH}; false {{version}}", str(Path.cwd()))
-    releases = [Release("1"), Release("2")]
+    releases = [BisectedRelease("1"), BisectedRelease("2")]
     actual = Bisection(
         onethrone="0", started="", source="", system="etcd", guarantee="votes", hosts="lab:3",
         runs_per_release=1, releases=releases,

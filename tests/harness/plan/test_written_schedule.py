@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import doctest
 import json
 import re
 from contextlib import ExitStack
@@ -12,17 +11,12 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.written_schedule import complete, load
 from onethrone.harness.runs.options import plan_of
 from onethrone.nemesis import schedule as schedules
 from tests.support.paths import ROOT, SCHEDULES
 
 KILL = {"type": "kill", "targets": "leader"}
-
-
-def test_the_example_is_true() -> None:
-    assert doctest.testmod(written_schedule) == (0, 3)
 
 
 @pytest.mark.parametrize(

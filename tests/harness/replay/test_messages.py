@@ -12,14 +12,14 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.replay import messages
-from onethrone.harness.replay.messages import Exchange, Message, exchange
+from onethrone.harness.replay.messages import Exchange, ReplayedMessage, exchange
 from onethrone.harness.simulator.network import Network
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.topology import Pipe
 from onethrone.harness.simulator.world import World
 from onethrone.nemesis.schedule import Schedule, load
-from onethrone.node.agent.journal import Journal
+from onethrone.node.agent.journal import ServerJournalWriter
 from onethrone.node.protocol import describe
 from onethrone.node.protocol.events import Received, Send
 from tests.support.paths import SCHEDULES
@@ -38,9 +38,9 @@ class Traffic:
         self.arrived: Truth = Counter()
         self.lines: Counter[int] = Counter()
         self.sent: dict[Pipe, list[tuple[str, int]]] = {}
-        write, send, step = Journal._write, Network.send, World.step
+        write, send, step = ServerJournalWriter._write, Network.send, World.step
 
-        def counting_write(journal: Journal, body: Any) -> None:
+        def counting_write(journal: ServerJournalWriter, body: Any) -> None:
             self.lines[id(journal)] += 1
             write(journal, body)
 
@@ -57,7 +57,7 @@ class Traffic:
                 self.arrived[*self.sent[pipe.other].pop(0), process.host.name, line, text] += 1
             step(world, process, event)
 
-        monkeypatch.setattr(Journal, "_write", counting_write)
+        monkeypatch.setattr(ServerJournalWriter, "_write", counting_write)
         monkeypatch.setattr(Network, "send", noting_send)
         monkeypatch.setattr(World, "step", noting_step)
 
@@ -139,7 +139,7 @@ def test_a_window_has_what_was_sent_received_or_in_flight_in_it(exchanged: Excha
     since, until = under_way.sent_ns + 1, complete[len(complete) // 2].sent_ns
     inside = list(exchanged.within(since, until))
 
-    def belongs(m: Message) -> bool:
+    def belongs(m: ReplayedMessage) -> bool:
         return m.sent_ns <= until and max(m.sent_ns, m.received_ns or 0) >= since
 
     assert inside == [m for m in complete if belongs(m)]

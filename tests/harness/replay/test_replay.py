@@ -143,7 +143,7 @@ def test_a_run_without_a_history_is_repeated_and_not_checked(run: Path) -> None:
 
 
 def test_transitions_that_a_crash_kept_from_the_records_are_counted_and_no_difference(run: Path) -> None:
-    """Rule 2: a process may have died before it performed the effects of its last input."""
+    """A process may have died before it performed the effects of its last input."""
     path = run / "n1" / "journal.jsonl"
     original_lines = lines(path)
     last = max(n for n, line in enumerate(original_lines) if '"finalize"' in line)
@@ -175,7 +175,7 @@ def test_the_messages_of_real_servers_are_found_with_sender_receiver_and_times(r
     assert {m.kind for m in arrived} >= {"vote", "introduction", "FOLLOWERINFO", "NEWLEADER", "UPTODATE", "PROPOSAL"}
 
 
-# ---- damage --------------------------------------------------------------------------------------------------------
+# ---- corruption ------------------------------------------------------------------------------------------------------
 
 
 def test_any_changed_byte_of_a_journal_is_noticed_with_its_file_and_line(run: Path) -> None:
@@ -229,7 +229,7 @@ def test_a_history_without_an_op_is_bad_input(run: Path) -> None:
     assert str(result.exception).startswith(f"{run / 'history.jsonl'}: the history is empty")
 
 
-def test_a_cut_last_line_is_noted_and_the_rest_is_repeated(run: Path) -> None:
+def test_a_truncated_last_line_is_noted_and_the_rest_is_repeated(run: Path) -> None:
     path = run / "n3" / "journal.jsonl"
     full = path.read_bytes()
     path.write_bytes(full[:-20])

@@ -6,7 +6,7 @@ from typing import Any
 
 from playwright.sync_api import Page
 
-from onethrone.checker.results import Result, Violation
+from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.verdict import Verdict
 from tests.support.report_histories import ReportHistoryBuilder
 from tests.support.verdicts import verdict_with
@@ -16,19 +16,19 @@ PASSED.results = [Result("unique-leader", True, stats={"epochs": 5})]
 
 
 def failed_verdict(builder: ReportHistoryBuilder, message: str = "epoch 1 had two leaders, n5 and n4") -> Verdict:
-    """The verdict that a story with two leaders of epoch 1 deserves."""
+    """The right verdict for a history with two leaders of epoch 1."""
     proofs = [
         op for op in builder.ops if op["f"] == "state" and op["value"]["established"] and op["value"]["epoch"] == 1
     ]
     by_n5, by_n4 = (next(op for op in proofs if op["process"] == host) for host in ("n5", "n4"))
     faults = [{"fault": "f1", "f": "partition", "hosts": ["n1"], "surely": True}]
     ops = [by_n5["index"], by_n4["index"]]
-    violation = Violation("unique-leader", message, ops, ["n4", "n5"], faults, by_n4["time"])
+    violation = ViolationRecord("unique-leader", message, ops, ["n4", "n5"], faults, by_n4["time"])
     return verdict_with(violation, summary="FAILED: epoch 1 had two leaders.")
 
 
 def view(page: Page) -> tuple[float, float]:
-    """The window of the timeline, in microseconds of the run, when all that was asked for is drawn."""
+    """The window of the timeline, in microseconds of the run, when all that was asked for is generated."""
     page.evaluate("() => new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
     from_, until = page.evaluate(
         "() => { const d = document.getElementById('lanes').dataset; return [d.from, d.until] }"

@@ -14,20 +14,20 @@ from hypothesis import strategies as st
 
 from onethrone.checker.facts.conditions import certain_majority
 from onethrone.checker.facts.fact import EFFECTS
-from onethrone.checker.facts.loading import load
 from onethrone.checker.history import read
-from onethrone.checker.results import Violation
+from onethrone.checker.loading import load
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import EnsembleSettings, RunOp
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.replay.messages import Exchange, RefusedDial
 from onethrone.harness.report.build import build
 from onethrone.harness.report.changes.table import ROWS_MAX
+from onethrone.harness.report.chart import history_lines, messages
 from onethrone.harness.report.columns import column
 from onethrone.harness.report.outputs.page import render, write_report
-from onethrone.harness.report.timeline import history_lines, messages
 from onethrone.harness.report.violations import FORMULA_0_1
 from onethrone.harness.simulator.run import simulate
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.harness.report.pages import expand
 from tests.support.paths import TESTS
@@ -197,7 +197,7 @@ def test_long_tables_keep_the_rows_that_matter_and_say_how_many_there_are(tmp_pa
 def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     """The view of a run in which a majority goes on following a leader that is paused."""
     folder = tmp_path_factory.mktemp("run")
-    faults = (Fault("f1", "stop", 2.0, 27.5, "follower"), Fault("f2", "pause", 3.0, 26.0, "leader"))
+    faults = (FaultSpec("f1", "stop", 2.0, 27.5, "follower"), FaultSpec("f2", "pause", 3.0, 26.0, "leader"))
     schedule = Schedule(
         seed=1, servers=5, duration_s=45.0, warm_up_s=1.0, majority_at_s=30.0, full_recovery_at_s=38.0, faults=faults
     )
@@ -252,8 +252,8 @@ def test_what_did_not_get_through_has_elections_first_and_no_more_rows_than_it_s
 
 def test_violated_safety_is_shown_before_violated_liveness_whichever_came_first(tmp_path: Path) -> None:
     earlier, later = (
-        Violation("convergence", "m", [0], [], [], 5 * S),
-        Violation("unique-leader", "m", [0], [], [], 20 * S),
+        ViolationRecord("convergence", "m", [0], [], [], 5 * S),
+        ViolationRecord("unique-leader", "m", [0], [], [], 20 * S),
     )
     view = view_of(a_minute(), tmp_path, verdict_with(earlier, later))
     assert [card.guarantee for card in view["violated"]] == ["unique-leader", "convergence"]
@@ -311,7 +311,7 @@ def test_a_short_history_is_in_the_page_whole_and_of_a_long_one_what_matters(
     without_requests = expand(view_of(builder, tmp_path)["data"]["ops"]["i"])
     assert without_requests == [op["index"] for op in builder.ops if not isinstance(op["process"], int)]
     monkeypatch.setattr(history_lines, "REST_BYTES_MAX", 10_000)
-    few = view_of(builder, tmp_path, verdict_with(Violation("epochs", "m", [500], [], [], 0)))
+    few = view_of(builder, tmp_path, verdict_with(ViolationRecord("epochs", "m", [500], [], [], 0)))
     included = set(expand(few["data"]["ops"]["i"]))
     assert not few["data"]["ops"]["all"]
     assert set(range(488, 513)) <= included
@@ -322,7 +322,7 @@ def test_a_short_history_is_in_the_page_whole_and_of_a_long_one_what_matters(
 def test_a_guarantee_that_is_not_checked_is_not_violated(tmp_path: Path) -> None:
     """Real ZooKeeper's log shows no epoch acks: that breaks nothing."""
     builder = a_minute()
-    verdict = verdict_with(Violation("evidence", "n1 shows none", [3], ["n1"], [], 5 * S))
+    verdict = verdict_with(ViolationRecord("evidence", "n1 shows none", [3], ["n1"], [], 5 * S))
     verdict.valid, verdict.results[0].checked = True, False
     view = view_of(builder, tmp_path, verdict)
     assert (view["violated"], view["violation_count"]) == ([], 0)

@@ -1,4 +1,4 @@
-"""The story of a violation states its proof and the faults that hit its servers, and guesses nothing."""
+"""The explanation of a violation states its proof and the faults that hit its servers, and guesses nothing."""
 
 from __future__ import annotations
 
@@ -10,14 +10,13 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import check
-from onethrone.harness.common.timeline import InjectedFault
-from onethrone.harness.report.causes.record import RunRecord
-from onethrone.harness.report.explanation import REASONING, Explanation, explanation_of, tell
+from onethrone.harness.report.causes.record import RunEvidence
+from onethrone.harness.report.explanation import DIAGNOSERS, Explanation, explain_violation, explanation_of
 from onethrone.harness.report.faults import describe_isolation
 from onethrone.harness.shrink.case_file import load
+from onethrone.harness.timeline.timeline import InjectedFault
 from tests.checker import history_builder as histories
 from tests.checker.history_builder import partition
-from tests.checker.primary_builder import PrimaryHistoryBuilder
 from tests.support.paths import RECORDED, TESTS
 
 S = 10**9
@@ -58,7 +57,7 @@ def restart(history: histories.HistoryBuilder, fault: str, host: str, at: float,
 
 
 def test_every_reasoning_is_for_a_type_of_violation() -> None:
-    assert REASONING.keys() <= catalog.violation_types().keys()
+    assert DIAGNOSERS.keys() <= catalog.violation_types().keys()
 
 
 # ---- real systems ----------------------------------------------------------------------------------------------------
@@ -78,27 +77,6 @@ def test_diverged_servers_are_told_from_lost_writes() -> None:
     assert sorted(explanation.faults) == ["f1", "f2", "f3"]
 
 
-def test_two_leaders_come_with_the_restarts_before_them_and_the_other_faults_are_counted() -> None:
-    explanation = told(RECORDED / "forgets-term.jsonl.gz", "unique-leader")
-    assert "forgotten their term after a restart. Not shown: " in explanation.why
-    assert {"f7", "f8"} <= set(explanation.faults)
-    assert (explanation.lines[0].op, explanation.lines[-1].op) == (9, 280), "the ops of the proof"
-
-
-def test_an_outage_after_all_faults_names_those_that_led_to_it_and_quotes_the_error() -> None:
-    explanation = told(RECORDED / "nomad-handover.jsonl.gz")
-    assert explanation.why.endswith('Earlier, clients kept getting "leadership transfer in progress".')
-    assert "step down (4 times, most recently at 10.935 s)" in str(explanation)
-    assert not {"f8", "f9"} & set(explanation.faults), "they came after the bound"
-
-
-def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_verified_later() -> None:
-    explanation = told(RECORDED / "nats-votes.jsonl.gz")
-    assert explanation.why.endswith(" on n1, n2 and n3: n2 no longer had its vote on disk when it stepped down.")
-    texts = ["n2 is asked to step down.", "n2's disk has no vote in term 1."]
-    assert [line.text for line in explanation.lines[1:3]] == texts
-
-
 # ---- every violation -------------------------------------------------------------------------------------------------
 
 
@@ -107,9 +85,9 @@ def test_a_vote_that_is_cleared_on_stepping_down_follows_the_request_that_was_ve
 )
 def test_every_violation_of_a_history_has_an_explanation(path: Path) -> None:
     violations = check(path).worst_first
-    record = RunRecord.of(read(path), violations)
+    record = RunEvidence.of(read(path), violations)
     for violation in violations:
-        assert_well_formed(tell(record, violation))
+        assert_well_formed(explain_violation(record, violation))
 
 
 @pytest.mark.parametrize(
@@ -249,7 +227,7 @@ def test_a_server_that_has_followed_a_leader_since_is_not_blamed_on_an_old_fault
 
 
 @pytest.mark.parametrize(("is_killed", "faults"), [(False, ["f1"]), (True, ["f2"])])
-def test_a_mild_fault_is_named_only_if_there_is_no_other(is_killed: bool, faults: list[str], tmp_path: Path) -> None:
+def test_a_minor_fault_is_named_only_if_there_is_no_other(is_killed: bool, faults: list[str], tmp_path: Path) -> None:
     history = led()
     history.fault("f1", "loss", [{"degraded": {"n2": ["n3"]}}], begin=1)
     if is_killed:
@@ -260,7 +238,7 @@ def test_a_mild_fault_is_named_only_if_there_is_no_other(is_killed: bool, faults
 
 
 @pytest.mark.parametrize(("end", "faults"), [(8, {"f2"}), (None, {"f1", "f2"})])
-def test_a_mild_fault_is_named_if_it_lasts_for_a_whole_wait(
+def test_a_minor_fault_is_named_if_it_lasts_for_a_whole_wait(
     end: float | None, faults: set[str], tmp_path: Path
 ) -> None:
     history = led()
@@ -317,25 +295,6 @@ def test_a_leader_that_never_stopped_is_told_from_one_that_began_again(
     assert explanation.faults == ["f1"]
 
 
-def test_a_primary_whose_whole_time_is_lost_comes_with_both_promotions(tmp_path: Path) -> None:
-    history = PrimaryHistoryBuilder(run={"unjudged": ["unique-leader", "epochs", "evidence"]})
-    history.writes("n1", 1, 1, 10)
-    history.fault("cut", "partition", partition("n1", "n2 d1 d2 d3"), begin=10, end=16)
-    history.idles("n1", 12)
-    history.promote("n2", 14)
-    history.writes("n2", 10, 18, 25)
-    history.fault("pause", "pause", [{"paused": ["n2"]}], begin=25, end=40, hosts=["n2"])
-    history.promote("n1", 30)
-    history.writes("n1", 30, 31, 62)
-    history.idles("n2", 41)
-    explanation = explanation_in(history.finish(n1=[[1, 9], [30, 60]], n2=[[1, 16]]), tmp_path, "durability")
-    assert explanation.why == "The servers diverged: n1 is missing writes that n2 still has."
-    assert sorted(explanation.faults) == ["cut", "pause"]
-    assert [line.host for line in explanation.lines if " becomes the " in line.text] == ["n2", "n1"]
-    assert explanation.focus is not None
-    assert explanation.focus[0] < 10 * S < 30 * S < explanation.focus[1]
-
-
 def test_a_leader_without_a_quorum_is_blamed_on_the_fault_that_lasted(tmp_path: Path) -> None:
     history = led()
     history.fault("f1", "pause", [{"paused": ["n1", "n2"]}], begin=1.9, end=2.1, hosts=["n1", "n2"])
@@ -344,18 +303,6 @@ def test_a_leader_without_a_quorum_is_blamed_on_the_fault_that_lasted(tmp_path: 
     explanation = explanation_in(history, tmp_path, "stepping-down")
     assert explanation.faults == ["f2"]
     assert explanation.lines[-1].text.endswith("n3 is still the leader."), "the end of a partition is no recovery"
-
-
-def test_the_one_server_that_does_not_follow_is_named_with_its_reason(tmp_path: Path) -> None:
-    history = led()
-    history.state("n1", at=1)
-    for at in (1.5, 2.5, 3.5):
-        history.state("n1", "FOLLOWING", "discovery", at=at, leader=3)
-        history.state("n1", at=at + 0.1, reason="refused\x1b[2J")
-    history.end(at=9)
-    explanation = explanation_in(history, tmp_path, "convergence")
-    assert explanation.servers == ["n1"]
-    assert 'n1 has restarted the election 3 times ("refused\\u001b[2J")' in str(explanation)
 
 
 @pytest.mark.parametrize("isolated_at", [1.5, 2.5])

@@ -117,4 +117,4 @@ def test_the_headline_states_the_fact_once(history: str, tmp_path: Path) -> None
     assert texts("<h1>.*?(<span.*?)</h1>", page) == [verdict.headline]
     assert header.count(verdict.headline.partition(": ")[2]) == 1
     assert verdict.details in header
-    assert header.lower().count("longest time without a leader") <= 2  # the figure, and the title of its story
+    assert header.lower().count("longest time without a leader") <= 2  # the figure, and the title of its explanation

@@ -1,4 +1,4 @@
-"""The short verdict hides no harm that a run has seen, and its story names no server that the history does not."""
+"""The short verdict hides no harm seen in a run, and its explanation names no server that the history does not."""
 
 from __future__ import annotations
 

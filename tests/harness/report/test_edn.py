@@ -23,7 +23,7 @@ from onethrone.harness.cli.report import report
 from onethrone.harness.report.edn import edn, value
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from tests.checker.history_builder import good
 from tests.support.paths import TESTS
 from tests.support.simulations import killed_leader
@@ -33,9 +33,9 @@ HISTORIES = sorted((TESTS / "histories").glob("[!m]*.jsonl"))
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of a run with journals, in which a promise was broken."""
+    """The folder of a run with journals, in which a guarantee was violated."""
     folder = tmp_path_factory.mktemp("run")
-    schedule = killed_leader(Fault("p", "pause", 1.0, 2.0, "leader"))  # which leaves writes without an answer
+    schedule = killed_leader(FaultSpec("p", "pause", 1.0, 2.0, "leader"))  # which leaves writes without an answer
     result = simulate(
         7, bug="forgets-epoch", schedule=schedule, parameters=SimulationParameters(client_rate=4.0), save_to=folder
     )

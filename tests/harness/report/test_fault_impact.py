@@ -1,4 +1,4 @@
-"""The damage that a data fault did appears in every output, and in none of them as a failure."""
+"""A data fault's impact appears in every output, and in none of them as a failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An outage beside a gray fault, and a known limit, from the simulator and a plan to the story and JUnit."""
+"""An outage beside a gray failure, and a known limit, from the simulator and a plan to the explanation and JUnit."""
 
 from __future__ import annotations
 

@@ -11,9 +11,9 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.cli.report import report
-from onethrone.harness.experiments.failover.rounds import rounds_of
 from onethrone.harness.report.build import build
 from onethrone.harness.report.explanation import explanation_of
+from onethrone.harness.series.failover.rounds import rounds_of
 from onethrone.harness.watch.status import RunStatus
 from tests.checker.many_groups import HOSTS
 from tests.checker.random_histories import random_history

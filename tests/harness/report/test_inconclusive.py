@@ -1,4 +1,4 @@
-"""Every reason for an unknown verdict has words and advice."""
+"""Every reason for an inconclusive verdict has words and advice."""
 
 from __future__ import annotations
 

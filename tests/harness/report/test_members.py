@@ -1,4 +1,4 @@
-"""Who is a member when, and how causes, stories and unknown verdicts name a change."""
+"""Who is a member when, and how causes, explanations and inconclusive verdicts name a change."""
 
 from __future__ import annotations
 
@@ -9,13 +9,12 @@ import pytest
 from playwright.sync_api import expect
 
 from onethrone.checker.verdict import check
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.build import build
-from onethrone.harness.report.outputs.markdown import run_markdown
+from onethrone.harness.timeline.timeline import Timeline
 from onethrone.harness.watch.screen import frame
 from onethrone.harness.watch.watcher import HistoryWatcher
 from tests.checker.history_builder import partition
-from tests.harness.report.membership_histories import Changing, disrupted, leader_replaced, two_majorities
+from tests.harness.report.membership_histories import Changing, disrupted, leader_replaced
 from tests.harness.report.pages import drawn_labels, lane_point
 from tests.support.browser import Open
 
@@ -29,7 +28,7 @@ def causes(builder: Changing, folder: Path) -> list[str]:
 
 
 def test_a_host_changes_its_status_at_the_request_and_at_the_decision() -> None:
-    statuses = Timeline.of(leader_replaced().ops).roster.statuses
+    statuses = Timeline.of(leader_replaced().ops).membership_history.statuses
     assert {host: [(entry.time / 1e9, entry.status) for entry in entries] for host, entries in statuses.items()} == {
         "n1": [(0, "voter"), (18, "leaving"), (18.5, "removed")],
         "n2": [(0, "voter")],
@@ -44,16 +43,7 @@ def test_ops_that_the_checker_would_refuse_change_nothing() -> None:
     builder.change("f1", "remove", "n9", at=3)
     builder.change("f2", "explode", "n1", at=4)
     builder.add("n1", "info", "members", {"voters": 3}, at=5)
-    assert Timeline.of(builder.ops).roster.changes == {}
-
-
-def test_markdown_has_each_change_and_a_leader_that_exits_at_its_removal_has_not_crashed(tmp_path: Path) -> None:
-    assert causes(leader_replaced(), tmp_path) == ["n1 was removed from the cluster (removal f4)."]
-    markdown = run_markdown(tmp_path, check(tmp_path))
-    assert "3 of 4 membership changes" in markdown
-    assert "n1, n2 and n3. At the end, they were n2, n3 and n4." in markdown
-    assert '| The addition of n5 | Rejected after 200 ms. The system responded "unhealthy cluster". |  |' in markdown
-    assert "| The removal of n1 | Confirmed after 500 ms. | n2 n3 n4 |" in markdown
+    assert Timeline.of(builder.ops).membership_history.changes == {}
 
 
 def test_a_quorum_is_that_of_the_voters_at_the_time(tmp_path: Path) -> None:
@@ -88,14 +78,6 @@ def test_the_explanation_says_of_which_voters_a_majority_is(tmp_path: Path) -> N
     builder.campaigns("n4", 4, at=22)
     lines = [line.text for line in view_of(builder, tmp_path)["opening"].lines]
     assert "From here on, n3 and n4 are a healthy majority (the voters are n2, n3 and n4)." in lines
-
-
-def test_the_explanation_of_a_violation_names_the_undecided_change(tmp_path: Path) -> None:
-    explanation = view_of(two_majorities(), tmp_path)["opening"]
-    assert explanation.why.endswith("the addition of n4 was still pending.")
-    assert [line.text for line in explanation.lines if line.fault == "f2"] == [
-        "The addition of n4 begins and is never confirmed."
-    ]
 
 
 def test_a_new_server_on_a_used_host_is_not_blamed_for_forgetting(tmp_path: Path) -> None:

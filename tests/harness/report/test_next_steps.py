@@ -17,12 +17,12 @@ from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import onethrone
-from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.experiments.bisect.versions import select_releases
-from onethrone.harness.report.next_steps import KnownFinding, brief, known_finding, next_steps
+from onethrone.harness.report.next_steps import KnownFinding, known_finding, make_briefing, next_steps
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.series.bisect.versions import select_releases
 from onethrone.harness.systems.findings import FINDINGS
+from onethrone.harness.timeline.timeline import Timeline
 from tests.checker.history_builder import good
 from tests.support.paths import HISTORIES, RECORDED, ROOT
 
@@ -110,7 +110,7 @@ def test_a_wait_after_a_short_partition_is_not_put_down_to_tcp(tmp_path: Path) -
 
 def test_the_findings_are_those_of_the_docs_with_their_fixes() -> None:
     sections = dict(re.findall(r"^## (.*)\n((?:(?!## ).*\n)*)", (ROOT / "docs/findings.md").read_text(), re.MULTILINE))
-    others = {"Other findings", "Replayed incidents", "Attempts that failed", "Overlaps that are no bugs"}
+    others = {"Other findings", "Replayed incidents", "Attempts that failed", "Overlaps that are not bugs"}
     assert set(sections) - others == {finding.title for finding in FINDINGS}
     for finding in FINDINGS:
         assert all(fact in sections[finding.title] for fact in (*finding.fixed_in, finding.url))
@@ -153,7 +153,7 @@ def test_a_busy_machine_is_not_blamed_for_a_log_that_was_not_understood(tmp_path
 
 def test_the_terminal_gets_the_explanation_the_finding_and_the_next_command(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "forgets-term")
-    explanation, finding, step = str(brief(folder, check(folder))).split("\n\n")
+    explanation, finding, step = str(make_briefing(folder, check(folder))).split("\n\n")
     assert "forgotten their term" in explanation
     assert "0.3.16" in finding
     assert step.endswith(f"onethrone run --schedule {folder} --system pysyncobj@0.3.16")
@@ -177,7 +177,7 @@ def no_put(ops: Iterable[Op]) -> Iterator[Violation]:
 
 
 def run_with_a_put(folder: Path, workload: str = "", groups: int = 0) -> str:
-    """Write a run in which a put of the user's breaks their promise, and return its briefing."""
+    """Write a run in which a put of the user's violates their guarantee, and return its briefing."""
     builder = good(promises={"no-put": "checks.py:no_put"}, workload=workload, **({"groups": {}} if groups else {}))
     for number in range(groups):
         builder.add("controller", "info", "group", {"group": f"g{number}", "members": ["n1", "n2", "n3"]}, at=0.001)
@@ -190,7 +190,7 @@ def run_with_a_put(folder: Path, workload: str = "", groups: int = 0) -> str:
     verdict_file.write(verdict, folder / "results.json")
     (folder / "schedule.json").write_text("{}")
     (folder / "plan.toml").write_text('guarantees = ["checks.py:no_put"]')
-    return str(brief(folder, verdict))
+    return str(make_briefing(folder, verdict))
 
 
 def test_no_command_is_offered_to_repeat_the_operations_of_a_test(tmp_path: Path) -> None:

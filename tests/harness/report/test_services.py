@@ -8,8 +8,8 @@ import pytest
 from playwright.sync_api import expect
 
 from onethrone.checker.verdict import check
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.build import build
+from onethrone.harness.timeline.timeline import Timeline
 from onethrone.harness.watch.screen import frame
 from onethrone.harness.watch.watcher import HistoryWatcher
 from tests.checker.primary_builder import PrimaryHistoryBuilder

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from onethrone.checker.history import Op
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.vocabulary import ZAB
 from onethrone.harness.report.build import _summary, build
 from onethrone.harness.report.columns import StringTable
@@ -128,6 +128,6 @@ def test_no_value_of_any_op_keeps_the_report_from_being_written(
         for index, (process, kind, f, value) in enumerate(ops):
             op = {"index": index, "time": index * S, "process": process, "type": kind, "f": f, "value": value}
             out.write(json.dumps(op) + "\n")
-    verdict = verdict_with(Violation("epochs", "m", [0], ["n1"], [], 0))
+    verdict = verdict_with(ViolationRecord("epochs", "m", [0], ["n1"], [], 0))
     page = render(build(path, verdict), "x")
     assert page.count("<script") == 4

@@ -1,4 +1,4 @@
-"""An explanation, a story or a report that fails never costs the verdict."""
+"""An explanation, an explanation or a report that fails never costs the verdict."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.cli.commands import main
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.terminal.progress import Progress
 from tests.support.paths import HISTORIES
 from tests.support.simulations import RECIPE
 

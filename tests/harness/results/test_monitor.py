@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.terminal.progress import Progress
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The op `run` states what a system claims: bounds in seconds, and which promises are not judged, and why."""
+"""The op `run` states what a system guarantees: deadlines in seconds, and what is not enforced, and why."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)})
 
 
 class WithoutGuarantees(Onethrone):
-    """Onethrone's server with other claims, and without clients."""
+    """The built-in server with other guarantees, and without clients."""
 
     guarantees: Sequence[GuaranteeSpec] = ()
 

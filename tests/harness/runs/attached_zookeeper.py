@@ -71,7 +71,7 @@ def run(plan: Path, *argv: str) -> subprocess.CompletedProcess[str]:
 
 
 def verdict(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
-    """Valid, or unknown for no other reason than a busy machine."""
+    """The run passed, or is inconclusive only because the machine was busy."""
     assert done.returncode in (0, 2), done.stderr + done.stdout
     result: dict[str, Any] = json.loads(done.stdout)
     assert not result["violations"], result

@@ -126,7 +126,7 @@ unique-leader = "always"
 
 def test_a_system_in_a_file_is_attached_by_the_end_of_its_log(config: Path, tmp_path: Path) -> None:
     (tmp_path / "keeper.toml").write_text(DESCRIBED)
-    options = ("--json", "--time-limit", "40", "--faults", "partition,kill,pause")  # it claims no bound for a failover
+    options = ("--json", "--time-limit", "40", "--faults", "partition,kill,pause")  # it declares no failover deadline
     result = verdict(run(plan(config, tmp_path, system="keeper.toml"), *options))
     assert sum(result["counts"]["faults_verified"].values()) >= 5
     wait_for(lambda: serves(config), "the ensemble has a leader", 120)

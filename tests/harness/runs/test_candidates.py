@@ -11,7 +11,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.nemesis.faults import CONVERGED, Fault
+from onethrone.nemesis.faults import CONVERGED, FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.support.lab_runs import assert_passed_unless_starved, latest_run, longest_stall_s, onethrone
 from tests.support.paths import ROOT
@@ -42,7 +42,7 @@ WORK_LOOP = "while :; do echo ACT; sleep 0.1; done"
 
 
 def run(
-    folder: Path, *options: str | Path, faults: tuple[Fault, ...] = (), hosts: int
+    folder: Path, *options: str | Path, faults: tuple[FaultSpec, ...] = (), hosts: int
 ) -> subprocess.CompletedProcess[str]:
     """A run of these faults, whose times count in leases."""
     end = max((fault.at_s + (fault.for_s or 0) for fault in faults), default=0.5) + 0.1
@@ -60,7 +60,7 @@ def run(
     return onethrone("run", "--hosts", f"lab:{hosts}", "--schedule", folder / "s.json", "--results", folder, *options)
 
 
-def run_kazoo(folder: Path, *faults: Fault, careful: bool = True) -> subprocess.CompletedProcess[str]:
+def run_kazoo(folder: Path, *faults: FaultSpec, careful: bool = True) -> subprocess.CompletedProcess[str]:
     """The candidate is in a folder that hosts do not see, and that its user could not read."""
     (folder / "app.py").write_text(KAZOO)
     (folder / "options.py").write_text(f"CAREFUL = {careful}")
@@ -73,12 +73,12 @@ def codes(folder: Path) -> set[str]:
     return {violation.code for violation in check(latest_run(folder)).violations}
 
 
-def partition(leases: float) -> Fault:
-    return Fault("f1", "partition", 0.3, leases, "working", shape="isolate", until=CONVERGED)
+def partition(leases: float) -> FaultSpec:
+    return FaultSpec("f1", "partition", 0.3, leases, "working", shape="isolate", until=CONVERGED)
 
 
-def kill(name: str, at: float, leases: float, target: str) -> Fault:
-    return Fault(name, "kill", at, leases, target, after=CONVERGED)
+def kill(name: str, at: float, leases: float, target: str) -> FaultSpec:
+    return FaultSpec(name, "kill", at, leases, target, after=CONVERGED)
 
 
 @pytest.mark.system
@@ -101,7 +101,9 @@ def test_one_partition_makes_two_leaders_of_the_python_kubernetes_client_work_at
         tmp_path, "--system", EXAMPLES / "kubernetes.toml", "--lease-time", "3s", faults=(partition(4),), hosts=3
     )
     outcomes = [(1, {"overlap"})]
-    if result.returncode in (0, 2) and longest_stall_s(latest_run(tmp_path)) >= 1.5:  # half a lease is an excuse
+    if (
+        result.returncode in (0, 2) and longest_stall_s(latest_run(tmp_path)) >= 1.5
+    ):  # a pause of half a lease explains an overlap
         outcomes.append((result.returncode, set()))
     assert (result.returncode, codes(tmp_path)) in outcomes, result.stdout + result.stderr
 

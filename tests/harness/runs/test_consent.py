@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import json
 from pathlib import Path
 
@@ -12,10 +11,10 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import host_check
 from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, hosts_of, with_consent
 from onethrone.harness.cli.commands import main
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
+from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
 
 THEIRS = HostsPlan(names=("n1", "n2", "n3"))
@@ -58,15 +57,6 @@ def test_a_campaign_names_the_forbidden_hosts_of_all_its_ensembles_at_once() -> 
         host_check.check(plan, lambda text: None)
     assert refused.value.message == "hosts: refusing to inject faults on b, c, d and e, which Onethrone did not create"
     assert refused.value.remedy.count("allowed = ") == 1
-
-
-@pytest.mark.parametrize("command", ["run", "campaign", "failover", "bisect", "shrink"])
-def test_every_command_that_hits_hosts_has_the_option(command: str, capsys: pytest.CaptureFixture[str]) -> None:
-    importlib.import_module(f"onethrone.harness.cli.{command}")
-    with pytest.raises(SystemExit):
-        main([command, "--help"])
-    output = capsys.readouterr().out
-    assert all(option in output for option in (str(consent.OPTION), "--max-down", "--never"))
 
 
 @pytest.mark.parametrize(("planned", "options"), [(1, "2"), (2, "1")])

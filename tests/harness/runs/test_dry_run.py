@@ -12,7 +12,7 @@ from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.dry_run import dry_run
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
 
@@ -37,7 +37,7 @@ def test_a_fault_that_the_run_would_refuse_for_the_system_is_refused(tmp_path: P
         warm_up_s=1.0,
         majority_at_s=9.0,
         full_recovery_at_s=14.0,
-        faults=(Fault("f1", "step-down", 2.0, 1.0, "leader"),),
+        faults=(FaultSpec("f1", "step-down", 2.0, 1.0, "leader"),),
     ).save(file)
     nemesis = NemesisPlan(schedule=str(file)) if options else NemesisPlan(faults=("step-down",))
     with pytest.raises(UsageError, match="has no way to ask its leader to step down"):
@@ -52,7 +52,7 @@ def test_held_faults_are_named_and_recorded_times_replace_them_only_on_request(t
         warm_up_s=1.0,
         majority_at_s=2.0,
         full_recovery_at_s=3.0,
-        faults=(Fault("f1", "kill", 1.0, 0.5, "leader", until="converged"),),
+        faults=(FaultSpec("f1", "kill", 1.0, 0.5, "leader", until="converged"),),
     )
     file = tmp_path / "schedule.json"
     by_conditions = Plan(hosts=HostsPlan(make="lab:3"), nemesis=NemesisPlan(schedule=str(file)))

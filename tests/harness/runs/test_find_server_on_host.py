@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.runs import find_server_on_host
-from onethrone.harness.runs.find_server_on_host import NotFound, find
+from onethrone.harness.runs.find_server_on_host import ServerNotFound, find
 
 LISTENS = (
     "import socket, time; s = socket.create_server(('127.0.0.1', 0)); print(s.getsockname()[1], flush=True); "
@@ -70,7 +70,7 @@ def shown(**changes: str) -> str:
 
 
 def why(**request: str) -> str:
-    with pytest.raises(NotFound) as refused:
+    with pytest.raises(ServerNotFound) as refused:
         find(request)
     return str(refused.value)
 
@@ -173,10 +173,10 @@ touch {tmp_path}/restarted""",
 
 def test_a_process_does_not_listen_at_the_ports_of_others() -> None:
     with socket.create_server(("127.0.0.1", 0)) as ours:
-        assert ours.getsockname()[1] in find_server_on_host.listens(os.getpid())
+        assert ours.getsockname()[1] in find_server_on_host.listening_ports(os.getpid())
         sleeps = subprocess.Popen(["sleep", "600"])
         try:
-            assert find_server_on_host.listens(sleeps.pid) == []
+            assert find_server_on_host.listening_ports(sleeps.pid) == []
         finally:
             sleeps.kill()
             sleeps.wait()
@@ -186,4 +186,4 @@ def test_a_connection_that_closes_during_the_search_hides_no_port(monkeypatch: p
     listdir = os.listdir
     monkeypatch.setattr(os, "listdir", lambda path: ["999999999", *listdir(path)])
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        assert listener.getsockname()[1] in find_server_on_host.listens(os.getpid())
+        assert listener.getsockname()[1] in find_server_on_host.listening_ports(os.getpid())

@@ -1,4 +1,4 @@
-"""A run begins with one leader, unless the system claims `convergence`."""
+"""A run begins with one leader, unless the system guarantees `convergence`."""
 
 from __future__ import annotations
 

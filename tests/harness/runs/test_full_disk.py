@@ -1,4 +1,4 @@
-"""The controller's disk is full: what was seen is judged and said, and nothing stays on the hosts or half-written."""
+"""The controller's disk is full: what was seen is checked and said, and nothing stays on the hosts or half-written."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.harness import HarnessError
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.checking import write_verdict
+from onethrone.harness.terminal.progress import Progress
 from tests.checker.history_builder import good
 from tests.support.lab_runs import on_host, onethrone, onethrone_processes
 from tests.support.paths import SCHEDULES

@@ -1,4 +1,4 @@
-"""Who acts, and when a wait is over, where candidates compete for a lease.  The clock is the test's."""
+"""Who works as leader, and when a wait is over, where candidates compete for a lease.  The clock is the test's."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from onethrone.checker.history import Op
 from onethrone.checker.leases.watch import LeaseFailoverWatch
 from onethrone.checker.schema import LeaseTerms
 from onethrone.harness import Text
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
-from onethrone.nemesis.faults import Fault, resolve
+from onethrone.harness.terminal.progress import Progress
+from onethrone.nemesis.faults import FaultSpec, resolve
 
 LEASE = LeaseTerms("etcd", duration_s=3, failover_deadline_s=6, grace_s=3)
 HOSTS, CANDIDATES = ("s", "a", "b", "c"), ("a", "b", "c")
@@ -53,7 +53,7 @@ class World(Recorder):
         self.monitor = ClusterMonitor(self, HOSTS, (), self.progress, candidates=CANDIDATES, lease=LEASE)
         self.watch = RunWatch(LeaseFailoverWatch(self.monitor), self, Op(0, 0, "controller", "info", "run", run))
         self.work_spans: dict[str, tuple[float, float]] = {"a": (-5, FOREVER)}
-        """From when to when each candidate acts, five times a second."""
+        """From when to when each candidate works, five times a second."""
         for host in HOSTS:
             self.report(host, "started")
         self.serve()
@@ -76,7 +76,7 @@ class World(Recorder):
                     self.monitor.saw_work(host)
 
     def start(self, fault_type: str, targets: str) -> None:
-        fault = Fault("f1", fault_type, 0, 1, targets, "isolate" if fault_type in ("partition", "refuse") else "")
+        fault = FaultSpec("f1", fault_type, 0, 1, targets, "isolate" if fault_type in ("partition", "refuse") else "")
         self.fault = resolve(fault, self.monitor.view(), 1)
         self.step("start")
 
@@ -107,7 +107,7 @@ def world(tmp_path: Path) -> Iterator[World]:
         (FOREVER, FOREVER, ("bound", 6)),
         (2, FOREVER, ("bound", 11)),
     ],
-    ids=["failover", "overlap", "failsafe", "no takeover"],
+    ids=["failover", "overlap", "failsafe", "no failover"],
 )
 def test_a_partition_is_held_until_it_has_shown_what_it_can(
     world: World, old_stops_s: float, new_begins_s: float, end: tuple[str, int]
@@ -134,7 +134,7 @@ def test_a_partition_is_held_until_a_slow_leader_has_worked_twice_beside_its_riv
         world.monitor.saw_work("a")
     world.start("partition", "working")
     world.work_spans = {"b": (15.2, FOREVER)}
-    for at_s in old_reports_s[5:8]:  # only the act at 20 s is surely later than the rival's first
+    for at_s in old_reports_s[5:8]:  # only the work report at 20 s is certainly later than the rival's first
         world.until(at_s)
         assert not world.watch.outcome()
         world.monitor.saw_work("a")
@@ -175,7 +175,7 @@ def test_quick_turns_that_are_announced_are_no_overlap(world: World, healed: boo
         world.report(host := "ac"[world.tick // 2 % 2], "lead")
         world.monitor.saw_work(host)
     assert (outcome, world.tick / 10) == ("converged", end_s)
-    assert not any("both act" in line for line in world.progress.lines)
+    assert not any("both working as leader" in line for line in world.progress.lines)
 
 
 def test_a_healed_waiter_gets_the_time_that_tcp_stays_silent(world: World) -> None:

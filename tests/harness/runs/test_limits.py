@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.leftovers import clean
 from onethrone.harness.hosts.provision.lab import Lab
@@ -18,7 +17,8 @@ from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.run import RunOutcome, execute
-from onethrone.nemesis.faults import Fault
+from onethrone.harness.terminal.progress import Progress
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.support.injectors import wait_for
 
@@ -54,7 +54,7 @@ KILLS = Schedule(
     warm_up_s=0.0,
     majority_at_s=0.5,
     full_recovery_at_s=0.5,
-    faults=tuple(Fault(f"f{n}", "kill", n / 10, 0.05, "oldest") for n in (1, 2)),
+    faults=tuple(FaultSpec(f"f{n}", "kill", n / 10, 0.05, "oldest") for n in (1, 2)),
 )
 
 

@@ -17,8 +17,7 @@ from onethrone.checker.history import read
 from onethrone.checker.membership import ROLE_AFTER, Membership
 from onethrone.checker.schema import Members
 from onethrone.harness import UsageError
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.dry_run import dry_run
@@ -28,8 +27,9 @@ from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.interface import Timing
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
+from onethrone.harness.terminal.progress import Progress
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
-from onethrone.nemesis.faults import Fault, Request
+from onethrone.nemesis.faults import FaultSpec, Request
 from onethrone.nemesis.schedule import Schedule
 from tests.support import lab_runs
 from tests.support.injectors import wait_for
@@ -96,14 +96,14 @@ class Servers:
             self.calls.append(f"stop {host}")
             self.report(host, "stopped")
 
-    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         for host, request in requests.items():
             self.calls.append(f"{request['do']} {host}")
             if request["do"] == "step-down":
                 self.report(host, "state", role="LOOKING")
-        return {host: Answer(True) for host in requests}
+        return {host: InjectorAnswer(True) for host in requests}
 
-    def run(self, *faults: Fault) -> list[str]:
+    def run(self, *faults: FaultSpec) -> list[str]:
         """The outcomes of the steps and of the faults' starts, in order."""
         schedule, addresses = (
             Schedule.fault_phase_only(faults, servers=3, end_s=0.01),
@@ -119,8 +119,8 @@ class Servers:
         return [f"{op.value.get('change', op.value['fault'])} {op.type}" for op in ops]
 
 
-def fault(verb: str, targets: str, for_s: float | None = None, id: str = "f1", **params: Any) -> Fault:
-    return Fault(id, f"{verb}-member", 0.0, for_s, targets, params=params)
+def fault(verb: str, targets: str, for_s: float | None = None, id: str = "f1", **params: Any) -> FaultSpec:
+    return FaultSpec(id, f"{verb}-member", 0.0, for_s, targets, params=params)
 
 
 LIKE_ETCD: Any = {"joins_as": ("learner", "voter"), "starts_first": False, "replacement": "remove-first"}
@@ -139,7 +139,7 @@ LIKE_ETCD: Any = {"joins_as": ("learner", "voter"), "starts_first": False, "repl
         ({"removes_leader": False}, fault("remove", "leader"), "step-down n1, remove n1, stop n1"),
     ],
 )
-def test_a_procedure_keeps_the_systems_order(tmp_path: Path, rules: Any, change: Fault, calls: str) -> None:
+def test_a_procedure_keeps_the_systems_order(tmp_path: Path, rules: Any, change: FaultSpec, calls: str) -> None:
     servers = Servers(tmp_path, **rules)
     assert {outcome.split()[1] for outcome in servers.run(change)} == {"ok"}
     assert ", ".join(servers.calls) == calls

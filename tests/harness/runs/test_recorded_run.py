@@ -1,4 +1,4 @@
-"""The folder of a live cluster is that of an ordinary run: its schedule tells the same story again."""
+"""The folder of a live cluster is that of an ordinary run: its schedule repeats the same faults."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 def test_what_a_test_did_is_repeated_on_hosts_and_in_the_simulator(tmp_path: Path) -> None:
     with onethrone.Cluster(hosts="lab:3", seed=1, results=tmp_path) as cluster:
         old = cluster.leader()
-        cluster.note("before the cut")
+        cluster.note("before the partition")
         with cluster.partition(old):
             cluster.wait_for_leader(other_than=old, timeout_s=120)
             with cluster.kill(old):

@@ -21,7 +21,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.runs.scheduling.nemesis_driver import ANSWER_WAIT_S
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis.timeline import timed
+from onethrone.nemesis.schedule_cursor import timed
 from tests.support.lab_runs import (
     faults,
     latest_run,

@@ -70,7 +70,7 @@ ENDINGS = {
     "no write": Ending([without("create", "read-all")], "inconclusive", 2, "acknowledged"),
     "no final read": Ending([without("read-all")], "inconclusive", 2, "durability"),
     "no recovery phase": Ending([lambda builder: builder.drop("phase", at=5.0)], "inconclusive", 2, "convergence"),
-    "nothing is judged": Ending(
+    "nothing is checked": Ending(
         [stated(unjudged=list(catalog.guarantees_of(AMONG_SERVERS)))], "inconclusive", 2, "no guarantee is enforced"
     ),
     "events are missing": Ending([ended(streams=LOSSY)], "inconclusive", 2, "10 events but 9 arrived"),

@@ -14,19 +14,19 @@ from onethrone.checker.history import read
 from onethrone.checker.schema import Reconfigure
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaigns
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, host_names, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.cluster import Cluster, spec_with_services
+from onethrone.harness.runs.cluster import ConnectedHosts, spec_with_services
 from onethrone.harness.runs.dry_run import dry_run
 from onethrone.harness.runs.faults.moves import Moves
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.interface import Command, ServerSpec
-from onethrone.nemesis.faults import Fault, resolve
+from onethrone.harness.terminal.progress import Progress
+from onethrone.nemesis.faults import FaultSpec, resolve
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.scheduler import NemesisScheduler
@@ -97,7 +97,7 @@ def test_a_spare_is_no_unknown_host_beside_another_mistake(tmp_path: Path) -> No
 
 def test_a_command_gets_current_addresses_and_a_host_that_it_names_stays() -> None:
     homes = {"n1": "10.42.0.1", "n2": "10.42.0.2", "n3": "10.42.0.10"}
-    cluster = Cluster({}, {host: (home,) for host, home in homes.items()}, {}, {})
+    cluster = ConnectedHosts({}, {host: (home,) for host, home in homes.items()}, {}, {})
     unused: Any = None
     server = ServerSpec(identity="", command=Command((), "", ""), parser=unused)
     moves = Moves(cluster, cast(Any, {}), dict.fromkeys(homes, server), "")
@@ -166,12 +166,12 @@ def test_the_monitor_follows_the_members(tmp_path: Path) -> None:
     [("all", "n1 n2 n4"), ("followers", "n2 n4"), ("spare", "n5"), ("removed", "n3"), ("n6, n3", "n6 n3")],
 )
 def test_a_role_means_members_and_a_name_any_host(targets: str, hosts: str) -> None:
-    assert list(resolve(Fault("f1", "kill", 0.0, 1.0, targets), VIEW, 0).hosts) == hosts.split()
+    assert list(resolve(FaultSpec("f1", "kill", 0.0, 1.0, targets), VIEW, 0).hosts) == hosts.split()
 
 
 @pytest.mark.parametrize(("shape", "targets"), [("isolate", "leader"), ("isolate", "removed"), ("halves", "")])
 def test_no_server_that_joins_can_bridge_a_partition(shape: str, targets: str) -> None:
-    grudge = resolve(Fault("f1", "partition", 0.0, 1.0, targets, shape), VIEW, 0).grudge
+    grudge = resolve(FaultSpec("f1", "partition", 0.0, 1.0, targets, shape), VIEW, 0).grudge
     alone = max(grudge, key=lambda host: len(grudge[host]))
     assert {alone, *grudge[alone]} == set(grudge) == set(VIEW.hosts)
     assert alone in (VIEW.removed if targets == "removed" else VIEW.servers)
@@ -179,15 +179,15 @@ def test_no_server_that_joins_can_bridge_a_partition(shape: str, targets: str) -
 
 @pytest.mark.parametrize("shape", ["link", "bridge", "majorities-ring"])
 def test_a_partial_partition_is_among_the_members(shape: str) -> None:
-    faults = [resolve(Fault("f1", "partition", 0.0, 1.0, "", shape), VIEW, seed) for seed in range(10)]
+    faults = [resolve(FaultSpec("f1", "partition", 0.0, 1.0, "", shape), VIEW, seed) for seed in range(10)]
     assert {host for fault in faults for host in fault.hosts} == set(VIEW.servers)
 
 
 def test_only_members_count_against_max_down() -> None:
     faults = (
-        Fault("f1", "partition", 0.0, 5.0, "followers", "split"),
-        Fault("f2", "kill", 1.0, 1.0, "removed"),
-        Fault("f3", "kill", 2.0, 1.0, "follower"),
+        FaultSpec("f1", "partition", 0.0, 5.0, "followers", "split"),
+        FaultSpec("f2", "kill", 1.0, 1.0, "removed"),
+        FaultSpec("f3", "kill", 2.0, 1.0, "follower"),
     )
     schedule, limits = Schedule.fault_phase_only(faults, servers=3, end_s=5.0), Limits(max_down=1)
     assert list(within(schedule, limits, VIEW.servers, spares=VIEW.spares)[1]) == ["f3"]

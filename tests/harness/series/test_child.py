@@ -12,7 +12,7 @@ import pytest
 
 from onethrone.checker.history import Writer
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.series.child import ChildProcess, alive, exit_reason, stop_orphans
+from onethrone.harness.series.child import ChildProcess, exit_reason, stop_orphans, worker_pids_in
 from onethrone.harness.series.deadlines import PhaseTimer
 from onethrone.harness.series.runner import DEADLINES
 from tests.support.campaigns import until
@@ -40,10 +40,10 @@ def test_a_campaign_that_is_resumed_ends_its_own_workers_and_no_others(tmp_path:
             ChildProcess(["command", "serve", "--port", "0", "--results", str(folder / "runs")], folder, end_s=0)
         )
     try:
-        until(lambda: all(alive(folder) for folder in folders), "both have their command lines")
+        until(lambda: all(worker_pids_in(folder) for folder in folders), "both have their command lines")
         assert stop_orphans(folders[0], end_s=0) == 1
         assert until(workers[0].poll, "it is gone") == -signal.SIGKILL
-        assert alive(folders[1]) == [workers[1].pid]
+        assert worker_pids_in(folders[1]) == [workers[1].pid]
     finally:
         workers[1].kill()
         until(workers[1].poll, "it is gone")

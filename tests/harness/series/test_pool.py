@@ -6,24 +6,24 @@ import os
 
 import pytest
 
-from onethrone.harness.series.pool import Load, Machine, Pool
+from onethrone.harness.series.pool import LabPool, LocalMachine, MachineLoad
 
 GB = 1 << 30
 
 
-class Model(Machine):
+class Model(LocalMachine):
     """Two cores, on which labs of 40 s come and go.  Once booted, each takes memory and a share of the cores."""
 
     def __init__(self, lab_share: float, jobs: int | None = None, memory_gb: float = 64, starves_at: int = 99) -> None:
         self.cores, self.now = 2, 0.0
         self.lab_share, self.memory_gb, self.starves_at = lab_share, memory_gb, starves_at
         self.starts: list[float] = []
-        self.pool = Pool(jobs, self, lambda: self.now)
+        self.pool = LabPool(jobs, self, lambda: self.now)
 
-    def measure(self) -> Load:
+    def measure(self) -> MachineLoad:
         booted = sum(self.now - at > 3 for at in self.starts)
         labs = len(self.starts)
-        return Load(
+        return MachineLoad(
             min(1, (booted + (labs - booted) / 2) * self.lab_share),
             round((self.memory_gb - booted) * GB),
             labs >= self.starves_at,
@@ -82,7 +82,7 @@ def test_a_given_number_holds_whatever_the_machine_does() -> None:
 
 
 def test_this_machine_can_be_measured() -> None:
-    machine = Machine()
+    machine = LocalMachine()
     assert 0 < machine.cores <= len(os.sched_getaffinity(0))
     load = machine.measure()
     assert 0 <= load.busy <= 1

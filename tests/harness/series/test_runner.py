@@ -12,15 +12,15 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.results.folder import create
 from onethrone.harness.runs.elections.first_work import NoWorkReported
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series import runner
-from onethrone.harness.series.child import alive
+from onethrone.harness.series.child import worker_pids_in
 from onethrone.harness.series.process import RunProcess
-from onethrone.harness.series.runner import JOURNAL, RUNNING, Request, Series
+from onethrone.harness.series.runner import JOURNAL, RUNNING, Series, SeriesRequest
+from onethrone.harness.terminal.progress import Progress
 from tests.support.campaigns import until
 from tests.support.generated_schedules import generate
 from tests.support.paths import HISTORIES
@@ -35,7 +35,7 @@ def series_in(folder: Path, jobs: int = 1) -> Series:
 
 
 def ends(monkeypatch: pytest.MonkeyPatch, polls: int = 0, **how: Any) -> list[int]:
-    """Every run is valid, and ends with these fields of `RunOutcome`.  See `run_in_this_process`."""
+    """Every run passes, and ends with these fields of `RunOutcome`.  See `run_in_this_process`."""
     verdict = check(HISTORIES / "good-run.jsonl")
     return run_in_this_process(
         monkeypatch, lambda plan, results, *_, **__: RunOutcome(verdict, create(results, plan.name), **how), polls
@@ -48,7 +48,7 @@ def ends(monkeypatch: pytest.MonkeyPatch, polls: int = 0, **how: Any) -> list[in
 def test_runs_go_side_by_side_only_on_hosts_that_are_made_for_them(
     hosts: HostsPlan, most: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    at_once, wanted = ends(monkeypatch, polls=10), iter([Request(PLAN.replace(hosts=hosts))] * 5)
+    at_once, wanted = ends(monkeypatch, polls=10), iter([SeriesRequest(PLAN.replace(hosts=hosts))] * 5)
     with series_in(tmp_path, jobs=3) as series:
         while series.advance(wanted):
             pass
@@ -58,7 +58,7 @@ def test_runs_go_side_by_side_only_on_hosts_that_are_made_for_them(
 def test_an_error_leaves_no_run_behind_and_none_unrecorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail_after_the_first_run() -> None:
         with series_in(tmp_path, jobs=2) as series:
-            series.advance([Request(PLAN)] * 2)
+            series.advance([SeriesRequest(PLAN)] * 2)
             raise LookupError(len(series.running))
 
     ends(monkeypatch, polls=10)
@@ -144,7 +144,7 @@ def test_a_child_that_dies_or_hangs_ends_the_series(
     monkeypatch.setattr(runner, "DEADLINES", runner.DEADLINES._replace(hosts_s=0.1, end_s=0.1))
     with series_in(tmp_path) as series, pytest.raises(HarnessError, match=reason):
         series.run(PLAN)
-    assert not alive(tmp_path)
+    assert not worker_pids_in(tmp_path)
 
 
 def test_runs_that_the_journal_lacks_are_recorded_once(tmp_path: Path) -> None:
@@ -195,7 +195,7 @@ def test_runs_stop_with_their_parent_and_the_series_resumes(number: int, tmp_pat
     with series_in(folder) as series:
         assert [record.interrupted for record in series.records][:3] == [True, True, False]
     assert "2 systems ran in parallel" in (folder / "report.html").read_text()
-    assert not alive(folder)
+    assert not worker_pids_in(folder)
     assert not (folder / RUNNING).exists()
 
 

@@ -37,7 +37,7 @@ def put_run(results: Path, name: str, stamp: str, history: str, *, has_verdict: 
 
 @pytest.fixture
 def results(tmp_path: Path) -> Path:
-    """Two valid runs, an invalid one, one that is unknown, and a campaign."""
+    """Two passed runs, a failed run, an inconclusive run, and a campaign."""
     folder = tmp_path / "results"
     put_run(folder, "nightly", "20261127T180000Z", "good-run")
     put_run(folder, "nightly", "20261127T190000Z", "bad-two-leaders-in-one-epoch")
@@ -149,7 +149,7 @@ def test_the_keyboard_alone_finds_a_run_and_opens_its_report(visit: Visit) -> No
 
 def test_a_report_runs_its_own_script_in_a_sandbox_without_our_origin(visit: Visit) -> None:
     page = visit("/r/nightly/20261127T190000Z/report.html")
-    expect(page.locator("#lanes")).to_have_attribute("data-until", re.compile("."))  # its timeline is drawn
+    expect(page.locator("#lanes")).to_have_attribute("data-until", re.compile("."))  # its timeline is generated
     assert page.evaluate("self.origin") == "null"
 
 

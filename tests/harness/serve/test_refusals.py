@@ -1,4 +1,4 @@
-"""`onethrone serve` over real sockets: what it refuses, and its bounds."""
+"""`onethrone serve` over real sockets: what it refuses, and its limits."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ def test_garbage_ends_its_connection_and_nothing_else(
     assert "Traceback" not in capfd.readouterr().err
 
 
-# ---- bounds --------------------------------------------------------------------------------------------------------
+# ---- limits ----------------------------------------------------------------------------------------------------------
 
 
 def test_a_client_that_sends_a_byte_now_and_then_is_disconnected(

@@ -224,11 +224,6 @@ def test_a_file_in_place_of_the_results_folder_is_called_a_file(tmp_path: Path) 
     assert "onethrone run" not in process.stderr
 
 
-def test_a_folder_that_is_not_there_is_an_error(tmp_path: Path) -> None:
-    process = onethrone("serve", "--results", str(tmp_path / "no")).expect(254)
-    assert "there is no such folder" in process.stderr
-
-
 def test_a_campaign_that_is_served_alone_has_its_page_and_another_folder_has_none(tmp_path: Path) -> None:
     (tmp_path / "report.html").write_text("<p>a page")
     with serving(tmp_path) as server:

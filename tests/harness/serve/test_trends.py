@@ -1,4 +1,4 @@
-"""`onethrone serve` shows how the nights of a campaign went, one after the other."""
+"""`onethrone serve` shows the trend across successive campaigns."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import msgspec
 
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outputs.report import write
-from onethrone.harness.experiments.bisect.bisection import Bisection, Release, ReleaseRun
+from onethrone.harness.series.bisect.bisection import BisectedRelease, Bisection, ReleaseRun
 from onethrone.harness.series.record import Outcome
 from onethrone.harness.serve.server import serving
 from tests.support.campaign_folders import fake_campaign, make_failure
@@ -40,14 +40,14 @@ def test_each_campaign_says_which_of_its_failures_the_one_before_did_not_have(tm
     assert [row[:2] + row[3:7] for row in rows] == [
         ["passed", "2026-12-03", "1", "0", "0", "PASSED:"],
         ["failed", "2026-12-02", "2", "2", "1", "FAILED:"],
-        ["failed", "2026-12-01", "2", "1", "FAILED:", "a"],  # nothing is new in the first night
+        ["failed", "2026-12-01", "2", "1", "FAILED:", "a"],  # nothing is new in the first campaign
     ]
     assert "onethrone: median election" in page.body
     assert re.search(r"<title>2026-12-03 21:00:00: \d+ ms</title>", page.body)
 
 
 def test_a_measurement_and_a_bisection_have_rows_and_pages(tmp_path: Path) -> None:
-    releases = [Release(v, [ReleaseRun(outcome, "", "")]) for v, outcome in BISECTED.items()]
+    releases = [BisectedRelease(v, [ReleaseRun(outcome, "", "")]) for v, outcome in BISECTED.items()]
     bisection = Bisection(
         onethrone="1",
         started="",

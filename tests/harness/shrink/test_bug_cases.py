@@ -1,4 +1,4 @@
-"""The bug history: every planted bug breaks its promise on its smallest known case, and the correct server none.
+"""The bug history: every planted bug violates its guarantee on its smallest known case, and the correct server none.
 
 The cases are `tests/bugs/*.json`; `python -m tests.benchmarks.bug_cases --save NAME` finds one again.
 """

@@ -1,4 +1,4 @@
-"""A schedule with changes of membership is refused if it is impossible, and stays possible when it is made smaller."""
+"""A schedule with membership changes is refused if it is impossible, and stays possible when it is made smaller."""
 
 from __future__ import annotations
 

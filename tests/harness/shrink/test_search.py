@@ -14,27 +14,27 @@ from hypothesis import strategies as st
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds, size
 from onethrone.harness.simulator.parameters import SimulationParameters, generate_parameters
-from onethrone.nemesis.faults import Fault, When
+from onethrone.nemesis.faults import FaultSpec, When
 from onethrone.nemesis.schedule import Schedule, parse
 from tests.support.generated_schedules import generate
 
-HARSH = generate_parameters(7)
+ROUGH_WORLD = generate_parameters(7)
 
 
 def case_of(faults: int) -> Case:
     """So many kills, a second apart."""
-    built = tuple(Fault(f"f{n}", "kill", 3.0 + n, 0.9, "leader") for n in range(1, faults + 1))
+    built = tuple(FaultSpec(f"f{n}", "kill", 3.0 + n, 0.9, "leader") for n in range(1, faults + 1))
     return Case(
         Schedule(
             seed=7, servers=5, duration_s=60.0, warm_up_s=3.0, majority_at_s=36.0, full_recovery_at_s=48.0, faults=built
         ),
         (7,),
-        HARSH,
+        ROUGH_WORLD,
     )
 
 
 def generated_case(seed: int = 7) -> Case:
-    return Case(generate(seed, 5), (seed,), HARSH)
+    return Case(generate(seed, 5), (seed,), ROUGH_WORLD)
 
 
 def search(case: Case, fails: Callable[[Case], bool], *, shorten_recovery: bool = False) -> Search:
@@ -94,7 +94,7 @@ def test_fault_types_shapes_targets_and_params_become_simple() -> None:
     """A fault that may be anything ends as the simplest; one that has to disturb links keeps its kind alone."""
     anything = search(generated_case(), lambda case: bool(case.faults)).best.faults[0]
     assert (anything.type, anything.targets, anything.shape, anything.params) == ("kill", "leader", "", {})
-    late = Fault("f1", "delay", 4.25, 2.375, "follower", "bridge", {"delay_ms": 437, "jitter_ms": 12})
+    late = FaultSpec("f1", "delay", 4.25, 2.375, "follower", "bridge", {"delay_ms": 437, "jitter_ms": 12})
     case = Case(
         Schedule(
             seed=7,
@@ -106,14 +106,14 @@ def test_fault_types_shapes_targets_and_params_become_simple() -> None:
             faults=(late,),
         ),
         (7,),
-        HARSH,
+        ROUGH_WORLD,
     )
     shrunk = search(case, lambda case: [fault.type for fault in case.faults] == ["delay"]).best.faults[0]
     assert (shrunk.targets, shrunk.shape, shrunk.params) == ("leader", "isolate", {"delay_ms": 400})
 
 
 def test_a_permanent_fault_gets_an_end_if_that_fails_too() -> None:
-    permanent = Fault("f1", "kill", 35.5, None, "leader")
+    permanent = FaultSpec("f1", "kill", 35.5, None, "leader")
     case = Case(
         Schedule(
             seed=7,
@@ -125,7 +125,7 @@ def test_a_permanent_fault_gets_an_end_if_that_fails_too() -> None:
             faults=(permanent,),
         ),
         (7,),
-        HARSH,
+        ROUGH_WORLD,
     )
     assert search(case, lambda case: len(case.faults) == 1).best.faults[0].for_s is not None
     shrunk = search(case, lambda case: [fault.for_s for fault in case.faults] == [None])
@@ -217,7 +217,7 @@ def test_the_seeds_that_fail_are_kept_with_the_case() -> None:
 
 def test_a_trigger_becomes_a_time_or_as_simple_as_it_may_be() -> None:
     when = When("elected", "follower", nth=4, after_ms=120, within_s=9.0)
-    waits = Fault("f1", "kill", 5.0, 2.0, "reporter", when=when)
+    waits = FaultSpec("f1", "kill", 5.0, 2.0, "reporter", when=when)
     case = Case(
         Schedule(
             seed=7,
@@ -229,7 +229,7 @@ def test_a_trigger_becomes_a_time_or_as_simple_as_it_may_be() -> None:
             faults=(waits,),
         ),
         (7,),
-        HARSH,
+        ROUGH_WORLD,
     )
     assert search(case, lambda case: bool(case.faults)).best.faults[0].when is None
 

@@ -1,4 +1,4 @@
-"""`onethrone shrink`, from a run that broke a promise to its story and its test."""
+"""`onethrone shrink`, from a run that violated a guarantee to its explanation and its test."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from onethrone.harness.shrink.search import Case
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from tests.journeys.command import onethrone
 from tests.support.paths import TESTS
 from tests.support.processes import ONETHRONE
@@ -34,9 +34,9 @@ BUG, GUARANTEE, SEED = "forgets-epoch", "epochs", 3
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of a simulated run with a planted bug, which breaks its promise."""
+    """The folder of a simulated run with a planted bug, which violates its guarantee."""
     folder = tmp_path_factory.mktemp("run")
-    needless = (Fault(f"p{n}", "pause", 1 + n / 4, 0.1, "follower") for n in range(7))
+    needless = (FaultSpec(f"p{n}", "pause", 1 + n / 4, 0.1, "follower") for n in range(7))
     result = simulate(
         SEED, schedule=killed_leader(*needless), bug=BUG, parameters=SimulationParameters(), save_to=folder
     )
@@ -219,7 +219,7 @@ def test_a_run_that_violated_nothing_is_refused(run: Path, tmp_path: Path) -> No
     assert simulate(1, schedule=killed_leader(), save_to=fine).valid is True
     with pytest.raises(UsageError, match="violated no guarantee"):
         shrink(fine, tmp_path / "small", log=lambda text: None)
-    (fine / "results.json").unlink()  # judged anew
+    (fine / "results.json").unlink()  # checked anew
     with pytest.raises(UsageError, match="violated no guarantee"):
         shrink(fine, tmp_path / "small", log=lambda text: None)
 

@@ -1,10 +1,10 @@
-"""Schedules that damage more data than a drawn storm would, to try the checkers on runs that really lose writes."""
+"""Schedules that corrupt more data than generated ones do, to try the checkers on runs that really lose writes."""
 
 from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
 
@@ -21,7 +21,7 @@ def data_fault_schedule(seed: int) -> Schedule:
         )
         at_s, for_s = round(rng.uniform(1, 12), 2), round(rng.choice((0.1, 1, 4)) * rng.uniform(0.5, 2), 2)
         faults.append(
-            Fault(f"f{number}", fault_type, at_s, for_s, targets, shape="isolate" * (fault_type == "partition"))
+            FaultSpec(f"f{number}", fault_type, at_s, for_s, targets, shape="isolate" * (fault_type == "partition"))
         )
     faults.sort(key=lambda fault: fault.at_s)
     return Schedule(

@@ -23,7 +23,7 @@ from onethrone.harness.runs.options import source_plan
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import ROOT
 from tests.support.processes import ONETHRONE
@@ -117,7 +117,7 @@ def test_a_run_of_a_hierarchical_ensemble_on_hosts_is_simulated_with_its_groups_
     settings = ZooKeeperSettings(tick_ms=300)
     plan = Plan(name="night", hosts=HostsPlan(names=hosts), ensemble=ensemble, system_settings=settings)
     (run / "plan.toml").write_text(plan.to_toml())
-    faults = (Fault("f1", "kill", 2.0, 2.0, "leader"),)
+    faults = (FaultSpec("f1", "kill", 2.0, 2.0, "leader"),)
     Schedule(
         seed=9, servers=6, duration_s=24.0, warm_up_s=1.0, majority_at_s=8.0, full_recovery_at_s=16.0, faults=faults
     ).save(run / "schedule.json")
@@ -353,7 +353,7 @@ SHORT = Schedule(
     warm_up_s=1.0,
     majority_at_s=6.0,
     full_recovery_at_s=16.0,
-    faults=(Fault("f1", "kill", 2.0, 1.0, "leader"),),
+    faults=(FaultSpec("f1", "kill", 2.0, 1.0, "leader"),),
 )
 LAB = HostsPlan(simulated=3)
 

@@ -13,13 +13,13 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule, load
-from onethrone.nemesis.timeline import timed
+from onethrone.nemesis.schedule_cursor import timed
 from tests.support import simulations
 
-PARTITION = Fault("cut", "partition", 1.0, 0.1, "leader", "isolate", after="converged", until="converged")
-KILL = Fault("kill", "kill", 1.2, 0.1, "leader", after="converged", until="converged")
+PARTITION = FaultSpec("cut", "partition", 1.0, 0.1, "leader", "isolate", after="converged", until="converged")
+KILL = FaultSpec("kill", "kill", 1.2, 0.1, "leader", after="converged", until="converged")
 SCHEDULE = Schedule(
     seed=1,
     servers=3,

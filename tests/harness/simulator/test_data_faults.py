@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.harness.replay.run import replay_run
 from onethrone.harness.simulator.run import simulate
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
 
@@ -27,7 +27,10 @@ from onethrone.nemesis.schedule import Schedule
 def test_a_server_comes_back_with_what_the_fault_left(
     tmp_path: Path, fault_type: str, params: dict[str, Any], epoch: int, is_repaired: bool
 ) -> None:
-    faults = Fault("f1", "kill", 1.0, 1.0, "leader"), Fault("f2", fault_type, 6.0, 0.5, "follower", params=params)
+    faults = (
+        FaultSpec("f1", "kill", 1.0, 1.0, "leader"),
+        FaultSpec("f2", fault_type, 6.0, 0.5, "follower", params=params),
+    )
     run = simulate(
         2,
         schedule=Schedule(

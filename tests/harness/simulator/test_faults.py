@@ -1,4 +1,4 @@
-"""Kinds of fault in the simulated world that do more than their declared effects."""
+"""Fault types in the simulated world that do more than their declared effects."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from onethrone.harness.simulator.clock import MS
 from onethrone.harness.simulator.topology import LinkEnd
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.node.agent.storage import CURRENT
 from onethrone.node.protocol.events import StepDown
 from onethrone.node.wire.messages import ELECTION, PING, QuorumPacket
@@ -35,7 +35,7 @@ def test_what_waits_for_a_slow_link_arrives_soon_after_the_link_is_fast_again() 
     ensemble = Ensemble()
     leader = ensemble.settle()
     follower = next(name for name in ensemble.world.hosts if name != leader)
-    ensemble.run_faults(Fault("f1", "slow", 1.0, 0.5, "leader", "isolate", params={"bytes_per_s": 200}))
+    ensemble.run_faults(FaultSpec("f1", "slow", 1.0, 0.5, "leader", "isolate", params={"bytes_per_s": 200}))
     ensemble.until(lambda: ensemble.is_in_force("f1"))
     since, (_, pipe) = ensemble.world.now, ensemble.connection(leader, follower)
     packet = QuorumPacket(PING, 0, bytes(1000))
@@ -54,7 +54,7 @@ def test_only_a_host_that_lives_on_closes_the_connections_of_its_dead_server(fau
     follower = next(name for name in ensemble.world.hosts if name != leader)
     _, to_leader = ensemble.connection(follower, leader)
     since = ensemble.world.now
-    ensemble.run_faults(Fault("f1", fault_type, 1.0, 0.05, "leader"))
+    ensemble.run_faults(FaultSpec("f1", fault_type, 1.0, 0.05, "leader"))
     ensemble.until(lambda: ensemble.is_over("f1"))
     ensemble.run(0.3)  # long enough for a retransmission, and too short for the follower's timeout
     ends = [message for message in ensemble.deliveries(since, leader, follower) if isinstance(message, LinkEnd)]
@@ -68,7 +68,7 @@ def test_a_fault_of_links_says_how_many_packets_it_hit() -> None:
     ensemble = Ensemble()
     ensemble.settle()
     ensemble.run_faults(
-        Fault("f1", "hold", 1.0, 2.0, "", "shatter"), Fault("f2", "partition", 5.0, 2.0, "leader", "isolate")
+        FaultSpec("f1", "hold", 1.0, 2.0, "", "shatter"), FaultSpec("f2", "partition", 5.0, 2.0, "leader", "isolate")
     )
     ensemble.until(lambda: ensemble.is_over("f2"))
     stops = [op for op in ensemble.record.ops if op.type == "ok" and op.value["step"] == "stop"]
@@ -78,7 +78,7 @@ def test_a_fault_of_links_says_how_many_packets_it_hit() -> None:
 def test_after_a_cold_start_the_one_that_was_kept_back_joins_those_that_elected_and_wrote_without_it() -> None:
     ensemble = Ensemble()
     ensemble.settle()
-    ensemble.run_faults(Fault("f1", "cold-start", 1.0, 8.0, "all", params={"start": "one-late"}))
+    ensemble.run_faults(FaultSpec("f1", "cold-start", 1.0, 8.0, "all", params={"start": "one-late"}))
     ensemble.until(lambda: ensemble.is_in_force("f1_2"))
     [late] = [host.name for host in ensemble.world.hosts.values() if host.down]
     ensemble.until(lambda: ensemble.is_in_force("f1"))
@@ -97,7 +97,7 @@ def test_a_rolling_restart_is_each_server_in_turn() -> None:
     ensemble = Ensemble(servers=5)
     ensemble.settle()
     since = ensemble.world.now
-    ensemble.run_faults(Fault("f1", "rolling-restart", 1.0, 15.0, "oldest"))
+    ensemble.run_faults(FaultSpec("f1", "rolling-restart", 1.0, 15.0, "oldest"))
     ensemble.until(lambda: ensemble.is_over("f1_5"))
     stopped = [host for at, host, f, _ in ensemble.reports if f == "stopped" and at > since]
     assert sorted(stopped) == ["n1", "n2", "n3", "n4", "n5"]
@@ -107,7 +107,9 @@ def test_a_rolling_restart_is_each_server_in_turn() -> None:
 def test_a_server_without_space_ends_at_its_next_write_and_is_started_again_when_there_is_some() -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()
-    ensemble.run_faults(Fault("f1", "disk-full", 1.0, 6.0, "leader"), Fault("f2", "step-down", 2.0, 0.1, "leader"))
+    ensemble.run_faults(
+        FaultSpec("f1", "disk-full", 1.0, 6.0, "leader"), FaultSpec("f2", "step-down", 2.0, 0.1, "leader")
+    )
     ensemble.until(lambda: any(f == "stopped" for *_, f, _ in ensemble.reports))
     [(_, host, _, value)] = [report for report in ensemble.reports if report[2] == "stopped"]
     assert (host, value["how"], value["code"]) == (leader, "exit", 10), "the next epoch is to be stored"
@@ -120,8 +122,8 @@ def time_to_the_next_epoch(delay_ms: int) -> int:
     """From when the leader steps down until all servers have the next epoch, while each write takes so much longer."""
     ensemble = Ensemble()
     epoch = ensemble.process(ensemble.settle()).server.current_epoch
-    slow = Fault("f1", "disk-slow", 1.0, 60.0, "all", params={"delay_ms": delay_ms})
-    ensemble.run_faults(slow, Fault("f2", "step-down", 2.0, 0.1, "leader"))
+    slow = FaultSpec("f1", "disk-slow", 1.0, 60.0, "all", params={"delay_ms": delay_ms})
+    ensemble.run_faults(slow, FaultSpec("f2", "step-down", 2.0, 0.1, "leader"))
     ensemble.until(lambda: ensemble.is_over("f2"))
     since = ensemble.world.now
     ensemble.until(lambda: all(ensemble.process(host).server.current_epoch > epoch for host in ensemble.world.hosts))
@@ -135,8 +137,8 @@ def test_servers_whose_disks_are_slow_take_longer_to_begin_an_epoch() -> None:
 def test_a_sync_that_hangs_returns_when_its_fault_ends() -> None:
     ensemble = Ensemble()
     ensemble.settle()
-    hang = Fault("f1", "disk-slow", 1.0, 10.0, "all", params={"delay_ms": 600_000})
-    ensemble.run_faults(hang, Fault("f2", "step-down", 2.0, 0.1, "leader"))
+    hang = FaultSpec("f1", "disk-slow", 1.0, 10.0, "all", params={"delay_ms": 600_000})
+    ensemble.run_faults(hang, FaultSpec("f2", "step-down", 2.0, 0.1, "leader"))
     ensemble.until(lambda: any(ensemble.process(host).busy for host in ensemble.world.hosts))
     ensemble.until(lambda: ensemble.is_over("f1"))
     ended = ensemble.world.now
@@ -151,7 +153,7 @@ def test_a_leader_that_is_asked_to_steps_down_and_another_server_goes_on_as_befo
     follower = next(name for name in ensemble.world.hosts if name != leader)
     ensemble.world.notify(ensemble.process(follower), StepDown())
     assert ensemble.observer.converged(ensemble.world.hosts)
-    ensemble.run_faults(Fault("f1", "step-down", 1.0, 0.1, "leader"))
+    ensemble.run_faults(FaultSpec("f1", "step-down", 1.0, 0.1, "leader"))
     ensemble.until(lambda: ensemble.is_over("f1"))
     [*_, reports] = [value for _, host, f, value in ensemble.reports if (host, f) == (leader, "state")]
     assert reports["reason"] == "asked to step down"

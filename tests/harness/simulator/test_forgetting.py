@@ -1,4 +1,4 @@
-"""The checkers against the truth: data faults never convict our correct server, and do not hide a planted bug."""
+"""The checkers against the truth: data faults never fail the correct built-in server, and do not hide a planted bug."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A single port and a cut of clients in the simulator: each takes what it says, and no more."""
+"""Blocking a single port and isolating clients in the simulator: each affects what it says, and no more."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.shrink import case_file, passes
 from onethrone.harness.simulator.simulated_run import SimulatedRun
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from tests.support.paths import TESTS
 
 CASE = case_file.load(TESTS / "bugs" / "log-not-synced.json")
 
 
 def simulated(fault_type: str, targets: str, shape: str = "", **params: object) -> SimulatedRun:
-    faults = (Fault("f1", fault_type, 2.0, 8.0, targets, shape, dict(params)),)
+    faults = (FaultSpec("f1", fault_type, 2.0, 8.0, targets, shape, dict(params)),)
     schedule = msgspec.structs.replace(
         CASE.schedule, faults=faults, majority_at_s=12, full_recovery_at_s=13, duration_s=25
     )
@@ -58,6 +58,6 @@ def test_what_has_no_model_is_refused() -> None:
 
 
 def test_the_shrinker_drops_a_port_and_never_rounds_it() -> None:
-    fault = Fault("f1", "partition", 2.0, 8.0, "leader", "deaf", {"port": 2888})
+    fault = FaultSpec("f1", "partition", 2.0, 8.0, "leader", "deaf", {"port": 2888})
     steps = passes.params(msgspec.structs.replace(CASE.schedule, faults=(fault,)), "f1", "port")
     assert [description for _, description in steps] == ["removed port from f1"]

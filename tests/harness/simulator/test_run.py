@@ -1,4 +1,4 @@
-"""One seed is one history; a run's folder is an ordinary one; each seed draws its own parameters."""
+"""One seed is one history; a run's folder is an ordinary one; each seed picks its own parameters."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from onethrone.harness.simulator.parameters import SimulationParameters, generat
 from onethrone.harness.simulator.run import generate_schedule, run_value, simulate
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatedRun, SimulatorSettings
 from onethrone.nemesis import templates
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import SUPPORTING
 from onethrone.node.protocol.server import Server
@@ -29,7 +29,7 @@ from tests.support.simulations import killed_leader
 SHORT = SimulatorSettings(duration_s=40.0)
 
 
-def _calm(servers: int, *faults: Fault) -> Schedule:
+def _calm(servers: int, *faults: FaultSpec) -> Schedule:
     """Few faults, if any: what is looked at is the world around them."""
     return Schedule(
         seed=1,
@@ -159,7 +159,7 @@ def test_a_seeds_faults_are_of_its_own_fault_types() -> None:
 def test_a_parameter_changes_the_run_and_violates_no_guarantee(
     low: SimulationParameters, high: SimulationParameters
 ) -> None:
-    kills = [Fault(f"k{n}", "kill", 2.0 + n, 0.5, "leader" if n % 2 else "follower") for n in range(0, 11)]
+    kills = [FaultSpec(f"k{n}", "kill", 2.0 + n, 0.5, "leader" if n % 2 else "follower") for n in range(0, 11)]
     mild, harsh = (simulate(0, schedule=_calm(3, *kills), parameters=parameters) for parameters in (low, high))
     assert mild.history() != harsh.history()
     assert harsh.valid is True
@@ -181,7 +181,7 @@ def test_servers_compact_their_logs_only_with_a_low_snap_count(snap_count: int) 
 def test_a_server_that_starts_again_may_die_once_more_before_the_fault_ends() -> None:
     run = simulate(
         1,
-        schedule=_calm(3, Fault("k", "kill", 3.0, 1.0, "leader")),
+        schedule=_calm(3, FaultSpec("k", "kill", 3.0, 1.0, "leader")),
         parameters=SimulationParameters(restart_crashes=1.0),
     )
     stop_op = next(op for op in run.ops if op.process == "nemesis" and op.type == "ok" and op.value["step"] == "stop")

@@ -6,12 +6,12 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.simulator.run import simulate
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
 
 def pauses(*targets: str) -> Schedule:
-    faults = tuple(Fault(f"f{number}", "pause", number / 10, 0.05, text) for number, text in enumerate(targets, 1))
+    faults = tuple(FaultSpec(f"f{number}", "pause", number / 10, 0.05, text) for number, text in enumerate(targets, 1))
     return Schedule(
         seed=1, servers=3, duration_s=1.0, warm_up_s=0.0, majority_at_s=0.6, full_recovery_at_s=0.8, faults=faults
     )

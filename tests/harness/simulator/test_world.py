@@ -9,12 +9,12 @@ import pytest
 
 from onethrone.harness.simulator.clients import SimulatedClients
 from onethrone.harness.simulator.clock import MS, SECOND, SimulatedClock
-from onethrone.harness.simulator.fault_models import PacketDelay
+from onethrone.harness.simulator.fault_models import PacketDelayModel
 from onethrone.harness.simulator.network import WINDOW
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.topology import SimulatedProcess
-from onethrone.nemesis.faults import FAULT_TYPES, Fault
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.node.agent.storage import ACCEPTED, CURRENT
 from onethrone.node.protocol.events import AppendTxns, Dial, Effect, HangUp, Lost, Received, Reply, StoreEpoch, TimerDue
 from onethrone.node.wire.messages import ELECTION, PING, QuorumPacket, Txn
@@ -63,7 +63,7 @@ def test_messages_of_one_connection_never_overtake_each_other_however_their_dela
     leader = ensemble.settle()
     other = next(name for name in ensemble.world.hosts if name != leader)
     path = ensemble.world.network.paths[leader, other]
-    path.faults["f"] = (PacketDelay.disturb, {"delay_ms": 50, "jitter_ms": 50})
+    path.faults["f"] = (PacketDelayModel.disturb, {"delay_ms": 50, "jitter_ms": 50})
     path.combine_faults()
     _, pipe = ensemble.connection(leader, other)
     since = ensemble.world.now
@@ -83,7 +83,7 @@ def test_a_message_that_is_late_is_not_hurried_by_one_behind_it() -> None:
     _, pipe = ensemble.connection(leader, other)
     since = ensemble.world.now
     late, quick = QuorumPacket(PING, 1000, None), QuorumPacket(PING, 1001, None)
-    path.faults["f"] = (PacketDelay.disturb, {"delay_ms": 400})
+    path.faults["f"] = (PacketDelayModel.disturb, {"delay_ms": 400})
     path.combine_faults()
     ensemble.world.network.send(pipe, late)
     path.faults.clear()
@@ -380,7 +380,7 @@ def test_a_fault_has_its_declared_effects_while_it_is_active_and_is_then_undone(
     params = PARAMS.get(fault_type) or FAULT_TYPES[fault_type].pick_params(
         random.Random(1), FAULT_TYPES[fault_type].templates[0].variant
     )
-    fault = Fault("f1", fault_type, 1.0, 4.0, "leader", "isolate" if FAULT_TYPES[fault_type].shaped else "", params)
+    fault = FaultSpec("f1", fault_type, 1.0, 4.0, "leader", "isolate" if FAULT_TYPES[fault_type].shaped else "", params)
     ensemble.run_faults(fault)
     ensemble.until(lambda: ensemble.is_in_force("f1"))
     op = ensemble.record.ops[-1]
@@ -408,7 +408,7 @@ def test_a_server_that_restarts_stays_out_while_its_lookups_go_wrong(answer: str
     leader = ensemble.settle()
     follower = next(host for host in ensemble.world.hosts if host != leader)
     ensemble.run_faults(
-        Fault("f1", "dns", 1.0, 8.0, follower, "", {"answer": answer}), Fault("f2", "kill", 2.0, 0.5, follower)
+        FaultSpec("f1", "dns", 1.0, 8.0, follower, "", {"answer": answer}), FaultSpec("f2", "kill", 2.0, 0.5, follower)
     )
     ensemble.until(lambda: ensemble.is_over("f2"))
     ensemble.run(4)
@@ -456,7 +456,7 @@ def assert_taken(ensemble: Ensemble, fault_type: str, effect_name: str, whom: An
 def test_a_throttled_server_runs_only_in_its_share_of_each_period() -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()
-    ensemble.run_faults(Fault("f1", "cpu-throttle", 1.0, 4.0, "leader", params=PARAMS["cpu-throttle"]))
+    ensemble.run_faults(FaultSpec("f1", "cpu-throttle", 1.0, 4.0, "leader", params=PARAMS["cpu-throttle"]))
     ensemble.until(lambda: ensemble.is_in_force("f1"))
     for _ in range(3):
         since = ensemble.world.now
@@ -470,7 +470,7 @@ def test_a_throttled_server_runs_only_in_its_share_of_each_period() -> None:
 def test_two_faults_that_hold_one_server_give_it_back_when_the_last_is_over() -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()
-    ensemble.run_faults(Fault("a", "pause", 1.0, 2.0, "elected"), Fault("b", "pause", 1.5, 3.0, "elected"))
+    ensemble.run_faults(FaultSpec("a", "pause", 1.0, 2.0, "elected"), FaultSpec("b", "pause", 1.5, 3.0, "elected"))
     ensemble.until(lambda: ensemble.is_over("a"))
     since = ensemble.world.now
     assert ensemble.is_in_force("b")
@@ -497,7 +497,7 @@ def test_a_start_that_waited_for_a_pause_does_not_happen_while_another_fault_has
     ensemble = Ensemble()
     ensemble.settle()
     faults = (("p", "pause", 1.0, 3.0), ("a", "kill", 1.5, 0.5), ("b", "kill", 3.0, 5.0))
-    ensemble.run_faults(*(Fault(*fault, "all") for fault in faults))
+    ensemble.run_faults(*(FaultSpec(*fault, "all") for fault in faults))
     ensemble.until(lambda: ensemble.is_over("p"))
     assert [host.process for host in ensemble.world.hosts.values()] == [None] * 3
     ensemble.until(lambda: ensemble.is_over("b"))

@@ -1,4 +1,4 @@
-"""A kind of fault that is written as `docs/writing-a-fault.md` says, with nothing but the code on that page."""
+"""A fault type that is written as `docs/writing-a-fault.md` says, with nothing but the code on that page."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from msgspec.structs import replace
 
 from onethrone.checker.history import Op
 from onethrone.harness import UsageError
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.faults import style
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import Case, Search
 from onethrone.harness.simulator.parameters import SimulationParameters, generate_parameters, simulated_fault_types
 from onethrone.harness.simulator.run import simulate
+from onethrone.harness.timeline.timeline import Timeline
 from onethrone.nemesis.faults import (
     FAULT_TYPES,
     DeclarationError,
-    Fault,
+    FaultSpec,
     check,
     check_actions,
     default_fault_types,
@@ -37,7 +37,7 @@ from tests.support.documented_fault import FAULT_TYPE_SOURCE, checkout_with_the_
 from tests.support.generated_schedules import generate
 from tests.support.simulated import Ensemble
 
-FAULT = Fault("f1", "no-route", 1.0, 4.0, "leader", "isolate")
+FAULT = FaultSpec("f1", "no-route", 1.0, 4.0, "leader", "isolate")
 SCHEDULE = Schedule(
     seed=7, servers=3, faults=(FAULT,), warm_up_s=1.0, majority_at_s=20.0, full_recovery_at_s=25.0, duration_s=30.0
 )

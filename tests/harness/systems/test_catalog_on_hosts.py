@@ -1,4 +1,4 @@
-"""The systems of the catalog, under faults: none is accused, and each weakened setting is caught."""
+"""The systems of the catalog, under faults: none is blamed, and each weakened setting is caught."""
 
 from __future__ import annotations
 

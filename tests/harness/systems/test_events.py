@@ -11,7 +11,7 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.injector.triggers import EventMatcher
 from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import ROOT
@@ -74,7 +74,7 @@ def test_each_event_of_a_follower_and_a_leader_is_in_the_log_of_zookeeper() -> N
 
 
 def test_each_event_is_in_what_our_own_server_reports() -> None:
-    kill = Fault("f1", "kill", 2.0, 1.0, "leader")
+    kill = FaultSpec("f1", "kill", 2.0, 1.0, "leader")
     run = simulate(
         1,
         schedule=Schedule(

@@ -1,7 +1,7 @@
 """A run is a known bug only with that bug's whole signature.
 
-Each case takes the history of a real run that has the bug, and changes one fact, so that the same damage must have had
-another cause.  tests/harness/experiments/test_with_a_lease.py does the same for the libraries of candidates.
+Each case takes the history of a real run that has the bug, and changes one fact, so that the same impact must have had
+another cause.  tests/harness/series/test_with_a_lease.py does the same for the libraries of candidates.
 """
 
 from __future__ import annotations
@@ -16,35 +16,35 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.checker.results import Result, Violation
+from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.schema import Reconfigure
 from onethrone.checker.verdict import check
-from onethrone.harness.common.roster import RecordedChange
-from onethrone.harness.common.timeline import Timeline
-from onethrone.harness.common.transitions import Transition
 from onethrone.harness.report.next_steps import known_finding
-from onethrone.harness.systems.finding_signatures import Run
+from onethrone.harness.systems.finding_signatures import SignatureEvidence
+from onethrone.harness.timeline.membership import RecordedChange
+from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.timeline.transitions import ServerTransition
 from tests.checker.history_builder import SETTINGS, HistoryBuilder
 from tests.support.paths import RECORDED
 
 SECOND_NS = 10**9
-Change = Callable[[Run], None]
+Change = Callable[[SignatureEvidence], None]
 
 
-def recorded(name: str, folder: Path, *edits: tuple[str, str]) -> Run:
+def recorded(name: str, folder: Path, *edits: tuple[str, str]) -> SignatureEvidence:
     history = gzip.decompress((RECORDED / f"{name}.jsonl.gz").read_bytes()).decode()
     for old, new in edits:
         assert old in history
         history = history.replace(old, new)
     (folder / "history.jsonl").write_text(history)
-    return Run(check(folder), Timeline.of(read(folder)))
+    return SignatureEvidence(check(folder), Timeline.of(read(folder)))
 
 
-def written(builder: HistoryBuilder, folder: Path) -> Run:
-    return Run(builder.check(folder), Timeline.of(builder.ops))
+def written(builder: HistoryBuilder, folder: Path) -> SignatureEvidence:
+    return SignatureEvidence(builder.check(folder), Timeline.of(builder.ops))
 
 
-def title_of(run: Run) -> str | None:
+def title_of(run: SignatureEvidence) -> str | None:
     finding = known_finding(run.verdict, run.timeline)
     return finding.title if finding else None
 
@@ -57,7 +57,7 @@ def update(target: object, **fields: Any) -> None:
 def violations(code: str, **fields: Any) -> Change:
     """Changes these fields of each violation with this code."""
 
-    def change(run: Run) -> None:
+    def change(run: SignatureEvidence) -> None:
         for violation in run.violations(code):
             update(violation, **fields)
 
@@ -69,7 +69,7 @@ def fault(name: str, **fields: Any) -> Change:
 
 
 def states(host: str, since_s: float, until_s: float, **fields: Any) -> Change:
-    def change(run: Run) -> None:
+    def change(run: SignatureEvidence) -> None:
         for state in run.timeline.between(host, round(since_s * 1e9), round(until_s * 1e9)):
             update(state, **fields)
 
@@ -80,26 +80,26 @@ def error(signature: str, **fields: Any) -> Change:
     return lambda run: update(next(one for one in run.verdict.reported_errors if signature in one.signature), **fields)
 
 
-def later_writes_are_lost(run: Run) -> None:
+def later_writes_are_lost(run: SignatureEvidence) -> None:
     """The lost writes are the last ones of the run."""
     last = [op for op in range(2000) if run.timeline.acknowledged_at([op])][-3:]
     violations("lost-write", ops=last)(run)
 
 
 def restart(host: str, at_s: float) -> Change:
-    def change(run: Run) -> None:
-        run.timeline.transitions[host].append(Transition(host, round(at_s * 1e9), 0, "starting"))
+    def change(run: SignatureEvidence) -> None:
+        run.timeline.transitions[host].append(ServerTransition(host, round(at_s * 1e9), 0, "starting"))
         run.timeline.transitions[host].sort(key=lambda state: state.time)
 
     return change
 
 
-def no_restarts(run: Run) -> None:
+def no_restarts(run: SignatureEvidence) -> None:
     for host, own in run.timeline.transitions.items():
         run.timeline.transitions[host] = [state for state in own if state.role != "starting"]
 
 
-def leaders_stay(run: Run) -> None:
+def leaders_stay(run: SignatureEvidence) -> None:
     for leadership in run.timeline.leaderships:
         leadership.ended_by = None
 
@@ -113,10 +113,12 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
     },
     "unsynced-epoch": {
         "a kill lost the epoch": fault("f2", type="kill"),
-        "the cut took another file": fault("f2", evidence={"n1": {"lost_files": 1, "files": ["version-2/log.1"]}}),
+        "the power cut took another file": fault(
+            "f2", evidence={"n1": {"lost_files": 1, "files": ["version-2/log.1"]}}
+        ),
         "another server lost the epoch": violations("epoch-not-stored", servers=["n2"]),
         "another epoch was lost": violations("epoch-not-stored", numbers={"epoch": 1}),
-        "the epoch was lost before the cut": violations("epoch-not-stored", time=12 * SECOND_NS),
+        "the epoch was lost before the power cut": violations("epoch-not-stored", time=12 * SECOND_NS),
     },
     "backoff": {
         "TCP had not backed off": fault("f1", stop_evidence={}),
@@ -149,7 +151,7 @@ def test_the_same_impact_with_another_cause_is_no_known_bug(name: str, tmp_path:
     original = recorded(name, tmp_path)
     assert title_of(original) is not None
     for label, change in OTHER_CAUSES[name].items():
-        run = Run(copy.deepcopy(original.verdict), Timeline.of(read(tmp_path)))
+        run = SignatureEvidence(copy.deepcopy(original.verdict), Timeline.of(read(tmp_path)))
         change(run)
         assert title_of(run) is None, label
 
@@ -162,8 +164,8 @@ def test_a_bug_is_not_named_in_a_release_in_which_it_was_never_seen(
     assert (title_of(run) is not None) == is_known
 
 
-def add(run: Run, guarantee: str, code: str, servers: list[str], at_s: float, **fields: Any) -> None:
-    violation = Violation(guarantee, "", [1, 2], servers, [], round(at_s * 1e9), code=code, **fields)
+def add(run: SignatureEvidence, guarantee: str, code: str, servers: list[str], at_s: float, **fields: Any) -> None:
+    violation = ViolationRecord(guarantee, "", [1, 2], servers, [], round(at_s * 1e9), code=code, **fields)
     run.verdict.results.append(Result(guarantee, False, [violation]))
 
 
@@ -189,7 +191,7 @@ def test_writes_that_were_lost_long_after_a_forgotten_term_are_not_put_down_to_i
 def test_errors_of_a_known_bug_do_not_explain_a_failure(tmp_path: Path) -> None:
     run = recorded("hung-sync", tmp_path)
     add(run, "failover", "failover-timeout", ["n4"], 45)
-    assert title_of(Run(msgspec.structs.replace(run.verdict, valid=False), run.timeline)) is None
+    assert title_of(SignatureEvidence(msgspec.structs.replace(run.verdict, valid=False), run.timeline)) is None
 
 
 @pytest.mark.parametrize(
@@ -216,6 +218,8 @@ def test_only_new_members_that_are_a_bare_majority_count_themselves_twice(
     builder = HistoryBuilder(system="pysyncobj", settings=SETTINGS | {"version": "0.3.7"})
     run = written(builder, tmp_path)
     for host in ("n2", "n3"):
-        run.timeline.roster.changes[host] = RecordedChange(Reconfigure(host, "add-voter", host), 1, SECOND_NS, "ok")
+        run.timeline.membership_history.changes[host] = RecordedChange(
+            Reconfigure(host, "add-voter", host), 1, SECOND_NS, "ok"
+        )
     add(run, "convergence", "no-leader", servers, 9, since=5 * SECOND_NS)
     assert (title_of(run) is not None) == is_known

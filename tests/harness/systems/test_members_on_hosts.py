@@ -1,4 +1,4 @@
-"""Real systems change their members in a lab.  Every change takes effect, and the run is valid."""
+"""Real systems change their members in a lab.  Every change takes effect, and the run passes."""
 
 from __future__ import annotations
 

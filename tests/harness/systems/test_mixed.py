@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.summary import name_systems
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
@@ -100,7 +100,9 @@ def test_the_weakest_guarantee_counts_with_the_longest_deadline(monkeypatch: pyt
     ours = {spec.guarantee: spec for spec in ZooKeeperSettings().deadlines()}
     assert actual["convergence"] == ours["convergence"], "9 s are weaker than 2 s"
     assert actual["stepping-down"] == guarantees[1]
-    assert actual["evidence"].kind == "reported", "what one system is silent about is judged, unless another reports it"
+    assert actual["evidence"].kind == "reported", (
+        "what one system is silent about is checked, unless another reports it"
+    )
     assert (profile.timing.detect_s, profile.features.observers, profile.features.groups) == (7.0, False, True)
 
 
@@ -266,6 +268,6 @@ def test_a_violation_says_of_which_system_the_servers_are(tmp_path: Path) -> Non
 
 
 def test_the_systems_come_from_the_servers_of_a_violation_and_not_from_its_words() -> None:
-    violation = Violation("votes", text := "a voted for a leader (op 3)", [3], ["a"], [], 0)
+    violation = ViolationRecord("votes", text := "a voted for a leader (op 3)", [3], ["a"], [], 0)
     assert name_systems(violation, {"a": "A", "leader": "B"}) == f"{text}; servers involved: a (A)"
     assert name_systems(violation, {}) == text

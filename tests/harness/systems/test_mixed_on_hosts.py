@@ -1,4 +1,4 @@
-"""Real ZooKeeper and our own servers in one ensemble on hosts: the server that breaks a promise is named with its
+"""Real ZooKeeper and our own servers in one ensemble on hosts: the server that violates a guarantee is named with its
 system, and what can be repeated of the run is repeated."""
 
 from __future__ import annotations

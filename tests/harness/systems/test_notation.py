@@ -26,7 +26,7 @@ def from_option(text: str) -> Plan:
 
 
 def from_failover(text: str) -> Plan:
-    return failover._plan(LAB, system_option.ensembles(f"etcd,{text}")[1])
+    return failover._run_plan(LAB, system_option.ensembles(f"etcd,{text}")[1])
 
 
 def from_plan(text: str) -> Plan:

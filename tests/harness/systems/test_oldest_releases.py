@@ -15,7 +15,7 @@ from onethrone.harness.systems.compose.document import Recognized
 from onethrone.harness.systems.compose.recognition import ServiceLog
 from onethrone.harness.systems.compose.system import format_of, formats
 from onethrone.harness.systems.toml_system import in_force
-from onethrone.harness.systems.toml_system.in_force import Answer
+from onethrone.harness.systems.toml_system.in_force import InForceAnswer
 from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
 from tests.support import reference
 from tests.support.lab_runs import onethrone
@@ -111,15 +111,15 @@ def etcd_logs(version: str) -> dict[str, ServiceLog]:
 def test_an_older_member_of_a_compose_file_gets_a_warning(version: str, warnings: int) -> None:
     logs = etcd_logs(version)
     (tier,) = recognition.tiers(logs)
-    notes = document.recognized(tier, logs, AssumedTable()).assumed.notes
+    notes = document.recognized_keys(tier, logs, AssumedTable()).assumed.notes
     assert sum(f"etcd {version} is older than 3.4" in note for note in notes) == warnings
 
 
 def test_a_server_may_tell_its_release_itself() -> None:
     file = knowledge.description("patroni")
     assert file is not None
-    answer = Answer(releases={"Patroni": "1.6.5", "PostgreSQL": "12"})
-    (note,) = in_force.combined(file, {"a": answer, "b": answer}).notes
+    answer = InForceAnswer(releases={"Patroni": "1.6.5", "PostgreSQL": "12"})
+    (note,) = in_force.combine_answers(file, {"a": answer, "b": answer}).notes
     assert note.startswith("warning: Patroni 1.6.5 is older than 2.0")
 
 

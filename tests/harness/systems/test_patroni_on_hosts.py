@@ -27,7 +27,7 @@ FREEZE_PATRONI = '[[fault]]\ntype = "pause"\ntargets = "leader"\nprocess = "patr
 
 
 def cost_of(schedule: str, system: str = "compose.yaml") -> FailoverCost:
-    """Of a valid run, in which some write was acknowledged, and whose folder has no password."""
+    """Of a passed run, in which some write was acknowledged, and whose folder has no password."""
     Path("schedule.toml").write_text(schedule)
     hosts = () if system.endswith(".yaml") else ("--hosts", "lab:2")
     result = onethrone("run", "--system", system, "--schedule", "schedule.toml", *hosts, timeout_s=900)

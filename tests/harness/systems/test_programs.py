@@ -15,9 +15,10 @@ from click.testing import CliRunner
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli.system import system as system_command
-from onethrone.harness.common import signals, user_dirs
+from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.plan import trust
+from onethrone.harness.process import signals
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned
 from onethrone.harness.systems.packages import conda, program_cache, pypi
@@ -257,7 +258,7 @@ def test_a_bad_entry_is_refused_with_its_line(tmp_path: Path, entry: str, messag
     ],
 )
 def test_the_command_of_start_is_checked_only_if_it_is_certain(start: str, command: str) -> None:
-    assert programs.command_of(start) == command
+    assert programs.required_program(start) == command
 
 
 def test_system_check_refuses_an_upload_that_is_not_there(tmp_path: Path) -> None:

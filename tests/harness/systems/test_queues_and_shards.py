@@ -41,7 +41,7 @@ def served() -> Iterator[images.Registry]:
 
 
 def run_compose(services: dict[str, Any], schedule: str) -> tuple[str, dict[str, Any]]:
-    """What a valid run with acknowledged writes prints, and its first op.  No earlier first boot counts."""
+    """What a passed run with acknowledged writes prints, and its first op.  No earlier first boot counts."""
     for service in services.values():
         service.setdefault("environment", {})["FOLDER"] = f"{Path.cwd()}{os.getpid()}"
     Path("compose.yaml").write_text(json.dumps({"services": services}))
@@ -60,7 +60,7 @@ def start(lab: Lab, host: str, command: str) -> None:
 
 
 def run_attached(lab: Lab, system: str) -> dict[str, Any]:
-    """The first op of a valid run that kills the leader."""
+    """The first op of a passed run that kills the leader."""
     Path("schedule.toml").write_text(KILL)
     plan = attached.plan(lab.ssh_config, Path.cwd(), ATTACH, system)
     first, *ops = read(Path(attached.verdict(attached.run(plan, "--json", "--schedule", "schedule.toml"))["run"]))

@@ -1,4 +1,4 @@
-"""A system that the harness has never heard of is put on hosts, given faults and judged by its plug-in alone."""
+"""A system that the harness has never heard of is put on hosts, given faults and checked by its plug-in alone."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.harness.systems.runs import run
 
@@ -57,8 +57,8 @@ def test_a_fault_type_that_makes_no_sense_for_it_is_never_generated(checked_run:
 
 
 def test_its_settings_stand_in_its_own_table_and_a_bug_that_they_make_is_found(tmp_path: Path) -> None:
-    """Each server leads with its own vote alone, and all are cut off from each other."""
-    partition = Fault("f1", "partition", at_s=2.0, for_s=4.0, shape="shatter")
+    """Each server leads with its own vote alone, and all are isolated from each other."""
+    partition = FaultSpec("f1", "partition", at_s=2.0, for_s=4.0, shape="shatter")
     Schedule(
         seed=1, servers=3, duration_s=7.5, warm_up_s=1.0, majority_at_s=6.5, full_recovery_at_s=7.0, faults=(partition,)
     ).save(tmp_path / "cut.json")

@@ -31,7 +31,7 @@ RUN = {
 RUNNER = """
 import os, sys, threading
 from pathlib import Path
-from onethrone.harness.common.progress import LogFile, Progress
+from onethrone.harness.terminal.progress import LogFile, Progress
 from onethrone.harness.watch import screen
 screen.STOP_TIMEOUT_S = 60
 drawing, draw = threading.Lock(), screen.Screen._draw

@@ -192,7 +192,7 @@ def test_a_scout_stands_in_while_all_writers_wait_for_the_old_leader(tmp_path: P
 def test_a_new_leader_gets_an_append_which_the_old_one_is_asked_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(registers, "APPEND_PERIOD_S_MIN", 1e9)  # the appenders never act
+    monkeypatch.setattr(registers, "APPEND_PERIOD_S_MIN", 1e9)  # the appenders never run
     connect: Any = None
     leaders = ["n1"]
     with Writer(tmp_path / "history.jsonl") as history:

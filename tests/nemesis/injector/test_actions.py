@@ -10,7 +10,7 @@ import pytest
 from onethrone.nemesis.injector import watchdog
 from onethrone.nemesis.injector.actions import ACTIONS, Action, PauseAction
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.operations import Operations
+from onethrone.nemesis.injector.operations import HostOperations
 
 
 def test_an_incomplete_action_is_refused_and_so_is_a_second_one_for_a_request() -> None:
@@ -28,5 +28,5 @@ def test_the_watchdog_has_the_commands_of_a_fault_until_that_is_undone(tmp_path:
     host.update_watchdog()
     assert watchdog.heal(states[-1], 0.0) == ["a fault is still active (`sh -c echo busy; exit 1`: busy)"]
     assert (tmp_path / "undone").exists()
-    list(Operations(host).operation({"do": "undo", "fault": "f1"}))
+    list(HostOperations(host).operation({"do": "undo", "fault": "f1"}))
     assert states[-1]["commands"] == []

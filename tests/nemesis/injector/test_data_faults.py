@@ -15,7 +15,7 @@ from onethrone.nemesis.injector import watchdog
 from onethrone.nemesis.injector.disk import data_files
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.operations import Operations
+from onethrone.nemesis.injector.operations import HostOperations
 from tests.support.injectors import wait_for
 
 LOG = b"abcdefgh" * 100
@@ -43,7 +43,7 @@ class Injector:
             lambda delay_s, call: self._timers.append(call),
             self.watchdog_state.update,
         )
-        self._operations = Operations(self.host)
+        self._operations = HostOperations(self.host)
 
     def start(self, script: str = IDLE, path: str = "data") -> None:
         data = {"path": path, "installed": ["data/myid"], "seed": 1}
@@ -193,7 +193,7 @@ def test_a_copy_reads_through_no_link(tmp_path: Path) -> None:
     assert os.listdir(tmp_path / "copy/folder") == []
 
 
-def test_damage_lands_in_the_content_of_a_file_that_matters(injector: Injector) -> None:
+def test_corruption_lands_in_the_content_of_a_file_that_matters(injector: Injector) -> None:
     for name in ("next.tmp", "LOCK"):
         (injector.data / name).write_bytes(LOG * 100)
     injector.start()

@@ -33,7 +33,7 @@ HEAL_AFTER_S = 4.0
 
 
 def tormented(hosts: Ensemble) -> int:
-    """A host with a cut, a skewed clock, a full disk and a paused server with a daemon; the server's pid."""
+    """A host with a partition, a skewed clock, a full disk and a paused server with a daemon; the server's pid."""
     hosts.ask("n1", "mount", path="/var/lib/onethrone/data")
     hosts.sh("n1", "echo 1 > /var/lib/onethrone/data/myid")
     daemon = ["env", "-i", "setsid", "--fork", "/usr/bin/python3", "-u", "-c", IDLE]
@@ -59,7 +59,7 @@ def test_when_the_controller_is_silent_the_host_heals_itself_and_later_the_injec
     with ensemble(1, HEAL_AFTER_S) as hosts:
         pid = tormented(hosts)
         hosts.injectors["n1"].close()  # as when the controller is killed: no farewell, and the channel ends
-        wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
+        wait_for(lambda: hosts.table("n1") == "", "the partition is undone")
         wait_for(lambda: hosts.state("n1", pid) != "T", "the server goes on")
         assert_host_is_clean(hosts)
 
@@ -86,12 +86,12 @@ def test_when_the_injector_is_killed_its_watchdog_heals_the_host_and_then_ends_t
     with ensemble(1, HEAL_AFTER_S) as hosts:
         pid = tormented(hosts)
         hosts.sh("n1", f"kill -9 $(cat {DIRECTORY}/pid)")
-        wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
+        wait_for(lambda: hosts.table("n1") == "", "the partition is undone")
         wait_for(lambda: hosts.state("n1", pid) != "T", "the server goes on")
         assert_host_is_clean(hosts)
         assert hosts.injectors["n1"].request("ping", DEADLINE_S).ok is False
         wait_for(lambda: hosts.injectors["n1"].lost, "the controller knows")
-        assert "cannot be reached" in hosts.injectors["n1"].lost
+        assert "cannot reach the fault injector" in hosts.injectors["n1"].lost
 
 
 HEAL = f"python3 {DIRECTORY}/onethrone-injector.pyz heal --dir {DIRECTORY}"
@@ -195,7 +195,7 @@ def test_a_watchdog_removes_the_rules_as_soon_as_it_can() -> None:
         with without_nft(hosts):
             hosts.sh("n1", f"kill -9 {daemon}")
             wait_for(lambda: "healing" in hosts.sh("n1", f"cat {DIRECTORY}/injector.log"), "the watchdog is at it")
-        wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
+        wait_for(lambda: hosts.table("n1") == "", "the partition is undone")
         assert_host_is_clean(hosts)
 
 
@@ -210,7 +210,7 @@ def test_healing_that_cannot_undo_everything_says_what_it_did_and_goes_on_with_t
             hosts.sh("n1", f"mv {archive} {archive}.kept && echo 'import time; time.sleep(600)' > {archive}")
             hosts.sh("n1", "kill -STOP $(pgrep -f '[i]njector.pyz attach')")
             wait_for(lambda: hosts.state("n1", pid) in RUNNING, "the server goes on")
-        wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
+        wait_for(lambda: hosts.table("n1") == "", "the partition is undone")
         hosts.sh("n1", f"mv {archive}.kept {archive}; pkill -9 -f '[i]njector.pyz attach' || true")
         wait_for(lambda: len(hosts.seen.named("n1", "healed")) == 2, "both are reported")
         assert [event["faults"] for event in hosts.seen.named("n1", "healed")] == [["f2"], ["f1"]]

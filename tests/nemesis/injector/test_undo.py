@@ -24,7 +24,7 @@ from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.network import resolver
 from onethrone.nemesis.injector.network.dns_control import DnsControl
-from onethrone.nemesis.injector.operations import Operations
+from onethrone.nemesis.injector.operations import HostOperations
 from onethrone.nemesis.injector.server.processes import Operation
 from tests.support.injectors import wait_for
 
@@ -53,7 +53,7 @@ class Injector:
         self.watchdog_state: dict[str, Any] = {}
         self._timers: list[tuple[float, Callable[[], None]]] = []
         self.host = Host(str(folder), lambda *_, **__: None, self._later, self.watchdog_state.update)
-        self.operations = Operations(self.host)
+        self.operations = HostOperations(self.host)
         self._process = subprocess.Popen(
             [sys.executable, "-c", LETS_ANYBODY_TRACE + SERVER], stdout=subprocess.PIPE, start_new_session=True
         )
@@ -204,7 +204,7 @@ def test_no_undo_of_a_dns_fault_succeeds_while_the_resolver_is_silent(
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind((resolver.ADDRESS, 0))
         names = DnsControl(str(tmp_path), silent.getsockname()[1])
-        names.claim()
+        names.take_over_folder()
         records = {"names": {"db": ["n1"]}, "addresses": {"n1": "10.42.0.1"}}
         fault = {"hosts": ["n1"], "answer": "nxdomain"}
         for operation in (names.set_records(records), names.begin("f1", fault), names.undo("f1"), names.undo("f1")):

@@ -23,7 +23,7 @@ from onethrone.node.agent import addresses
 from onethrone.node.agent.addresses import ResolvedAddress, Resolver
 from onethrone.node.agent.agent import EXIT_OK, EXIT_PORT, Agent, EventsFile
 from onethrone.node.agent.links import Links
-from onethrone.node.config import Config, Member
+from onethrone.node.config import EnsembleMember, ServerConfig
 from onethrone.node.protocol.events import Connected, Dial, Event, Lost
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import ELECTION, QUORUM
@@ -80,8 +80,8 @@ def dropping(host: str, port: int) -> Iterator[None]:
 
 
 class World:
-    def __init__(self, host: str = "zk1", others: tuple[Member, ...] = (), **settings: Any) -> None:
-        self.config = Config(1, (Member(1, host, PORT - 1000, PORT), *others), tick_ms=1000, **settings)
+    def __init__(self, host: str = "zk1", others: tuple[EnsembleMember, ...] = (), **settings: Any) -> None:
+        self.config = ServerConfig(1, (EnsembleMember(1, host, PORT - 1000, PORT), *others), tick_ms=1000, **settings)
         self.delivered: list[Event] = []
         self.lines: list[str] = []
         self.links = Links(self.config, self.delivered.append, lambda level, text: self.lines.append(text))
@@ -208,7 +208,7 @@ def test_names_that_unknown_peers_advertise_never_hold_up_a_member(names: Names)
     names.answers.clear()
 
     async def main() -> None:
-        w = World(others=(Member(2, "zk2", PORT - 1000, PORT),))
+        w = World(others=(EnsembleMember(2, "zk2", PORT - 1000, PORT),))
         for number in range(1000):
             w.links.dial(Dial(2 * number + 1, ELECTION, 100 + number, (f"zk-{number}", PORT), 60_000))
         w.links.dial(Dial(2001, ELECTION, 2, ("zk2", PORT - 1), 60_000))

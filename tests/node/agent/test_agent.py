@@ -15,9 +15,9 @@ import pytest
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.node.agent.agent import Agent, EventsFile
-from onethrone.node.agent.journal import Journal, JournalStep, Start, digest, read, replay
+from onethrone.node.agent.journal import JournalStep, ServerJournalWriter, Start, digest, read, replay
 from onethrone.node.agent.storage import Storage
-from onethrone.node.config import Config, Member
+from onethrone.node.config import EnsembleMember, ServerConfig
 from onethrone.node.protocol.events import Accepted, Event, Received
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
@@ -124,7 +124,7 @@ CONNECT = struct.pack(">iqiqi16s", 0, 0, SESSION_MS, 0, 16, bytes(16))
 
 
 def test_pipelined_requests_are_answered_in_order_and_a_read_sees_the_write_before_it(three: Servers) -> None:
-    """Rule 3 of client_port.py; the connect request has 44 bytes here, without the flag for reading only."""
+    """The connect request has 44 bytes here, without the read-only flag."""
     three.wait_until_all_serve()
     with raw(three, "n1") as connection:
         requests = b""
@@ -305,12 +305,12 @@ def test_a_long_log_becomes_a_snapshot_from_which_servers_restart_and_are_synchr
 def test_what_a_peer_sends_before_the_core_has_started_waits_for_the_start(tmp_path: Path) -> None:
     """We listen before we start, since a port in use has to be known first; a peer may be quick."""
     place = network()
-    members = tuple(Member(sid, f"{place}.{sid}", 22888, 23888) for sid in (1, 2, 3))
-    config = Config(3, members, data_dir=str(tmp_path))
+    members = tuple(EnsembleMember(sid, f"{place}.{sid}", 22888, 23888) for sid in (1, 2, 3))
+    config = ServerConfig(3, members, data_dir=str(tmp_path))
     journal = tmp_path / "journal.jsonl"
 
     async def dialled_early() -> None:
-        agent = Agent(config, Server, bug="", events=EventsFile(None), journal=Journal(str(journal)))
+        agent = Agent(config, Server, bug="", events=EventsFile(None), journal=ServerJournalWriter(str(journal)))
         delivered: list[Event] = []
         deliver = agent.links.deliver
 

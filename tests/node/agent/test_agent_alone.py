@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.common.pyz import build
+from onethrone.harness.formats.pyz import build
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.nemesis.injector import linux
@@ -87,7 +87,7 @@ def test_host_time_is_the_hosts_clock_even_in_a_process_whose_clock_is_skewed(on
     assert before < events(path)[-1]["host_time"] < time.monotonic_ns()
 
 
-def test_a_cut_line_of_the_events_file_is_removed_at_the_next_start(one: One) -> None:
+def test_a_truncated_line_of_the_events_file_is_removed_at_the_next_start(one: One) -> None:
     path = one.folder / "events"
     path.write_bytes(b'{"host_time":1,"f":"state","value":{}}\n{"host_ti')
     with subprocess.Popen([*one.command, "--events", str(path)], stderr=subprocess.DEVNULL) as process:

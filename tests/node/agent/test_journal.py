@@ -13,9 +13,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.node.agent.journal import Entry, Journal, JournalError, JournalStep, Start, digest, read, replay
+from onethrone.node.agent.journal import (
+    Entry,
+    JournalError,
+    JournalStep,
+    ServerJournalWriter,
+    Start,
+    digest,
+    read,
+    replay,
+)
 from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk
-from onethrone.node.config import OBSERVER, Config, Member
+from onethrone.node.config import OBSERVER, EnsembleMember, ServerConfig
 from onethrone.node.protocol import events
 from onethrone.node.protocol.events import (
     Accepted,
@@ -46,10 +55,14 @@ from onethrone.node.wire.messages import (
 from onethrone.node.wire.packets import CreateRequest, encode_create_request
 
 EMPTY = Durable(0, 0, 0, b"", ())
-ALONE = Config(sid=1, members=(Member(1, "n1", 2888, 3888),), tick_ms=500)
-FULL = Config(
+ALONE = ServerConfig(sid=1, members=(EnsembleMember(1, "n1", 2888, 3888),), tick_ms=500)
+FULL = ServerConfig(
     sid=2,
-    members=(Member(1, "n1", 1, 2), Member(2, "::1", 1, 2, client=("::", 5)), Member(3, "n3", 1, 2, OBSERVER)),
+    members=(
+        EnsembleMember(1, "n1", 1, 2),
+        EnsembleMember(2, "::1", 1, 2, client=("::", 5)),
+        EnsembleMember(3, "n3", 1, 2, OBSERVER),
+    ),
     groups=((1, frozenset({1, 2})), (2, frozenset({3}))),
     weights=((1, 2), (3, 0)),
     client_address=("0.0.0.0", 2181),
@@ -68,7 +81,7 @@ class JournaledServer:
         self.start()
 
     def start(self) -> None:
-        self.journal = Journal(str(self.path))
+        self.journal = ServerJournalWriter(str(self.path))
         self.timers: dict[str, int] = {}
         durable = self.disk.load()
         self.server = Server(ALONE, durable)
@@ -132,7 +145,7 @@ def test_a_journal_from_before_the_hosts_boot_is_not_continued(tmp_path: Path) -
     path = tmp_path / "journal"
     JournaledServer(path).serve()
     os.utime(path, (1, 1))
-    program = f"from onethrone.node.agent.journal import Journal; print(Journal({str(path)!r})._empty)"
+    program = f"from onethrone.node.agent import journal; print(journal.ServerJournalWriter({str(path)!r})._empty)"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "True\n"
 
 
@@ -229,7 +242,7 @@ def test_a_server_starts_after_a_last_checksum_that_is_not_ascii_and_reading_nam
         entries(path)
 
 
-def test_a_cut_last_line_is_passed_over_with_a_note_and_removed_by_the_next_start(tmp_path: Path) -> None:
+def test_a_truncated_last_line_is_passed_over_with_a_note_and_removed_by_the_next_start(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     journaled = JournaledServer(path)
     journaled.serve()
@@ -246,9 +259,9 @@ def test_a_cut_last_line_is_passed_over_with_a_note_and_removed_by_the_next_star
 
 
 @pytest.mark.parametrize("config", [ALONE, FULL])
-def test_a_start_comes_back(tmp_path: Path, config: Config) -> None:
+def test_a_start_comes_back(tmp_path: Path, config: ServerConfig) -> None:
     durable = Durable(5, 4, 9, b"\0\xff", (Txn(1, 2, 3, 4, 5, b"6"),))
-    journal = Journal(str(tmp_path / "journal"))
+    journal = ServerJournalWriter(str(tmp_path / "journal"))
     journal.start(17, [], config=config, durable=durable, bug="half-quorum", code="abc")
     journal.start(18, [], config=config, durable=durable, bug="half-quorum", code="abc")
     journal.close()
@@ -287,7 +300,7 @@ def test_every_kind_of_event_is_tried_below() -> None:
 @given(delivered=st.lists(EVENTS, max_size=5))
 def test_every_event_comes_back(tmp_path_factory: pytest.TempPathFactory, delivered: list[Event]) -> None:
     path = tmp_path_factory.mktemp("journal") / "journal"
-    journal = Journal(str(path))
+    journal = ServerJournalWriter(str(path))
     for now, event in enumerate(delivered):
         journal.step(now, event, [])
     journal.close()

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from onethrone.node.agent.links import MAX_ACCEPTED, MAX_CONFIG, MAX_UNSENT, SLOW_FROM, Links
-from onethrone.node.config import Config, Member
+from onethrone.node.config import EnsembleMember, ServerConfig
 from onethrone.node.protocol.events import Accepted, Connected, Dial, Event, HangUp, Lost, Received, Send
 from onethrone.node.wire.frames import V1, encode
 from onethrone.node.wire.messages import (
@@ -40,9 +40,9 @@ class LinksAlone:
     def __init__(self, tick_ms: int) -> None:
         self.address = f"{network()}.1"
         self.ports = {ELECTION: 23888, QUORUM: 22888}
-        self.config = Config(
+        self.config = ServerConfig(
             sid=1,
-            members=(Member(1, self.address, self.ports[QUORUM], self.ports[ELECTION]),),
+            members=(EnsembleMember(1, self.address, self.ports[QUORUM], self.ports[ELECTION]),),
             tick_ms=tick_ms,
             sync_limit=1,
         )
@@ -187,7 +187,7 @@ def test_a_peer_without_a_partial_message_may_be_silent_for_long() -> None:
     run(main)
 
 
-def test_a_peer_that_does_not_read_is_lost_at_a_bound_and_a_snapshot_may_pass_it() -> None:
+def test_a_peer_that_does_not_read_is_lost_at_a_limit_and_a_snapshot_may_pass_it() -> None:
     async def main() -> None:
         async with world() as w:
             _, writer = await w.connect(QUORUM)
@@ -312,7 +312,7 @@ def test_listening_on_all_addresses_is_possible() -> None:
     async def main() -> None:
         w = LinksAlone(60_000)
         w.ports = dict(zip((ELECTION, QUORUM), free_ports(), strict=True))
-        own = Member(1, w.address, w.ports[QUORUM], w.ports[ELECTION])
+        own = EnsembleMember(1, w.address, w.ports[QUORUM], w.ports[ELECTION])
         config = replace(w.config, members=(own,), listen_on_all_ips=True)
         links = Links(config, w.delivered.append, lambda level, text: None)
         await links.start()

@@ -1,7 +1,7 @@
 """One ensemble of two real ZooKeeper 3.8.0 servers and one of ours (protocol sections 1, 2, 3 and 5).
 
-Each test is a story, since every start of a JVM costs a second: servers come and go in the orders that matter, and
-after each change the ZooKeeper logs and our events must agree on who leads, and on whose votes it was elected.
+Each test is a long sequence, since every start of a JVM costs a second: servers come and go in the orders that matter,
+and after each change the ZooKeeper logs and our events must agree on who leads, and on whose votes it was elected.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ def effects_of_an_election(seed: int) -> dict[int, int]:
 
 @pytest.mark.parametrize("sid", [1, 2, 3])
 def test_a_crash_between_any_two_effects_of_an_election_is_survived(sid: int) -> None:
-    """Restarted at once, and in other runs after the others went on; every promise holds all the way."""
+    """Restarted at once, and in other runs after the others went on; every guarantee holds all the way."""
     for point in range(effects_of_an_election(1)[sid] + 1):
         for downtime_s in (0.0, 0.7):
             world = SmallWorld(3, seed=1)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from onethrone.node.config import Config, Member
+from onethrone.node.config import EnsembleMember, ServerConfig
 from onethrone.node.protocol.core import MAX_EPOCH, MS
 from onethrone.node.protocol.election import MAX_ROUND, config_text
 from onethrone.node.protocol.events import Durable
@@ -20,7 +20,7 @@ def better(new: tuple[int, int, int], current: tuple[int, int, int]) -> bool:
     servers = configs(5)
     server = Server(servers[1], EMPTY)
     server.voters = server.verifier.voters = frozenset(range(6))
-    return server.better(*(Vote(leader, zxid, 0, epoch) for leader, zxid, epoch in (new, current)))
+    return server.is_better_vote(*(Vote(leader, zxid, 0, epoch) for leader, zxid, epoch in (new, current)))
 
 
 @pytest.mark.parametrize(
@@ -355,13 +355,13 @@ def test_the_initial_vote_is_the_last_logged_zxid_and_the_current_epoch() -> Non
 
 def test_a_server_of_weight_zero_is_never_elected_and_votes() -> None:
     """Section 11.2, FLEZeroWeightTest; ZOOKEEPER-491, 498."""
-    members = tuple(Member(sid, f"s{sid}", 2888, 3888) for sid in range(9))
+    members = tuple(EnsembleMember(sid, f"s{sid}", 2888, 3888) for sid in range(9))
     groups = tuple((g, frozenset(range(3 * g, 3 * g + 3))) for g in range(3))
-    config = Config(0, members, groups=groups, weights=tuple((sid, 0) for sid in range(3, 9)), tick_ms=200)
+    config = ServerConfig(0, members, groups=groups, weights=tuple((sid, 0) for sid in range(3, 9)), tick_ms=200)
     server = Server(config, EMPTY)
     server.start(0)
-    assert not server.better(Vote(8, z(9, 9), 1, 9), Vote(0, 0, 1, 0))
-    assert server.better(Vote(2, 0, 1, 0), Vote(1, 0, 1, 0))
+    assert not server.is_better_vote(Vote(8, z(9, 9), 1, 9), Vote(0, 0, 1, 0))
+    assert server.is_better_vote(Vote(2, 0, 1, 0), Vote(1, 0, 1, 0))
     assert server.is_quorum({0, 1})
     assert not server.is_quorum({3, 4, 5, 6, 7, 8})
 
@@ -431,8 +431,8 @@ def test_our_notifications_carry_the_configuration_at_version_zero() -> None:
 
 
 def test_our_notifications_carry_groups_weights_and_client_addresses() -> None:
-    members = (Member(1, "a", 2888, 3888, client=("c", 2181)), Member(2, "b", 2889, 3889))
-    config = Config(1, members, groups=((1, frozenset({2, 1})),), weights=((1, 3), (2, 4)))
+    members = (EnsembleMember(1, "a", 2888, 3888, client=("c", 2181)), EnsembleMember(2, "b", 2889, 3889))
+    config = ServerConfig(1, members, groups=((1, frozenset({2, 1})),), weights=((1, 3), (2, 4)))
     assert config_text(config).split("\n") == [
         "server.1=a:2888:3888:participant;c:2181", "server.2=b:2889:3889:participant",
         "group.1=1:2", "weight.1=3", "weight.2=4", "version=0",

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.node.config import OBSERVER, PARTICIPANT, Config, Member
+from onethrone.node.config import OBSERVER, PARTICIPANT, EnsembleMember, ServerConfig
 from onethrone.node.protocol.quorums import Hierarchical, Majority, verifier
 
 
@@ -64,11 +64,13 @@ def test_verifiers_are_equal_when_they_count_alike() -> None:
 
 
 def test_groups_and_weights_select_the_hierarchical_verifier() -> None:
-    members = tuple(Member(sid, "h", 1, 2, OBSERVER if sid == 4 else PARTICIPANT) for sid in (1, 2, 3, 4))
-    assert verifier(Config(1, members)) == Majority(frozenset({1, 2, 3}))
+    members = tuple(EnsembleMember(sid, "h", 1, 2, OBSERVER if sid == 4 else PARTICIPANT) for sid in (1, 2, 3, 4))
+    assert verifier(ServerConfig(1, members)) == Majority(frozenset({1, 2, 3}))
     groups = ((1, frozenset({1, 2})), (2, frozenset({3})))
-    assert verifier(Config(1, members, groups=groups)) == Hierarchical(dict(groups), {}), "weights may be left out"
-    grouped = verifier(Config(1, members, groups=((1, frozenset({1, 2, 3, 4})),), weights=((1, 2),)))
+    assert verifier(ServerConfig(1, members, groups=groups)) == Hierarchical(dict(groups), {}), (
+        "weights may be left out"
+    )
+    grouped = verifier(ServerConfig(1, members, groups=((1, frozenset({1, 2, 3, 4})),), weights=((1, 2),)))
     assert grouped == Hierarchical({1: frozenset({1, 2, 3})}, {1: 2})
     assert grouped.is_quorum({1, 2})
     assert not grouped.is_quorum({1, 4})

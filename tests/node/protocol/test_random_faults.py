@@ -1,4 +1,4 @@
-"""Whole ensembles in storms of faults: no promise is broken, and planted bugs are found."""
+"""Whole ensembles under random faults: no guarantee is violated, and planted bugs are found."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RANDOM_RUNS = 300
 
 @pytest.mark.slow
 def test_random_faults_violate_no_guarantee() -> None:
-    """Cuts, crashes between effects, resets, pauses and writes; unique leaders, epochs, prefixes, convergence."""
+    """Partitions, crashes between effects, resets, pauses and writes; unique leaders, epochs, prefixes, convergence."""
     for seed in range(RANDOM_RUNS):
         try:
             run_random_faults(seed)
@@ -81,7 +81,7 @@ def test_random_faults_find_each_planted_bug(bug: str, guarantees: set[str]) -> 
         except Violated as violated:
             if violated.guarantee in guarantees:
                 return
-    pytest.fail(f"{bug} was not found in 60 storms")
+    pytest.fail(f"{bug} was not found in 60 seeds")
 
 
 def test_the_catalog_names_its_bugs_and_nothing_else() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.protocol import states
 from onethrone.node.protocol.events import Durable, Report
 from onethrone.node.protocol.server import Server
@@ -28,7 +28,7 @@ class Watched(Server):
     happened: ClassVar[set[tuple[ServerState | None, ServerState]]] = set()
     wrong: ClassVar[list[str]] = []
 
-    def __init__(self, config: Config, durable: Durable) -> None:
+    def __init__(self, config: ServerConfig, durable: Durable) -> None:
         super().__init__(config, durable)
         self.was: ServerState | None = None
 

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from onethrone.node.wire import jute, packets
-from onethrone.node.wire.jute import Reader, WireError
+from onethrone.node.wire.jute import JuteReader, WireError
 from onethrone.node.wire.messages import Txn
 from onethrone.node.wire.packets import CreateRequest, CreateTxn, LearnerInfo, Stat
 
@@ -116,9 +116,9 @@ def test_connect_response_answers_read_only_only_when_asked() -> None:
 def test_a_vector_with_a_count_that_cannot_be_is_refused(count: int) -> None:
     """-1 is null, and an element takes at least one byte."""
     with pytest.raises(WireError, match=f"v has the unreasonable count {count}"):
-        Reader(jute.int32(count) + b"ab", "record").vector("v", lambda reader: reader.take(1, "byte"))
-    assert Reader(jute.int32(-1), "record").vector("v", lambda reader: reader.take(1, "byte")) == []
-    assert Reader(jute.int32(2) + b"ab", "record").vector("v", lambda r: r.take(1, "byte")) == [b"a", b"b"]
+        JuteReader(jute.int32(count) + b"ab", "record").vector("v", lambda reader: reader.take(1, "byte"))
+    assert JuteReader(jute.int32(-1), "record").vector("v", lambda reader: reader.take(1, "byte")) == []
+    assert JuteReader(jute.int32(2) + b"ab", "record").vector("v", lambda r: r.take(1, "byte")) == [b"a", b"b"]
 
 
 def test_a_client_request_is_its_header_and_the_record_after_it() -> None:

@@ -223,7 +223,7 @@ def test_a_learner_may_not_send_a_snapshot() -> None:
         QuorumDecoder(expect_snapshot=False).feed(encode(QuorumPacket(SNAP, 1, None)))
 
 
-def test_an_endless_snapshot_is_refused_at_its_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_endless_snapshot_is_refused_at_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("onethrone.node.wire.frames.MAX_SNAPSHOT", 1 << 16)
     decoder = QuorumDecoder()
     decoder.feed(encode(QuorumPacket(SNAP, 1, None)) + bytes.fromhex("7fffffff"))

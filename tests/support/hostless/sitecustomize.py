@@ -1,7 +1,7 @@
 """Lets a campaign run without hosts: Python imports this at its start, if this folder is on PYTHONPATH.
 
 A run's child simulates its plan, in a fraction of a second, and no host is checked.  The controller, its runners, the
-judges and the reports are the real ones.
+checkers and the reports are the real ones.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import Any
 
 
 def simulate_plan(folder: Path, results: Path, request: object) -> Any:
-    from onethrone.harness.common import exit_codes
     from onethrone.harness.plan.file import read
+    from onethrone.harness.process import exit_codes
     from onethrone.harness.simulator.parameters import SimulationParameters
     from onethrone.harness.simulator.recipe import RunRecipe
     from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -22,7 +22,7 @@ def simulate_plan(folder: Path, results: Path, request: object) -> Any:
     settings, parameters = SimulatorSettings(duration_s=35.0), SimulationParameters(fault_types=plan.nemesis.faults)
     recipe = RunRecipe(plan.seed or 0, 3, None, plan.ensemble.bug, settings, parameters)
     run, _ = recipe.run_and_save(results, folder.name)
-    return exit_codes.of(run.valid), process.Ending()
+    return exit_codes.for_verdict(run.valid), process.Ending()
 
 
 if "run" in sys.orig_argv:

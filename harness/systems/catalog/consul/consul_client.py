@@ -19,14 +19,17 @@ from onethrone import on_host
 
 ALIVE = 1
 FIRST_READ_S = 2
-"""A request that was forwarded to a leader who is cut off hangs for 30 s.  Meanwhile no other client would start."""
+"""The timeout for the first request, in seconds.
+
+A request that is forwarded to an isolated leader hangs for 30 s, and no other client would start in the meantime.
+"""
 
 server = http.client.HTTPConnection("127.0.0.1", timeout=FIRST_READ_S)
 
 
 @cache
 def headers() -> dict[str, str]:
-    """Point `server` at this host's agent.  Returns the header with its token, if it has one.  Raises OSError."""
+    """Points `server` at this host's agent, and returns the header with its ACL token, if any. Raises OSError."""
     agent = on_host.find("consul")
     paths = [
         path for flag in ("config-file", "config-dir") for dash in ("-", "--") for path in agent.options(dash + flag)
@@ -44,7 +47,7 @@ def headers() -> dict[str, str]:
 
 
 def request(method: str, path: str, data: str = "") -> Any:
-    """Send one request to this server.  Returns the decoded response, or None if there is no such key."""
+    """Sends one request to this server. Returns the decoded response, or None if there is no such key."""
     server.request(method, f"/v1/{path}", data or None, headers())
     response = server.getresponse()
     body = response.read().decode()
@@ -54,7 +57,10 @@ def request(method: str, path: str, data: str = "") -> Any:
 
 
 def rejoin() -> None:
-    """After a partition, Consul's gossip reconnects only every 30 s.  Until then this server forwards nothing."""
+    """Asks this agent to rejoin each member that it does not consider alive.
+
+    After a partition, Consul's gossip reconnects only every 30 s, and until then this server forwards nothing.
+    """
     for member in request("GET", "agent/members"):
         if member["Status"] != ALIVE:
             with contextlib.suppress(http.client.HTTPException):  # it may be down
@@ -62,7 +68,7 @@ def rejoin() -> None:
 
 
 def catch_up() -> None:
-    """Write a marker, and wait until this server has it, and so every earlier write."""
+    """Writes a marker and waits until this server has it, which means that it has every earlier write."""
     marker = f"kv/markers/{time.time_ns()}"
     request("PUT", marker)
     while not request("GET", f"{marker}?stale"):
@@ -70,7 +76,7 @@ def catch_up() -> None:
 
 
 def append(reads: str, key: str, value: str) -> list[str]:
-    """Read the list, and write it back with the value by check-and-set."""
+    """Appends a value to the list `key` with check-and-set, and returns the words of the reply. Value 0 only reads."""
     try:
         (entry,) = request("GET", f"kv/lists/{key}?{reads}") or [{"Value": "", "ModifyIndex": 0}]
     except (OSError, http.client.HTTPException) as error:
@@ -84,6 +90,7 @@ def append(reads: str, key: str, value: str) -> list[str]:
 
 
 def answer(reads: str, operation: str, value: str = "", *more: str) -> list[str]:
+    """Performs one client operation, and returns the words of the reply. `reads` is Consul's consistency mode."""
     if operation == "append":
         return append(reads, value, *more)
     if operation == "write":
@@ -96,6 +103,7 @@ def answer(reads: str, operation: str, value: str = "", *more: str) -> list[str]
 
 
 def serve(reads: str) -> None:
+    """Answers each client request on standard input with one line. `reads` is Consul's consistency mode."""
     if reads not in ("consistent", "default", "stale"):  # Consul would ignore it
         sys.exit(f"reads must be consistent, default or stale, not {reads}")
     for line in sys.stdin:
@@ -112,6 +120,7 @@ def serve(reads: str) -> None:
 
 
 def poll() -> None:
+    """Prints the server's Raft state as JSON, or an error, for each line of input."""
     server.timeout = None
     for _ in sys.stdin:
         try:
@@ -125,6 +134,7 @@ def poll() -> None:
 
 
 def settings() -> None:
+    """Prints the running server's settings, ports and version as JSON."""
     try:
         agent = request("GET", "agent/self")
     except (OSError, http.client.HTTPException) as error:

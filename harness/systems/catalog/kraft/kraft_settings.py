@@ -1,6 +1,7 @@
-"""Prints the settings in force of the Kafka controller on this host.
+"""Prints the effective settings of the Kafka controller on this host.
 
-Each image writes its variables into the file that Kafka is started with.  They count only if that cannot be read.
+Every Kafka image writes its environment variables into the properties file that Kafka starts with. So the variables are
+used only if that file cannot be read.
 """
 
 import json
@@ -15,6 +16,7 @@ KEYS["socket.connection.setup.timeout.max.ms"] = "socket.connection.setup.timeou
 
 
 def properties(process: on_host.Process) -> dict[str, str]:
+    """Returns a Kafka process's configuration: its properties files or else its environment, plus overrides."""
     text = "\n".join(process.read(word) for word in process.argv if word.endswith(".properties") and word[0] != "-")
     variables = {re.sub("^KAFKA_(CFG_)?", "", name): value for name, value in process.env.items()}
     written = dict(re.findall(r"(?m)^\s*([\w.]+)\s*[=:]\s*(.*\S)", text))
@@ -23,6 +25,7 @@ def properties(process: on_host.Process) -> dict[str, str]:
 
 
 def main() -> None:
+    """Prints the controller's timeouts, ports and number of voters as JSON."""
     processes = on_host.find_all("java", "kafka.Kafka")
     config = next((own for own in map(properties, processes) if "process.roles" in own), None)
     if config is None:

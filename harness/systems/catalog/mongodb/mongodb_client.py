@@ -24,14 +24,20 @@ REFUSALS = ("ConfigurationInProgress", "NewReplicaSetConfigurationIncompatible",
 
 
 def option(process: on_host.Process, flag: str, key: str = "") -> str:
-    """An option of mongod, from its command line, or else from the key of that name in its configuration file."""
+    """Returns a mongod option from its command line, or else from its configuration file, or "" if it is not set.
+
+    `key` is a regular expression for the option's name in the file, if that differs from `flag`.
+    """
     config = process.read(process.option("--config") or process.option("-f"))
     values = re.findall(rf"""^[^#\n]*\b{key or flag} *[:=] *["']?([^\s"'#,}}]+)""", config, re.MULTILINE)
     return process.option(f"--{flag}", "".join(values[-1:]))
 
 
 def login(process: on_host.Process) -> dict[str, str]:
-    """A replica set that wants passwords has a key file.  That also opens an arbiter, and a set without users."""
+    """Returns the credentials for `MongoClient`, or {} if the server has no key file and so needs none.
+
+    The key is preferred to the root user, because it also works on an arbiter, and in a replica set without users.
+    """
     if not (path := option(process, "keyFile")):
         return {}
     if key := re.search(r"[\w+/=][\w+/=\s]*", process.read(path)):  # the first, if it is a list
@@ -44,7 +50,10 @@ def login(process: on_host.Process) -> dict[str, str]:
 
 @cache
 def mongod() -> on_host.Process:
-    """This host's member, once it listens.  An image may first run a mongod of no replica set, to create users."""
+    """Returns this host's replica set member, waiting until it listens. Exits if it does not.
+
+    An image may first run a standalone mongod to create users, which is ignored.
+    """
     deadline = time.monotonic() + START_S
     while time.monotonic() < deadline:
         for process in on_host.find_all("mongod"):
@@ -55,7 +64,10 @@ def mongod() -> on_host.Process:
 
 
 def connect(member: str = "", **options: Any) -> MongoClient:
-    """Connect to one member, by default this host's.  A retry would hide the outcome of the first attempt."""
+    """Connects to one member, by default this host's.
+
+    Retries are turned off, because they would hide the outcome of the first attempt.
+    """
     process = mongod()
     host, port = (member, None) if member else (process.address(process.ports[0]), process.ports[0])
     options = {"directConnection": True, "retryWrites": False, "retryReads": False, **login(process), **options}
@@ -66,7 +78,10 @@ local = cache(connect)
 
 
 def write(w: str, key: int, value: int = 0) -> str:
-    """Insert a document, or append the value to its list."""
+    """Inserts the document `key`, or appends a nonzero `value` to its list, and returns the reply line.
+
+    `w` is the write concern.
+    """
     if not local().admin.command("hello")["isWritablePrimary"]:
         return "fail not the primary"  # certain, because the write was never sent
     database = local().get_database("test", write_concern=WriteConcern(int(w) if w.isdigit() else w))
@@ -78,7 +93,10 @@ def write(w: str, key: int, value: int = 0) -> str:
 
 
 def read(collection: str, key: int, concern: str, preference: str) -> str:
-    """This sends the command itself, because `find_one` ignores the preference `primary` on a direct connection."""
+    """Reads the document `key`, and returns the reply line with its values.
+
+    This sends the `find` command itself, because `find_one` ignores the preference `primary` on a direct connection.
+    """
     options = {"readConcern": {"level": concern}, "$readPreference": {"mode": preference}}
     response = local().test.command({"find": collection, "filter": {"_id": key}, **options}, check=False)
     if not response["ok"]:
@@ -87,11 +105,12 @@ def read(collection: str, key: int, concern: str, preference: str) -> str:
 
 
 def ok(values: list[int]) -> str:
+    """Returns the reply line for a successful operation with these values."""
     return " ".join(["ok", *map(str, values)])
 
 
 def read_all() -> str:
-    """Write a marker on the primary, and wait until this server has it, and so every earlier write."""
+    """Returns the reply line with all values, after waiting until this server has a marker written on the primary."""
     with connect(local().admin.command("hello").get("primary", "")) as primary:
         marker = primary.test.get_collection("markers", write_concern=WriteConcern("majority")).insert_one({})
     while not local().test.markers.find_one(marker.inserted_id):
@@ -100,6 +119,7 @@ def read_all() -> str:
 
 
 def serve(w: str, read_concern: str, read_preference: str) -> None:
+    """Answers each client request on standard input with one line. `w` is the write concern."""
     for operation, *words in map(str.split, sys.stdin):
         numbers, collection = list(map(int, words)), "lists" if operation == "append" else "values"
         is_write = operation in ("write", "append") and numbers[-1] > 0
@@ -115,6 +135,7 @@ def serve(w: str, read_concern: str, read_preference: str) -> None:
 
 
 def initiate(timeout_s: str, *members: str) -> None:
+    """Creates the replica set from these members, unless it exists. `timeout_s` is its election timeout."""
     for member in members:
         connect(member).admin.command("ping")  # waits until it listens
     if "setName" not in local().admin.command("hello"):
@@ -128,13 +149,16 @@ def initiate(timeout_s: str, *members: str) -> None:
 
 
 def step_down() -> None:
-    """The server stays out of elections for 3 s.  The usual 60 s could leave a majority without a candidate."""
+    """Asks this server to step down and stay out of elections for 3 s, and prints its answer.
+
+    The usual 60 s could leave a majority without an eligible candidate.
+    """
     response = local().admin.command("replSetStepDown", 3, secondaryCatchUpPeriodSecs=2, check=False)
     print(response.get("codeName", "ok"))  # it refuses if it is not the primary, or if no secondary catches up
 
 
 def reconfigure(action: str, host: str) -> None:
-    """Like `rs.add` and `rs.remove` of the shell.  It is safe to repeat."""
+    """Adds, promotes or removes one member, like `rs.add` and `rs.remove` in the shell. It is safe to repeat."""
     if not local().admin.command("hello")["isWritablePrimary"]:
         refuse("not the primary")
     config = local().admin.command("replSetGetConfig")["config"]
@@ -152,10 +176,13 @@ def reconfigure(action: str, host: str) -> None:
         config.update(members=list(new.values()), version=config["version"] + 1)
         response = local().admin.command("replSetReconfig", config, check=False)
         if not response["ok"]:
-            (refuse if response["codeName"] in REFUSALS else sys.exit)(response["errmsg"])
+            if response["codeName"] in REFUSALS:
+                refuse(response["errmsg"])
+            sys.exit(response["errmsg"])
 
 
 def refuse(reason: str) -> None:
+    """Prints the reason, and exits with the status which says that the membership has certainly not changed."""
     print(reason, file=sys.stderr)
     sys.exit(REFUSED)
 

@@ -20,11 +20,14 @@ else:
 
 UNAUTHORIZED, NOT_YET_INITIALIZED = 13, 94
 HEARTBEAT_TIMEOUT_S = 10
-"""The default, for which the bounds have room."""
+"""MongoDB's default heartbeat timeout, which the deadlines already allow for."""
 
 
 def poll() -> None:
-    """The status has a list of members, too, but that can show two primaries, and can be half a minute old."""
+    """Prints the server's state, term and primary as JSON for each line of input.
+
+    The primary does not come from the status's member list, which can show two primaries and be half a minute old.
+    """
     admin = connect(serverSelectionTimeoutMS=1000).admin
     for _ in sys.stdin:
         try:
@@ -36,13 +39,17 @@ def poll() -> None:
 
 
 def members() -> None:
-    """A member that is `newlyAdded` has no vote yet, and replSetGetConfig hides that."""
+    """Prints each member in this server's own configuration, followed by "learner" if it has no vote.
+
+    It reads the configuration directly, because replSetGetConfig hides that a `newlyAdded` member has no vote yet.
+    """
     for config in connect().local.system.replset.find():
         for member in config["members"]:
             print(member["host"], "" if member["votes"] and not member.get("newlyAdded") else "learner")
 
 
 def settings() -> None:
+    """Prints the running server's settings and ports as JSON."""
     process = on_host.find("mongod")
     name = option(process, "replSet", "replSet(?:Name)?").partition("/")[0]
     if not process.ports:
@@ -52,12 +59,13 @@ def settings() -> None:
     elif any(option(process, flag, "mode").startswith("require") for flag in ("tlsMode", "sslMode")):
         answer = {"no_deadlines": "the servers require TLS, which Onethrone's MongoDB client does not support"}
     else:
-        answer = {"ports": mongod().ports, "client_port": mongod().ports[0], **of_replica_set()}
+        answer = {"ports": mongod().ports, "client_port": mongod().ports[0], **replica_set_settings()}
         answer.setdefault("settings", {})["replica_set"] = name
     print(json.dumps(answer))
 
 
-def of_replica_set() -> dict[str, Any]:
+def replica_set_settings() -> dict[str, Any]:
+    """Returns the part of the output of `settings` that comes from the replica set's configuration."""
     admin = connect(serverSelectionTimeoutMS=5000).admin
     response = admin.command("replSetGetConfig", allowable_errors=[NOT_YET_INITIALIZED])
     if not response["ok"]:
@@ -71,13 +79,16 @@ def of_replica_set() -> dict[str, Any]:
     election_s = timeouts["electionTimeoutMillis"] / 1000
     build = admin.command("buildInfo")
     is_recent = build["versionArray"][0] >= 8
+    notes = []
+    if not own["priority"] and is_current(own):
+        notes.append(f"{me} has priority 0, so it never becomes the primary")
     answer: dict[str, Any] = {
         "settings": {"election_s": election_s, "all_from_8": is_recent, "minority": (len(voters) - 1) // 2},
         "releases": {"MongoDB": build["version"]},
         "names": [me],
         "voters": len(voters),
         "has_data": is_current(own),
-        "notes": [f"{me} has priority 0, so it never becomes the primary"] * (not own["priority"] and is_current(own)),
+        "notes": notes,
     }
     if timeouts["heartbeatTimeoutSecs"] > HEARTBEAT_TIMEOUT_S:
         answer["settings"]["extra_heartbeat_s"] = timeouts["heartbeatTimeoutSecs"] - HEARTBEAT_TIMEOUT_S
@@ -90,7 +101,7 @@ def of_replica_set() -> dict[str, Any]:
 
 
 def is_current(member: dict[str, Any]) -> bool:
-    """Whether a member stores each write at once."""
+    """Returns True if a member stores each write right away, so it is neither an arbiter nor delayed."""
     return not (member["arbiterOnly"] or member.get("secondaryDelaySecs") or member.get("slaveDelay"))
 
 

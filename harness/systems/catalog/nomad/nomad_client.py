@@ -23,7 +23,7 @@ server = http.client.HTTPConnection("127.0.0.1")
 
 @cache
 def headers() -> dict[str, str]:
-    """Point `server` at this host's agent.  Returns the header with its token, if it has one.  Raises OSError."""
+    """Points `server` at this host's agent, and returns the header with its ACL token, if any. Raises OSError."""
     agent = on_host.find("nomad")
     paths = [*agent.options("-config"), *agent.options("--config")]
     config = re.sub(r"(?m)^\s*(#|//).*", "", "\n".join(agent.read_all(path, ".hcl", ".json") for path in paths))
@@ -35,7 +35,7 @@ def headers() -> dict[str, str]:
 
 
 def request(method: str, path: str, body: str = "") -> Any:
-    """Send one request.  Returns the decoded response, or None if there is no such thing."""
+    """Sends one request to this server. Returns the decoded response, or None if a GET finds nothing."""
     server.request(method, f"/v1/{path}", body, headers())
     response = server.getresponse()
     text = response.read().decode()
@@ -47,11 +47,12 @@ def request(method: str, path: str, body: str = "") -> Any:
 
 
 def create(name: str) -> None:
+    """Creates a namespace with this name, which is how a value is written."""
     request("PUT", "namespace", json.dumps({"Name": name}))
 
 
 def catch_up() -> None:
-    """Write a marker, and wait until this server has it, and so every earlier write."""
+    """Writes a marker and waits until this server has it, which means that it has every earlier write."""
     marker = f"marker-{time.time_ns()}"
     create(marker)
     while not request("GET", f"namespace/{marker}?stale"):
@@ -59,6 +60,7 @@ def catch_up() -> None:
 
 
 def answer(reads: str, operation: str, value: str = "") -> list[str]:
+    """Performs one client operation, and returns the words of the reply. `reads` is Nomad's consistency mode."""
     if operation == "write":
         create(f"value-{value}")
         return ["ok"]
@@ -69,6 +71,7 @@ def answer(reads: str, operation: str, value: str = "") -> list[str]:
 
 
 def serve(reads: str) -> None:
+    """Answers each client request on standard input with one line. `reads` is Nomad's consistency mode."""
     if reads not in ("default", "stale"):  # Nomad would ignore it
         sys.exit(f"reads must be default or stale, not {reads}")
     for line in sys.stdin:
@@ -82,12 +85,13 @@ def serve(reads: str) -> None:
 
 
 def address_of(agent: dict[str, Any]) -> str:
-    """How Raft names the server whose `agent/self` this is."""
+    """Returns a server's Raft address as HOST:PORT, given its response to `agent/self`."""
     tags = agent["member"]["Tags"]
     return f"{tags.get('rpc_addr', agent['member']['Addr'])}:{tags['port']}"
 
 
 def poll() -> None:
+    """Prints the server's Raft state as JSON, or an error, for each line of input."""
     for _ in sys.stdin:
         try:
             agent = request("GET", "agent/self")
@@ -99,6 +103,7 @@ def poll() -> None:
 
 
 def settings() -> None:
+    """Prints the running server's settings, ports and version as JSON."""
     try:
         agent = request("GET", "agent/self")
     except (OSError, http.client.HTTPException) as error:
@@ -113,6 +118,7 @@ def settings() -> None:
 
 
 def step_down() -> None:
+    """Transfers leadership to another peer if this server is the leader, and prints the response."""
     try:
         own_id = address_of(request("GET", "agent/self"))
         if request("GET", "status/leader?stale") == own_id:  # a follower would forward the request to the leader

@@ -1,4 +1,4 @@
-"""The client of ovsdb.toml.  It sends transactions to this host's server as JSON-RPC (RFC 7047)."""
+"""The client for OVSDB. It sends transactions to this host's server as JSON-RPC (RFC 7047)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 
 def transact(server: socket.socket, operation: dict[str, Any]) -> Any:
-    """Run one operation on the table `values`, and return its result.  Exits if that is not a success."""
+    """Runs one operation on the table `values`, and returns its result. Exits if the server reports an error."""
     request = {"id": 0, "method": "transact", "params": ["onethrone", {"table": "values", **operation}]}
     server.sendall(json.dumps(request).encode())
     response = receive(server)
@@ -20,7 +20,7 @@ def transact(server: socket.socket, operation: dict[str, Any]) -> Any:
 
 
 def receive(server: socket.socket) -> Any:
-    """The next message.  JSON-RPC has no framing, so read until the JSON is complete."""
+    """Returns the server's next message. JSON-RPC has no framing, so this reads until the JSON is complete."""
     text = b""
     while True:
         text += server.recv(1 << 20) or sys.exit("ovsdb-server closed the connection")
@@ -31,11 +31,13 @@ def receive(server: socket.socket) -> Any:
 
 
 def select(server: socket.socket, *condition: object) -> list[int]:
+    """Returns the stored values that meet a condition, such as `">", 0`."""
     rows = transact(server, {"op": "select", "where": [["value", *condition]], "columns": ["value"]})["rows"]
     return [row["value"] for row in rows]
 
 
 def main() -> None:
+    """Answers each "write", "read" or "read_all" request on standard input with one line."""
     server = socket.socket(socket.AF_UNIX)
     if server.connect_ex("db.sock"):
         sys.exit("ovsdb-server is not accepting connections")

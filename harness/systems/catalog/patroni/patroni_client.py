@@ -25,7 +25,7 @@ REFUSALS = (errorcodes.READ_ONLY_SQL_TRANSACTION, errorcodes.UNDEFINED_TABLE)
 """The errors that come before a write has changed anything."""
 ABANDONED = """SELECT pg_cancel_backend(pid) FROM pg_stat_activity
     WHERE application_name = 'onethrone' AND wait_event = 'SyncRep' AND query_start < now() - interval '10 s'"""
-"""A commit waits for its standby even after its client has gone.  Ours would use up the server's connections."""
+"""Cancels our old commits that still wait for a standby after their client has gone. They would use up connections."""
 VARIABLES = {
     "NAME": "name",
     "SUPERUSER_USERNAME": "postgresql.authentication.superuser.username",
@@ -33,7 +33,7 @@ VARIABLES = {
     "RESTAPI_USERNAME": "restapi.authentication.username",
     "RESTAPI_PASSWORD": "restapi.authentication.password",
 }
-"""The variables PATRONI_* whose names are not those of their keys."""
+"""Maps the PATRONI_* variables whose configuration key cannot be derived from their name to that key."""
 
 
 class Patroni:
@@ -50,7 +50,10 @@ class Patroni:
         raise on_host.NotRunning("Patroni is not running")
 
     def _load(self, path: str) -> None:
-        """Variables override a file or a folder.  Without one, PATRONI_CONFIGURATION overrides them all."""
+        """Loads Patroni's configuration from a file or folder into `values`. PATRONI_* variables override it.
+
+        Without a file, PATRONI_CONFIGURATION is used if it is set, and the other variables are then ignored.
+        """
         process, paths = self.process, [path]
         if path and os.path.isdir(process.path(path)):
             names = sorted(os.listdir(process.path(path)))
@@ -64,13 +67,13 @@ class Patroni:
                 self.values[VARIABLES.get(name, name.lower().replace("_", ".", 1))] = value
 
     def port(self, section: str, default: int) -> int:
-        """The port in `listen` of this section."""
+        """Returns the port in the `listen` key of this configuration section, or `default`."""
         match = re.search(r":(\d+)$", str(self.values.get(f"{section}.listen", "")))
         return int(match[1]) if match else default
 
 
 def flat(table: dict[str, Any], prefix: str = "") -> dict[str, Any]:
-    """The values of nested tables, by keys such as `tags.nofailover`."""
+    """Flattens nested tables into one dict with dotted keys, such as `tags.nofailover`."""
     values: dict[str, Any] = {}
     for key, value in table.items():
         values |= flat(value, f"{prefix}{key}.") if isinstance(value, dict) else {f"{prefix}{key}": value}
@@ -79,11 +82,15 @@ def flat(table: dict[str, Any], prefix: str = "") -> dict[str, Any]:
 
 @functools.cache
 def patroni() -> Patroni:
+    """Returns this host's Patroni, which is looked up only once."""
     return Patroni()
 
 
 def connect(via: str = "", **options: int) -> Any:
-    """A session with this host's PostgreSQL, or through the proxy `via`.  Raises OSError and `psycopg2.Error`."""
+    """Opens an autocommit session with this host's PostgreSQL, or through the proxy `via` (HOST:PORT).
+
+    It also cancels our abandoned commits. Raises OSError and `psycopg2.Error`.
+    """
     values = patroni().values
     login = {
         "user": values.get("postgresql.authentication.superuser.username", "postgres"),
@@ -101,7 +108,10 @@ def connect(via: str = "", **options: int) -> Any:
 
 
 def connect_locally(login: dict[str, Any]) -> Any:
-    """Over TCP, or else over the Unix socket, which may be all that pg_hba.conf allows the superuser."""
+    """Connects to this host's PostgreSQL over TCP, or over its Unix socket if the login is rejected.
+
+    pg_hba.conf may allow the superuser only on the socket.
+    """
     server, port = on_host.find("postgres", "postmaster"), patroni().port("postgresql", 5432)
     try:
         return psycopg2.connect(host=server.address(port), port=port, **login)
@@ -119,7 +129,11 @@ def connect_locally(login: dict[str, Any]) -> Any:
 
 
 def write(session: Any, value: int) -> str:
-    """PostgreSQL reports success, with a warning, if it gives up waiting for the standby."""
+    """Inserts a value, creating the table if needed, and returns the reply line.
+
+    A warning makes the outcome unknown, because PostgreSQL reports success with a warning if it stops waiting for a
+    standby.
+    """
     del session.notices[:]
     try:
         session.cursor().execute(f"INSERT INTO {TABLE} VALUES (%s)", [value])
@@ -132,6 +146,7 @@ def write(session: Any, value: int) -> str:
 
 
 def read(session: Any, values: list[int]) -> str:
+    """Returns the reply line with all stored values, or only with the value in `values` if one is given and stored."""
     cursor = session.cursor()
     try:
         cursor.execute(f"SELECT value FROM {TABLE}" + " WHERE value = %s" * len(values), values)
@@ -143,7 +158,10 @@ def read(session: Any, values: list[int]) -> str:
 
 
 def serve() -> None:
-    """The application's client moves to the next port of its proxy after each failure, as in "lb:5000,5001"."""
+    """Answers each client request on standard input with one line.
+
+    With a proxy such as ONETHRONE_VIA="lb:5000,5001", it moves to the next port after each failure.
+    """
     host, _, ports = os.environ.get("ONETHRONE_VIA", "").rpartition(":")
     session, routes = None, itertools.cycle([port and f"{host}:{port}" for port in ports.split(",")])
     for operation, *words in map(str.split, sys.stdin):
@@ -161,11 +179,15 @@ def serve() -> None:
 
 
 def one_line(message: object) -> str:
+    """Returns the first line of a message, with runs of whitespace collapsed."""
     return " ".join(str(message).partition("\n")[0].split())
 
 
 def switchover() -> None:
-    """Patroni refuses unless this member is the primary, and a replica can take over."""
+    """Asks this host's Patroni to hand over to a replica, and prints the response.
+
+    Patroni refuses unless this member is the primary and a replica can take over.
+    """
     import json
     import ssl
     import urllib.request

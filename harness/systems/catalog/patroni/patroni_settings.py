@@ -1,7 +1,7 @@
-"""Prints the settings in force of this host's Patroni, for `[in_force]`.
+"""Prints the effective settings of this host's Patroni, for `[in_force]`.
 
-The model.  Timeouts and modes are in the store, and `bootstrap.dcs` only gave them their first values.  Each Patroni
-keeps a copy of them in its data directory.  Its tags, its ports and the address of the store are local.
+Timeouts and modes are in the DCS; `bootstrap.dcs` only gave them their initial values. Each Patroni keeps a copy of
+them in its data directory. Its tags, its ports and the address of the DCS are in its local configuration.
 """
 
 from __future__ import annotations
@@ -25,23 +25,25 @@ STORES = ("etcd", "etcd3", "consul", "zookeeper", "raft")
 STANDBYS = "postgresql.parameters.synchronous_standby_names"
 IN_RECOVERY = "SELECT pg_is_in_recovery()"
 IDENTITY = "SELECT extract(epoch FROM pg_postmaster_start_time())::text || ':' || current_setting('port')"
-"""START:PORT.  It tells this primary from that of another cluster behind the same proxy."""
+"""Returns START_TIME:PORT, which distinguishes this primary from that of another cluster behind the same proxy."""
 PROXY_S = 10.0
 """Maximum seconds to wait for a proxy to notice the primary."""
 
 
 def is_on(value: object) -> bool:
+    """Returns True if a configuration value means true, such as "on" or "yes"."""
     return str(value).lower() in ("on", "true", "yes", "1")
 
 
 def dynamic_configuration(local: dict[str, Any]) -> dict[str, Any]:
+    """Returns the cluster-wide settings from Patroni's copy of the DCS, or else from `bootstrap.dcs`."""
     with contextlib.suppress(ValueError):
         return flat(json.loads(patroni().process.read(f"{local.get('postgresql.data_dir')}/patroni.dynamic.json")))
     return {key.removeprefix("bootstrap.dcs."): local[key] for key in local if key.startswith("bootstrap.dcs.")}
 
 
 def synchronous_mode(dynamic: dict[str, Any], local: dict[str, Any]) -> str:
-    """`manual`: commits wait for standbys that Patroni does not know of."""
+    """Returns `strict`, `on`, `off`, or `manual` if commits wait for standbys that Patroni does not manage."""
     mode = str(dynamic.get("synchronous_mode")).lower()
     if is_on(mode) or mode == "quorum":
         return "strict" if is_on(dynamic.get("synchronous_mode_strict")) else "on"
@@ -49,7 +51,11 @@ def synchronous_mode(dynamic: dict[str, Any], local: dict[str, Any]) -> str:
 
 
 def node_count(dynamic: dict[str, Any], local: dict[str, Any]) -> int:
-    """In the mode `manual`, how many replicas are surely enough, whichever they are: some may not be listed."""
+    """Returns how many replicas a commit needs.
+
+    In `manual` mode, some replicas may not be listed as standbys. The result is then the number that is certainly
+    enough, whichever replicas they are.
+    """
     if synchronous_mode(dynamic, local) != "manual":
         return int(dynamic.get("synchronous_node_count", 1))
     names, members = str((dynamic | local)[STANDBYS]), len(os.environ.get("ONETHRONE_MEMBERS", "").split())
@@ -59,7 +65,10 @@ def node_count(dynamic: dict[str, Any], local: dict[str, Any]) -> int:
 
 
 def settings(dynamic: dict[str, Any], local: dict[str, Any]) -> dict[str, Any]:
-    """Patroni raises a ttl below 20 s, and shortens the others to fit it, so these may only be too long."""
+    """Returns the system file's settings, from Patroni's dynamic and local configuration.
+
+    Patroni raises a ttl below 20 s, and shortens the other timeouts to fit it, so these values can only be too long.
+    """
     start_timeout = dynamic.get("primary_start_timeout", dynamic.get("master_start_timeout", 300))
     repairs = ("use_pg_rewind", "remove_data_directory_on_diverged_timelines")
     return {
@@ -75,34 +84,41 @@ def settings(dynamic: dict[str, Any], local: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def why_never_promoted(dynamic: dict[str, Any], local: dict[str, Any]) -> str:
+def why_never_promoted(dynamic: dict[str, Any], local: dict[str, Any]) -> str | None:
+    """Returns why Patroni would never promote this member, or None if it may."""
     if is_on(dynamic.get("pause")):
         return "the cluster is paused"
     pairs = [("nofailover", "failover_priority")]
-    pairs += [("nosync", "sync_priority")] if synchronous_mode(dynamic, local) in ("on", "strict") else []
+    if synchronous_mode(dynamic, local) in ("on", "strict"):
+        pairs.append(("nosync", "sync_priority"))
     for flag, priority in pairs:
         if is_on(local.get(f"tags.{flag}")):
             return f"it has the tag {flag}"
         if local.get(f"tags.{flag}") is None and int(local.get(f"tags.{priority}", 1)) <= 0:
             return f"its tag {priority} is 0 or negative"
-    return ""
+    return None
 
 
 def store_hosts(local: dict[str, Any]) -> list[str]:
+    """Returns the hostnames or addresses of the DCS servers in Patroni's local configuration."""
     keys = [f"{store}.{key}" for store in STORES for key in ("host", "hosts", "url", "partner_addrs")]
     text = re.sub(r"\w+://|:\d+", " ", " ".join(str(local[key]) for key in keys if key in local))
     return re.findall(r"\w[\w.-]*", text)[:32]
 
 
 def query(sql: str, via: str = "") -> Any:
+    """Runs a query locally or through the proxy `via`, and returns the first column of the first row."""
     with contextlib.closing(connect(via, connect_timeout=2)) as session:
         cursor = session.cursor()
         cursor.execute(sql)
         return cursor.fetchone()[0]
 
 
-def of_clients() -> tuple[dict[str, str], str]:
-    """The settings that a client finds, or else why it is locked out.  A replica may still be copying its data."""
+def client_settings() -> tuple[dict[str, str], str]:
+    """Returns the settings that a client session shows, and why clients cannot log in ("" if nothing says so).
+
+    Other errors are ignored, because a replica may still be copying its data.
+    """
     try:
         via = "" if query(IN_RECOVERY) else proxy()
         return {"synchronous_commit": query("SHOW synchronous_commit")} | ({"proxy": via} if via else {}), ""
@@ -112,14 +128,14 @@ def of_clients() -> tuple[dict[str, str], str]:
 
 
 def reached(via: str = "") -> str:
-    """The IDENTITY of the server that this endpoint leads to now; empty if there is none."""
+    """Returns the IDENTITY of the server that this endpoint currently leads to, or "" if it leads to none."""
     with contextlib.suppress(OSError, psycopg2.Error):
         return str(query(IDENTITY, via))
     return ""
 
 
 def forwards_ports(via: str, endpoints: list[str]) -> bool:
-    """Whether its service only passes each server's own port on.  No such port follows a failover."""
+    """Returns True if the endpoint's service only forwards each server's own port, so it cannot follow a failover."""
     others = (one for one in endpoints if one != via and one.partition(":")[0] == via.partition(":")[0])
 
     def is_own_port(endpoint: str) -> bool:
@@ -128,22 +144,26 @@ def forwards_ports(via: str, endpoints: list[str]) -> bool:
     return is_own_port(via) and any(map(is_own_port, others))
 
 
-def has_twin_elsewhere(via: str, endpoints: list[str], own: str) -> bool:
-    """Whether the same port of another service does not lead here.  Each server may have a pooler of its own."""
+def is_per_server_pooler(via: str, endpoints: list[str], own: str) -> bool:
+    """Returns True if the same port of some service does not lead to this server, whose IDENTITY is `own`.
+
+    That suggests that each server has its own connection pooler, which does not follow a failover.
+    """
     return any(reached(one) != own for one in endpoints if one.partition(":")[2] == via.partition(":")[2])
 
 
 def proxy() -> str:
-    """The first other service, with its ports that lead to this primary each time.  One for reads may do so by turns.
+    """Returns the first service with ports that always lead to this primary, as in "lb:5000,5001", or "" if none has.
 
-    Only a failover shows which of several is tied to this server, so the client gets them all: "lb:5000,5001".
+    Each port is tried several times, because a port for reads may reach the primary by chance. Only a failover shows
+    which of several ports is tied to this server, so the client gets them all.
     """
     endpoints, deadline = os.environ.get("ONETHRONE_SERVICES", "").split(), time.monotonic() + PROXY_S
     own = query(IDENTITY)
 
     def may_follow(via: str) -> bool:
         leads_here = all(reached(via) == own for _ in range(4))
-        return leads_here and not forwards_ports(via, endpoints) and not has_twin_elsewhere(via, endpoints, own)
+        return leads_here and not forwards_ports(via, endpoints) and not is_per_server_pooler(via, endpoints, own)
 
     while endpoints and time.monotonic() < deadline:
         for via in endpoints:
@@ -156,7 +176,7 @@ def proxy() -> str:
 
 
 def releases(local: dict[str, Any]) -> dict[str, str]:
-    """The versions of PostgreSQL and Patroni, as far as they show without a login and without TLS."""
+    """Returns the versions of PostgreSQL and Patroni, as far as they can be read without a login or TLS."""
     found = {"PostgreSQL": patroni().process.read(f"{local.get('postgresql.data_dir')}/PG_VERSION").strip()[:20]}
     port = patroni().port("restapi", 8008)
     with contextlib.suppress(OSError, http.client.HTTPException, ValueError, KeyError):
@@ -167,8 +187,9 @@ def releases(local: dict[str, Any]) -> dict[str, str]:
 
 
 def answer() -> dict[str, Any]:
+    """Returns everything that this script prints: the settings, ports, versions and role of this host's Patroni."""
     local = patroni().values
-    dynamic, (in_session, no_clients) = dynamic_configuration(local), of_clients()
+    dynamic, (in_session, no_clients) = dynamic_configuration(local), client_settings()
     port, why = patroni().port("postgresql", 5432), why_never_promoted(dynamic, local)
     is_standby = any(dynamic.get(f"standby_cluster.{key}") for key in ("host", "port", "restore_command"))
     return {

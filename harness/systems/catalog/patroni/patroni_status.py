@@ -1,6 +1,6 @@
 """Prints the role of this host's PostgreSQL for each line that it reads.  With `wait`, it exits once that is up.
 
-The model.  The titles of PostgreSQL's processes show its role (its manual, "Standard Unix Tools"): only a primary has a
+The titles of PostgreSQL's processes show its role (its manual, "Standard Unix Tools"): only a primary has a
 WAL writer, and only a standby has a WAL receiver.  Reading them needs no password and no answer from Patroni, which
 may be frozen.  Nor does it need a connection, of which the server may have none left.
 """
@@ -14,16 +14,17 @@ import time
 
 ESTABLISHED = "01"
 WAIT_S = 4.0
-"""Less than the time that a `ready` command has."""
+"""How long `wait` waits, in seconds. It is less than the time limit of a `ready` command."""
 
 
 def read(path: str) -> str:
+    """Returns the content of a text file."""
     with open(path, encoding="utf-8", errors="replace") as file:
         return file.read()
 
 
 def processes() -> dict[str, str]:
-    """The folder in /proc of each process of PostgreSQL, by its title without the name of the cluster."""
+    """Returns the /proc folder of each PostgreSQL process, by its title without the cluster's name."""
     folders = {}
     for pid in filter(str.isdigit, os.listdir("/proc")):
         try:
@@ -36,18 +37,24 @@ def processes() -> dict[str, str]:
 
 
 def is_ours(process: str) -> bool:
-    """A host that a run attaches to may have other servers, on other ports."""
+    """Returns True if the process in this /proc folder belongs to the server under test.
+
+    A host that a run attaches to may have other servers, on other ports.
+    """
     ports = os.environ.get("ONETHRONE_PORTS", "").split()
     return not ports or any(line in ports for line in read(f"{process}/cwd/postmaster.pid").splitlines()[3:4])
 
 
 def timeline(process: str) -> int:
-    """A promotion begins a WAL segment on a timeline above all that the server knows."""
+    """Returns a primary's timeline, which is the highest in its WAL folder. `process` is a /proc folder.
+
+    A promotion starts a WAL segment on a timeline above all that the server knows.
+    """
     return max(int(name[:8], 16) for name in os.listdir(f"{process}/cwd/pg_wal") if len(name) == 24)
 
 
 def peer(process: str) -> str | None:
-    """The address to which a process is connected; "" if that is one of IPv6."""
+    """Returns the IPv4 address that a process is connected to, "" for IPv6, or None if it has no TCP connection."""
     sockets = {os.readlink(f"{process}/fd/{number}") for number in os.listdir(f"{process}/fd")}
     for table in filter(os.path.exists, (f"{process}/net/tcp", f"{process}/net/tcp6")):
         for fields in map(str.split, read(table).splitlines()[1:]):
@@ -58,7 +65,7 @@ def peer(process: str) -> str | None:
 
 
 def role() -> str:
-    """Raises OSError if a process ends meanwhile."""
+    """Returns the server's role, such as "primary on timeline 3". Raises OSError if a process exits meanwhile."""
     folders = processes()
     checkpointer = next((folder for title, folder in folders.items() if title.startswith("checkpointer")), "")
     if not checkpointer or read(f"{checkpointer}/cwd/postmaster.pid").split()[-1:] not in (["ready"], ["standby"]):
@@ -73,6 +80,7 @@ def role() -> str:
 
 
 def answer() -> str:
+    """Returns the server's role, trying again if a process exits meanwhile, or "unknown" after three attempts."""
     for _ in range(3):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             return role()
@@ -81,6 +89,7 @@ def answer() -> str:
 
 
 def wait() -> None:
+    """Waits until PostgreSQL accepts connections, and exits with an error if that takes too long."""
     deadline = time.monotonic() + WAIT_S
     while answer() in ("not running", "unknown"):
         if time.monotonic() > deadline:

@@ -23,14 +23,14 @@ PREFETCH_MAX = 65535
 
 
 def connect() -> pika.BlockingConnection:
-    """Log in as the server's default user.  Raises OSError and AMQPError."""
+    """Connects to this host's server as its default user. Raises OSError and AMQPError."""
     found = login()
     port, credentials = (found["ports"] or [0])[0], pika.PlainCredentials(found["user"], found["password"])
     parameters = pika.ConnectionParameters(server().address(port), port, found["vhost"], credentials, heartbeat=0)
     return pika.BlockingConnection(parameters)
 
 
-class Session:
+class QueueSession:
     """One connection, with a channel on which the server confirms each message."""
 
     def __init__(self, queue: str) -> None:
@@ -39,9 +39,11 @@ class Session:
         self._channel.confirm_delivery()
 
     def publish(self, text: str) -> None:
+        """Publishes a persistent message to the queue, and waits until the server confirms it."""
         self._channel.basic_publish("", self._queue, text, pika.BasicProperties(delivery_mode=2), mandatory=True)
 
     def values(self) -> set[str]:
+        """Returns all values in the queue, by consuming up to a new marker. The values stay in the queue."""
         self.publish(marker := f"marker {uuid.uuid4()}")
         values = set()
         with self._connection.channel() as channel:
@@ -55,11 +57,12 @@ class Session:
 
 
 def serve(queue: str) -> None:
+    """Answers each client request on standard input with one line."""
     session = None
     for operation, *value in map(str.split, sys.stdin):
         is_sent = False
         try:
-            session = session or Session(queue)
+            session = session or QueueSession(queue)
             if operation == "write":
                 is_sent = True
                 session.publish(value[0])

@@ -65,7 +65,7 @@ _LOGIN = """
 
 
 def server() -> on_host.Process:
-    """The Erlang runtime that listens.  That of a command-line tool may run beside it."""
+    """Returns RabbitMQ's Erlang process, as opposed to that of a command-line tool. Raises `on_host.NotRunning`."""
     for process in on_host.find_all("beam.smp"):
         if "rabbit" in process.options("-s") and process.ports:
             return process
@@ -73,19 +73,20 @@ def server() -> on_host.Process:
 
 
 def peer_port(process: on_host.Process) -> int:
+    """Returns the server's Erlang distribution port, to which its peers connect."""
     usual = int(process.env.get("RABBITMQ_DIST_PORT") or int(process.env.get("RABBITMQ_NODE_PORT") or 5672) + 20000)
     return usual if usual in process.ports else process.ports[-1]
 
 
 def evaluate(expression: str) -> Any:
-    """The value of an Erlang expression in the server.  Raises OSError."""
+    """Evaluates an Erlang expression in the running server, and returns its value through JSON. Raises OSError."""
     process = server()
     port, root = peer_port(process), f"/proc/{process.pid}/root"
     cookie = process.env.get("RABBITMQ_ERLANG_COOKIE") or process.option("-setcookie")
     cookie = cookie or process.read(f"{process.option('-home')}/.erlang.cookie").strip()
 
     def confine() -> None:
-        """The program is the server's, so it sees the server's files, and must not run as root."""
+        """Enters the server's root directory and drops root privileges, because `erl_call` is the server's program."""
         if os.getuid() == 0:
             os.chroot(root)
             os.chdir("/")
@@ -103,36 +104,44 @@ def evaluate(expression: str) -> Any:
 
 
 def login() -> dict[str, Any]:
-    """The `user`, `password`, `vhost` and `ports` for a client."""
+    """Returns the `user`, `password`, `vhost` and `ports` for a client."""
     return dict(evaluate(_LOGIN))
 
 
 def existing_queue(wanted: str, members: int) -> str:
-    """The wanted queue, or else the first one that all servers are in, and whose name is a word that only it has."""
+    """Returns the name of a quorum queue that has all `members` servers, and a simple name that is unique.
+
+    It must be `wanted`, unless that is the default name, in which case any queue will do. Raises OSError if there is
+    none.
+    """
     queues = evaluate(_QUEUES)
     names = [queue for queue, _ in queues]
-    fitting = sorted(one for one, size in queues if size == members and names.count(one) == 1)
-    for queue in (
-        one for one in fitting if wanted in (one, DEFAULT_QUEUE) and re.fullmatch(r"\w[\w.:-]{0,99}", one, re.ASCII)
-    ):
-        return str(queue)
+    fitting = sorted(queue for queue, size in queues if size == members and names.count(queue) == 1)
+    for queue in fitting:
+        if wanted in (queue, DEFAULT_QUEUE) and re.fullmatch(r"\w[\w.:-]{0,99}", queue, re.ASCII):
+            return str(queue)
     raise OSError(
         f"no suitable quorum queue was found; declare one on all {members} servers, and select it with --set queue=NAME"
     )
 
 
 def own_name() -> str:
+    """Returns the server's Erlang node name. Raises OSError if it has not booted yet."""
     if not evaluate("rabbit:is_booted(node())"):
         raise OSError("RabbitMQ has not booted yet")
     return str(evaluate("node()"))
 
 
 def name() -> None:
+    """Prints the server's Erlang node name, or fails if it has not booted yet."""
     print(own_name())
 
 
 def join(queue: str, count: str, has_discovery: str) -> None:
-    """A queue gets only the servers that have booted when it is declared."""
+    """Joins this server to the first server's cluster, and declares the queue once all `count` servers have booted.
+
+    A queue gets only the servers that have booted when it is declared. With peer discovery, the server joins by itself.
+    """
     own_name()
     first = on_host.init_output().strip()
     if has_discovery != "true" and first not in evaluate(_BOOTED):
@@ -145,7 +154,10 @@ def join(queue: str, count: str, has_discovery: str) -> None:
 
 
 def poll(queue: str) -> None:
-    """A server has no state until it has booted.  Later it may stop its queues, as in a minority."""
+    """Prints the server's Raft state in the queue as JSON, for each line of input.
+
+    Until the server has booted, this prints `booting`. Later the queue may be absent, for example in a minority.
+    """
     has_booted = False
     for _ in sys.stdin:
         try:
@@ -157,7 +169,10 @@ def poll(queue: str) -> None:
 
 
 def settings(queue: str) -> None:
-    """An attached cluster stays as it is, so one of its own queues is the subject."""
+    """Prints the running server's settings as JSON.
+
+    An attached cluster must not be changed, so one of its existing queues is tested.
+    """
     own, booted, values = own_name(), evaluate(_BOOTED), evaluate(_SETTINGS)
     is_attached = "ONETHRONE_PORTS" in os.environ
     queue = existing_queue(queue, len(booted)) if is_attached else queue

@@ -27,8 +27,8 @@ SETTLING_S = 8
 """Maximum seconds to wait for a cluster that is being formed."""
 
 
-class Node(NamedTuple):
-    """A line of CLUSTER NODES.  `shard` is the id of its primary, which may be its own."""
+class RedisClusterNode(NamedTuple):
+    """A line of CLUSTER NODES. `shard` is the ID of the node's primary, which may be its own ID."""
 
     id: str
     bus_port: int
@@ -38,8 +38,8 @@ class Node(NamedTuple):
     slots: list[range]
 
 
-def nodes_of(server: redis.Connection) -> tuple[Node, dict[str, Node]]:
-    """The server itself, and all servers that it knows by their ids."""
+def nodes_of(server: redis.Connection) -> tuple[RedisClusterNode, dict[str, RedisClusterNode]]:
+    """Returns the server's own entry in CLUSTER NODES, and all entries by ID."""
     nodes = {}
     for line in call(server, "CLUSTER", "NODES").splitlines():
         name, address, flags, primary, _, _, epoch, _, *slots = line.split()
@@ -47,12 +47,14 @@ def nodes_of(server: redis.Connection) -> tuple[Node, dict[str, Node]]:
         ranges = [range(int(part[0]), int(part[-1]) + 1) for part in ends]
         endpoint, _, bus = address.partition(",")[0].partition("@")
         bus_port = int(bus) if bus else int(endpoint.rpartition(":")[2]) + BUS_OFFSET
-        nodes[name] = Node(name, bus_port, {*flags.split(",")}, primary.strip("-") or name, int(epoch), ranges)
+        nodes[name] = RedisClusterNode(
+            name, bus_port, {*flags.split(",")}, primary.strip("-") or name, int(epoch), ranges
+        )
     return next(node for node in nodes.values() if "myself" in node.flags), nodes
 
 
 def role(server: redis.Connection, slot: int) -> dict[str, Any]:
-    """A server that has moved to another shard has no role in ours."""
+    """Returns the server's role in the shard that owns the slot, or an error if it has moved to another shard."""
     own, nodes = nodes_of(server)
     primary = nodes.get(own.shard, own)
     if not any(slot in part for part in primary.slots):
@@ -64,10 +66,12 @@ def role(server: redis.Connection, slot: int) -> dict[str, Any]:
 
 
 def poll(slot: str) -> None:
+    """Prints the server's role in the slot's shard as JSON, for each line of input."""
     server = None
     for _ in sys.stdin:
         try:
-            answer = role(server := server or connect(process(), INFO), int(slot))
+            server = server or connect(process(), INFO)
+            answer = role(server, int(slot))
         except redis.BusyLoadingError:
             answer = {"role": "none"}
         except ERRORS as error:
@@ -76,7 +80,7 @@ def poll(slot: str) -> None:
 
 
 def serve(slot: str) -> None:
-    """All values are in one set.  The hash tag of its key selects the slot."""
+    """Answers each client request on standard input. All values are in one set, whose key hashes to the slot."""
     tag = next(tag for tag in itertools.count() if binascii.crc_hqx(b"%d" % tag, 0) % SLOTS == int(slot))
     key, server = f"onethrone:{{{tag}}}", None
     for operation, *value in map(str.split, sys.stdin):
@@ -88,7 +92,8 @@ def serve(slot: str) -> None:
                 call(server, "SADD", key, *value)
                 print("ok", flush=True)
             elif value:
-                print("ok", *(value if call(server, "SISMEMBER", key, *value) else ()), flush=True)
+                found = value if call(server, "SISMEMBER", key, *value) else []
+                print("ok", *found, flush=True)
             else:
                 print("ok", *call(server, "SMEMBERS", key), flush=True)
         except redis.ResponseError as error:
@@ -99,28 +104,32 @@ def serve(slot: str) -> None:
 
 
 def shards_of(members: list[str], others: list[str]) -> list[list[str]]:
-    """The shards of a new cluster, each with its primary first: the members, and at least two more."""
+    """Returns the shards of a new cluster, each with its primary first: `members`, and two or more of `others`."""
     count = max(2, len(others) // 2)
     return [members, *(others[first::count] for first in range(count))]
 
 
 def planned(servers: list[str]) -> list[list[str]]:
-    """The shards that these servers will be: as many as can have a replica, and at least three."""
+    """Splits the servers into as many shards as can each have a replica, but at least three."""
     members = servers[:: max(3, len(servers) // 2)]
     return shards_of(members, [one for one in servers if one not in members])
 
 
 def quorum(own: list[str], shards: list[list[str]], needs_all_slots: bool) -> int:
-    """How many servers of the other shards surely let one fail over and serve, whichever of them are the primaries.
+    """Returns how many servers of the other shards are certainly enough for the shard `own` to fail over and serve.
 
-    A failover needs the votes of most primaries, and the one that has failed counts among them.
+    This must hold whichever of them are primaries. A failover needs votes from a majority of all primaries, and the
+    failed primary counts toward that total.
     """
     spare_votes = len(shards) - 1 - (len(shards) // 2 + 1)
     return sum(map(len, shards)) - len(own) - (min(0, spare_votes) if needs_all_slots else spare_votes)
 
 
-def settled_nodes(server: redis.Connection) -> tuple[Node, dict[str, Node]]:
-    """While a cluster is formed, its future replicas are primaries without slots."""
+def settled_nodes(server: redis.Connection) -> tuple[RedisClusterNode, dict[str, RedisClusterNode]]:
+    """Returns the result of `nodes_of`, after waiting a few seconds for a cluster that is still being formed.
+
+    During that time, the future replicas appear as primaries without slots.
+    """
     for _ in range(SETTLING_S):
         own, nodes = nodes_of(server)
         if len(nodes) == 1 or all(nodes.get(node.shard, node).slots for node in nodes.values()):
@@ -130,6 +139,7 @@ def settled_nodes(server: redis.Connection) -> tuple[Node, dict[str, Node]]:
 
 
 def settings() -> None:
+    """Prints the running server's settings, ports and shard (or planned shard, in a new cluster) as JSON."""
     server = connect(process(), CONFIG)
     own, nodes = settled_nodes(server)
     config = config_get(server, "*")
@@ -162,7 +172,7 @@ def settings() -> None:
 
 
 def form(members: str, others: str) -> None:
-    """Do what `redis-cli --cluster create` does, but so that the members are the shard of the first slots."""
+    """Forms a cluster like `redis-cli --cluster create`, but makes `members` the shard that owns the first slots."""
     shards = shards_of(members.split(","), others.split(","))
     parts = {one: one.split(":") for shard in shards for one in shard}
     addresses = {one: (socket.gethostbyname(host), int(port)) for one, (host, port) in parts.items()}

@@ -29,7 +29,7 @@ ASK_S = 0.5
 """Seconds that an application gives a Sentinel to answer."""
 INFO = ("INFO", "replication")
 MAY_WRITE = ("SREM", KEY, 0)
-"""Changes nothing, since nobody writes that value."""
+"""A command that tests for permission to write. It changes nothing, because nobody writes the value 0."""
 ERRORS = (redis.RedisError, OSError)
 
 _PROGRAMS = ("redis-server", "redis-sentinel", "valkey-server", "valkey-sentinel")
@@ -43,21 +43,21 @@ _DENIED = (redis.AuthenticationError, redis.exceptions.NoPermissionError)
 
 
 def processes(*, sentinels: bool) -> list[on_host.Process]:
-    """This host's Sentinels, or its data servers."""
+    """Returns this host's listening Sentinel processes, or its listening data servers."""
     listening = [one for one in on_host.find_all(*_PROGRAMS) if one.ports]
     pattern = r"^\S*-sentinel |\[sentinel\]| --sentinel\b"
     return [one for one in listening if bool(re.search(pattern, " ".join(one.argv))) == sentinels]
 
 
 def server() -> on_host.Process:
-    """This host's data server.  Raises NotRunning."""
+    """Returns this host's data server. Raises NotRunning."""
     for process in processes(sentinels=False):
         return process
     raise on_host.NotRunning("the server is not running")
 
 
 def _configuration(process: on_host.Process) -> str:
-    """All text that may have configured it."""
+    """Returns all text that may have configured the process: its command, environment, config files and scripts."""
     texts = [" ".join(process.command), *process.env.values()]
     for product in ("redis", "valkey", "redis-sentinel", "valkey-sentinel"):
         texts += [process.read_all(folder.format(product), ".conf", ".acl") for folder in _FOLDERS]
@@ -67,7 +67,7 @@ def _configuration(process: on_host.Process) -> str:
 
 
 def _logins(process: on_host.Process) -> Iterator[tuple[str | None, str | None]]:
-    """Each user and password that may work."""
+    """Yields each pair of user and password that may work for this process, starting with no login at all."""
     yield None, None
     text, secrets = _configuration(process), process.path("/run/secrets")
     variables = [name for name in process.env if re.search("PASS|AUTH|SECRET", name.upper())]
@@ -80,7 +80,7 @@ def _logins(process: on_host.Process) -> Iterator[tuple[str | None, str | None]]
 
 
 def call(connection: Any, *command: object) -> Any:
-    """Send a command once, and return the response."""
+    """Sends a command once, without retries, and returns the response."""
     connection.send_command(*command)
     return connection.read_response()
 
@@ -88,7 +88,10 @@ def call(connection: Any, *command: object) -> Any:
 def log_in(
     process: on_host.Process, host: str, port: int, probe: tuple[object, ...], timeout_s: float | None = None
 ) -> Any:
-    """A connection that may send the `probe`, with a password that this process has.  Raises one of ERRORS."""
+    """Returns a connection to HOST:PORT that may send the command `probe`, trying each login that `process` has.
+
+    Raises one of ERRORS.
+    """
     for user, password in _logins(process):
         options = {"username": user, "password": password, "lib_name": None, "lib_version": None}
         connection = redis.Connection(host, port, socket_timeout=timeout_s, decode_responses=True, **options)
@@ -105,7 +108,7 @@ def log_in(
 
 
 def connect(process: on_host.Process, probe: tuple[object, ...], timeout_s: float | None = None) -> Any:
-    """Like `log_in`, to the process itself.  It may have a port for TLS, too."""
+    """Returns a connection to the process itself, like `log_in`. It tries each port, because one may be for TLS."""
     for port in process.ports[:-1]:
         with contextlib.suppress(*ERRORS):
             return log_in(process, process.address(port), port, probe, timeout_s)
@@ -113,12 +116,12 @@ def connect(process: on_host.Process, probe: tuple[object, ...], timeout_s: floa
 
 
 def info(connection: Any, section: str) -> dict[str, str]:
-    """One section of INFO."""
+    """Returns the fields in one section of INFO."""
     return dict(line.split(":", 1) for line in call(connection, "INFO", section).splitlines() if ":" in line)
 
 
 def config_get(connection: Any, *patterns: str) -> dict[str, str]:
-    """The settings that match, under today's names.  Before Redis 5, they say slave instead of replica."""
+    """Returns the settings that match the patterns. Names from before Redis 5 get "replica" in place of "slave"."""
     words = [word for pattern in patterns for word in call(connection, "CONFIG", "GET", pattern)]
     return {key.replace("slave", "replica"): words[2 * index + 1] for index, key in enumerate(words[::2])}
 
@@ -133,6 +136,7 @@ class Sentinels:
         threading.Thread(target=self._listen, daemon=True).start()
 
     def _listen(self) -> None:
+        """Records the Sentinels that announce themselves on the server's hello channel. Runs forever, in a thread."""
         while True:
             with contextlib.suppress(*ERRORS, ValueError):
                 connection = connect(server(), ("SUBSCRIBE", HELLO))
@@ -143,7 +147,10 @@ class Sentinels:
             time.sleep(ASK_S)
 
     def ask(self, question: str, timeout_s: float = ASK_S) -> Iterator[Any]:
-        """The answer about our primary from each one that answers.  One that does not is asked last from then on."""
+        """Sends `SENTINEL question PRIMARY` to each Sentinel, and yields the answers.
+
+        A Sentinel that does not answer is asked last from then on.
+        """
         for identity, (host, port, name) in self._known.items():
             try:
                 command = ("SENTINEL", question, name)
@@ -154,7 +161,10 @@ class Sentinels:
 
 
 class Driver:
-    """Like an application, it keeps a connection until that fails, or the server turns out to be a replica."""
+    """A client that keeps its connection until that fails or leads to a replica, as an application would.
+
+    `via` is "Sentinel", a proxy's HOST:PORT, or "" for this host's server.
+    """
 
     def __init__(self, via: str) -> None:
         self._via = via
@@ -164,6 +174,7 @@ class Driver:
             self._sentinels.heard.wait()
 
     def _connect(self) -> Any:
+        """Connects to this host's server, to the proxy, or to the primary that a Sentinel names."""
         if not self._via:
             return connect(server(), MAY_WRITE)
         addresses = self._sentinels.ask("get-master-addr-by-name") if self._sentinels else [self._via.split(":")]
@@ -172,7 +183,11 @@ class Driver:
         raise ConnectionError("no Sentinel answers")
 
     def _prepare(self, *, to_write: bool) -> None:
-        """Find out, before a request is sent, whether the connection is dead.  A replica may be writable."""
+        """Reconnects if the connection is dead, so that a request is not sent in vain.
+
+        With `to_write`, it raises an error if the server is a replica, because a replica may be configured to accept
+        writes.
+        """
         if self._connection is not None:
             try:
                 call(self._connection, "PING")
@@ -185,7 +200,7 @@ class Driver:
                 raise redis.ReadOnlyError("the server is a replica")
 
     def answer(self, operation: str, value: str = "") -> str:
-        """The line that answers a request."""
+        """Performs one client operation, and returns the reply line."""
         is_sent = False
         try:
             self._prepare(to_write=operation == "write")
@@ -203,7 +218,7 @@ class Driver:
 
 
 def role(connection: Any) -> str:
-    """The answer to a poll."""
+    """Returns the server's role as the line that a poll prints, such as "primary REPLICATION_ID"."""
     state = info(connection, "replication")
     if state["role"] == "master":
         if info(connection, "persistence")["loading"] == "1":
@@ -215,7 +230,10 @@ def role(connection: Any) -> str:
 
 
 def poll() -> None:
-    """A Sentinel closes every connection of a server whose role it changes, so each poll tries twice."""
+    """Prints the server's role for each line of input.
+
+    Each poll tries twice, because a Sentinel closes all connections to a server when it changes the server's role.
+    """
     connection = None
     for _ in sys.stdin:
         for _ in range(2):
@@ -229,6 +247,7 @@ def poll() -> None:
 
 
 def serve() -> None:
+    """Answers each client request on standard input with one line."""
     driver = Driver(os.environ.get("ONETHRONE_VIA", ""))
     for line in sys.stdin:
         print(driver.answer(*line.split()), flush=True)

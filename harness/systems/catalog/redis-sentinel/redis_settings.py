@@ -18,7 +18,7 @@ TIMEOUT_S = 2.0
 HELLO_S = 3.0
 """Seconds in which every Sentinel announces itself."""
 PROXY_TRIES = 4
-"""A port that spreads its connections over all servers reaches the primary now and then."""
+"""How often a proxy's port is tried. A port that balances over all servers reaches the primary now and then."""
 _OF_SENTINEL = {
     "down_after_ms": "down-after-milliseconds",
     "failover_timeout_ms": "failover-timeout",
@@ -27,16 +27,18 @@ _OF_SENTINEL = {
 
 
 def _table(pairs: list[str]) -> dict[str, str]:
+    """Converts Redis's flat list of alternating keys and values into a dict."""
     return {key: pairs[2 * index + 1] for index, key in enumerate(pairs[::2])}
 
 
 def _timeouts(primaries: Iterable[list[str]]) -> dict[str, Any]:
-    """The largest of each, from what Sentinels say about primaries."""
+    """Returns the largest down-after time, failover timeout and quorum in Sentinels' descriptions of primaries."""
     tables = list(map(_table, primaries))
     return {name: max(int(one[key]) for one in tables) for name, key in _OF_SENTINEL.items() if tables}
 
 
 def _leads_here(process: on_host.Process, endpoint: str, identity: str) -> bool:
+    """Returns True if several connections to the endpoint all reach the server whose `run_id` is `identity`."""
     host, port = endpoint.split(":")
     with contextlib.suppress(*ERRORS, KeyError, AttributeError):  # it may be any service
         connections = (log_in(process, host, int(port), INFO, TIMEOUT_S / 2) for _ in range(PROXY_TRIES))
@@ -45,7 +47,10 @@ def _leads_here(process: on_host.Process, endpoint: str, identity: str) -> bool:
 
 
 def _config(connection: Any) -> dict[str, str]:
-    """Many take the command CONFIG away.  INFO then shows a replica's priority, and that a primary needs replicas."""
+    """Returns the server's replication settings.
+
+    Many deployments disable CONFIG. INFO then still shows a replica's priority, and whether a primary needs replicas.
+    """
     try:
         return dict(config_get(connection, "*replica*", "*slave*"))
     except ERRORS:
@@ -54,7 +59,8 @@ def _config(connection: Any) -> dict[str, str]:
         return {"replica-priority": state.get("slave_priority", ""), "min-replicas-to-write": str(needs)}
 
 
-def _of_server(process: on_host.Process) -> dict[str, Any]:
+def _server_settings(process: on_host.Process) -> dict[str, Any]:
+    """Returns the settings, ports and version of a data server, with the timeouts of the Sentinels that monitor it."""
     sentinels, connection = Sentinels(), connect(process, INFO, TIMEOUT_S)
     config, about = _config(connection), info(connection, "server")
     time.sleep(HELLO_S)
@@ -90,11 +96,11 @@ def _of_server(process: on_host.Process) -> dict[str, Any]:
 
 
 def settings_in_force() -> dict[str, Any]:
-    """A service that is neither has nothing to say."""
+    """Returns the effective settings of this host's data server and Sentinel. Empty if it runs neither."""
     servers, sentinels = processes(sentinels=False), processes(sentinels=True)
     if len(sentinels) > 1 or len(servers) > 1:
         return {"no_deadlines": "a host runs several servers or several Sentinels, so a fault would hit all of them"}
-    answer = _of_server(servers[0]) if servers and os.environ.get("ONETHRONE_ROLE") != "service" else {}
+    answer = _server_settings(servers[0]) if servers and os.environ.get("ONETHRONE_ROLE") != "service" else {}
     for process in sentinels:
         command = ("SENTINEL", "masters")
         timeouts = _timeouts(call(connect(process, command, TIMEOUT_S), *command))

@@ -21,7 +21,9 @@ from onethrone import on_host
 ERRORS = (OSError, ValueError, http.client.HTTPException)
 
 
-class Server(NamedTuple):
+class VaultServer(NamedTuple):
+    """This host's Vault process, with the text of its configuration and its API port."""
+
     process: on_host.Process
     config: str
     port: int
@@ -29,8 +31,8 @@ class Server(NamedTuple):
 
 
 @cache
-def server() -> Server:
-    """This host's server.  Raises OSError until it listens."""
+def server() -> VaultServer:
+    """Returns this host's server. Raises OSError if it is not listening yet."""
     process = on_host.find("vault", "bao")
     paths = [*process.options("-config"), *process.options("--config")]
     config = re.sub(r"(?m)^\s*(#|//).*", "", "\n".join(process.read_all(path, ".hcl", ".json") for path in paths))
@@ -38,16 +40,16 @@ def server() -> Server:
     if (port := next((port for port in ports if port in process.ports), None)) is None:
         raise on_host.NotRunning("Vault is not listening yet")
     is_plain = "-dev" in process.argv or re.search(r'(?i)tls_disable"?\s*[:=]\s*"?(1|t)', config)
-    return Server(process, config, port, not is_plain)
+    return VaultServer(process, config, port, not is_plain)
 
 
 def secrets() -> dict[str, str]:
-    """What `init` printed, or else the token in the server's environment."""
+    """Returns the key, token and URL that `init` printed, or else only the token from the server's environment."""
     return dict(json.loads(on_host.init_output() or "{}")) or {"token": server().process.secret("VAULT_TOKEN")}
 
 
 def request(method: str, path: str, body: object = None) -> Any:
-    """Send one request.  Returns the decoded response, or None if there is no such secret."""
+    """Sends one request to this server. Returns the decoded response, or None if there is no such secret."""
     process, _, port, has_tls = server()
     if has_tls:
         import ssl
@@ -68,6 +70,7 @@ def request(method: str, path: str, body: object = None) -> Any:
 
 
 def answer(operation: str, value: str = "") -> list[str]:
+    """Performs one client operation, and returns the values that it read."""
     if operation == "write":
         request("PUT", f"cubbyhole/onethrone/{value}", {"value": value})
         return []
@@ -77,6 +80,7 @@ def answer(operation: str, value: str = "") -> list[str]:
 
 
 def serve() -> None:
+    """Answers each client request on standard input with one line."""
     for line in sys.stdin:
         try:
             print("ok", *answer(*line.split()), flush=True)
@@ -86,18 +90,21 @@ def serve() -> None:
 
 
 def ready() -> None:
+    """Raises an error unless the server answers requests, even if it is sealed."""
     request("GET", "sys/seal-status")
 
 
 def init(address: str) -> None:
+    """Initializes this server with a single key, and prints the key, the root token and the server's URL as JSON."""
     kind = "recovery" if request("GET", "sys/seal-status")["recovery_seal"] else "secret"
     keys = request("PUT", "sys/init", {f"{kind}_shares": 1, f"{kind}_threshold": 1})
-    url = f"http{'s' * server().has_tls}://{address}:{server().port}"
+    scheme = "https" if server().has_tls else "http"
+    url = f"{scheme}://{address}:{server().port}"
     print(json.dumps({"key": "".join(keys["keys"] or ()), "token": keys["root_token"], "url": url}))
 
 
 def unseal() -> None:
-    """A server that is joining stays sealed for a moment after it has taken the key."""
+    """Unseals this server, and exits with an error if it is still sealed, as a joining server is for a moment."""
     status = request("GET", "sys/seal-status")
     if status["sealed"] and (
         status["recovery_seal"] or request("PUT", "sys/unseal", {"key": secrets()["key"]})["sealed"]
@@ -106,7 +113,10 @@ def unseal() -> None:
 
 
 def join(count: str) -> None:
-    """With `retry_join` it joins by itself.  A new server votes once autopilot has found it stable."""
+    """Joins the first server's cluster and unseals. Exits with an error until the cluster has `count` voters.
+
+    With `retry_join`, the server joins by itself. A new server becomes a voter once autopilot considers it stable.
+    """
     if not request("GET", "sys/seal-status")["initialized"] and "retry_join" not in server().config:
         request("PUT", "sys/storage/raft/join", {"leader_api_addr": secrets()["url"]})
     unseal()
@@ -117,11 +127,13 @@ def join(count: str) -> None:
 
 
 def step_down() -> None:
+    """Asks this server to step down, if it is the active one."""
     if request("GET", "sys/leader").get("is_self"):  # a standby would forward the request
         request("PUT", "sys/step-down")
 
 
 def settings() -> None:
+    """Prints the running server's settings, ports and version as JSON."""
     status, (process, config, port, _) = request("GET", "sys/seal-status"), server()
     if status["storage_type"] != "raft":
         print(json.dumps({"votes": False}))

@@ -1,9 +1,10 @@
-"""Prints each change in the state of one host's Kubernetes API.  Standard library only, Python 3.9.
+"""Prints each change in the state of one host's Kubernetes API. Standard library only, Python 3.9.
 
-A server serves while its etcd has a leader, `/readyz` answers, and the namespace `default` can be read.  That read goes
-through etcd's quorum.  This program stays, because a new Python for each poll would cost more than the API server.
+A server serves while its etcd has a leader, `/readyz` answers, and the namespace `default` can be read. That read goes
+through etcd's quorum. This program keeps running, because a new Python for each poll would cost more than the API
+server.
 
-A new server is silent while it boots, since its first report makes it count as started.  One whose etcd finds no
+A new server is silent while it boots, since its first report makes it count as started. One whose etcd finds no
 leader cannot finish booting, so after BOOT_S it reports that it does not serve.
 """
 
@@ -23,7 +24,10 @@ PATHS = ("/readyz", "/api/v1/namespaces/default")
 
 
 def get(server: http.client.HTTPConnection, path: str, headers: dict[str, str]) -> bytes | None:
-    """The body of a successful response.  The connection stays open, and opens again after an error."""
+    """Sends a GET request, and returns the body, or None for an error or any status but 200.
+
+    The connection is reused.
+    """
     try:
         server.request("GET", path, headers=headers)
         response = server.getresponse()
@@ -35,7 +39,10 @@ def get(server: http.client.HTTPConnection, path: str, headers: dict[str, str]) 
 
 
 def raft_status(etcd: http.client.HTTPConnection) -> dict[str, Any]:
-    """The fields `id`, `term` and `lead` of one instant.  Empty if etcd does not answer, or knows no leader."""
+    """Returns etcd's Raft status, with `id`, `term` and `lead`.
+
+    It is empty if etcd does not answer or has no leader.
+    """
     try:
         status: dict[str, Any] = json.loads(get(etcd, "/debug/vars", {}) or "")["raft.status"]
         return {} if status["lead"] == "0" else status
@@ -44,16 +51,19 @@ def raft_status(etcd: http.client.HTTPConnection) -> dict[str, Any]:
 
 
 def describe(raft: dict[str, Any]) -> str:
+    """Returns the status text of a server that serves: whether it leads or whom it follows, and in which term."""
     if raft["lead"] == raft["id"]:
         return f"serves, and leads term {raft['term']}"
     return f"serves, and follows {raft['lead']} in term {raft['term']}"
 
 
 def report(text: str) -> None:
+    """Prints one `status:` line for the patterns in `kubernetes.toml`."""
     os.write(1, f"status: {text}\n".encode())  # one write, so that the servers' output cannot split the line
 
 
 def main() -> None:
+    """Polls the local etcd and API server forever, and prints the member's ID and each change of its status."""
     with open("status.json", encoding="utf-8") as file:
         config = json.load(file)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

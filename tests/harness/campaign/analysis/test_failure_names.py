@@ -13,7 +13,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis import failure_names
-from onethrone.harness.campaign.analysis.totals import Case, FollowUp, read_totals
+from onethrone.harness.campaign.analysis.totals import FollowUp, ShrunkCase, read_totals
 from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
 from onethrone.harness.campaign.planning.plan import PLAN, read
@@ -59,7 +59,9 @@ def test_it_stands_for_its_smallest_confirmed_case_or_else_for_its_first_run(cam
     sizes = {"large": (5, 3), "small": (2, 3), "unconfirmed": (1, 1), "../outside": (0, 3)}
     for name in sizes:
         (campaign / name).mkdir()
-    cases = [Case("epochs", faults=["kill"] * faults, runs=runs, run=name) for name, (faults, runs) in sizes.items()]
+    cases = [
+        ShrunkCase("epochs", faults=["kill"] * faults, runs=runs, run=name) for name, (faults, runs) in sizes.items()
+    ]
     with_result(campaign, FollowUp(True, cases=cases))
     assert run_of("g1").name == "small"
     with_result(campaign, FollowUp(False))

@@ -1,4 +1,4 @@
-"""What changed since the last night on a system, and which campaigns `compare` takes by default."""
+"""What changed since the last campaign on a system, and which campaigns `compare` takes by default."""
 
 from __future__ import annotations
 

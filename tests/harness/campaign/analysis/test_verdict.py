@@ -10,7 +10,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.reported_errors import LoggedError
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.controller import Controller
@@ -59,7 +59,7 @@ def verdict(*entries: Entries, plan: CampaignPlan = ON_HOSTS) -> CampaignVerdict
     return decide(plan, feed(*BEGUN, *(entry for group in entries for entry in group)))
 
 
-def test_failed_beats_inconclusive_beats_passed_and_what_the_campaign_cut_counts_against_nobody() -> None:
+def test_failed_beats_inconclusive_beats_passed_and_what_the_campaign_interrupted_counts_against_nobody() -> None:
     assert verdict(CANARY, PASSED, CUT, over()).valid is True
     assert verdict(CANARY, PASSED, INCONCLUSIVE).valid == "unknown"
     assert "Onethrone or its hosts failed" in verdict(CANARY, PASSED, FAILED_IN_THE_HARNESS).sentence
@@ -71,10 +71,10 @@ def test_failed_beats_inconclusive_beats_passed_and_what_the_campaign_cut_counts
 
 def test_a_campaign_needs_one_failover_in_all_its_runs_unless_the_user_chose_the_faults() -> None:
     gentle = counted(make_job(7), valid=1, without_failover=1)
-    unbounded = counted(make_job(8), valid=1, without_failover=1, why_no_failover="add a bound")
+    unbounded = counted(make_job(8), valid=1, without_failover=1, why_no_failover="add a deadline")
     assert verdict(CANARY, gentle, unbounded, PASSED, over()).valid is True
     assert verdict(CANARY, gentle, over()).valid == "unknown"
-    assert verdict(CANARY, gentle, unbounded, over()).inconclusive == ("in every run of onethrone, add a bound",)
+    assert verdict(CANARY, gentle, unbounded, over()).inconclusive == ("in every run of onethrone, add a deadline",)
     chosen = msgspec.structs.replace(ON_HOSTS, fault_sets={"all": ("delay",)})
     result = verdict(CANARY, gentle, over(), plan=chosen)
     assert (result.valid, "no failover was tested" in result.summary.headline) == (True, True)
@@ -162,12 +162,12 @@ def test_a_planted_bug_that_was_expected_makes_the_campaign_pass_and_one_that_wa
     assert verdict(CANARY, counted(job, invalid=1), VIOLATED, over(), plan=planted).valid is False
 
 
-COMPLAINT = ReportedError("write out of order", 229, ["n2"], 7, 3_000_000_000, "Current zxid 7")
+COMPLAINT = LoggedError("write out of order", 229, ["n2"], 7, 3_000_000_000, "Current zxid 7")
 
 ENDINGS: dict[str, tuple[list[Entries], Any]] = {
     "passed": ([CANARY, PASSED, over()], True),
     "failed": ([CANARY, PASSED, VIOLATED, over()], False),
-    "a run is unknown": ([CANARY, PASSED, INCONCLUSIVE, over()], "unknown"),
+    "a run is inconclusive": ([CANARY, PASSED, INCONCLUSIVE, over()], "unknown"),
     "the harness failed": ([CANARY, PASSED, FAILED_IN_THE_HARNESS, over()], "unknown"),
     "nothing ran": ([over()], "unknown"),
     "only the canary ran": ([CANARY, over()], "unknown"),
@@ -198,7 +198,7 @@ OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
     "one of two workers completed no run": (TWO_PLACES, [], "unknown", "no run completed on lab:5"),
     "a target completed no run": (TWO_SETTINGS, [], "unknown", "no run of target 'other'"),
 }
-"""The plan, what happened besides the canary and a valid run, the verdict, and some of its words."""
+"""The plan, what happened besides the canary and a passed run, the verdict, and some of its words."""
 
 Says = Callable[[Any, list[Entries], str], str]
 

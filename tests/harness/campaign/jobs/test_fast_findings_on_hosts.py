@@ -21,7 +21,7 @@ lease = { duration_s = "{lease_s}" }
 files = { "zombie.py" = { from = "zombie.py" } }
 """
 CANDIDATE = """
-# It renews its lease, and goes on acting when it has lost it.
+# It renews its lease, and keeps working when it has lost it.
 import json, os, threading, time, urllib.request
 
 def call(path, **body):

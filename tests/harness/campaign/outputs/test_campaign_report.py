@@ -1,4 +1,4 @@
-"""The four questions of a morning, in every output: what failed, how often, the fewest faults, what was not tested."""
+"""Every campaign report says what failed, how often, with which fewest faults, and what was not tested."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.replication import Replication
 from onethrone.checker.summary import LongestTimes
 from onethrone.harness.campaign.analysis import results
-from onethrone.harness.campaign.jobs.outcome import Limited
+from onethrone.harness.campaign.jobs.outcome import UnavoidableOverlaps
 from onethrone.harness.campaign.outputs import junit, markdown, report, terminal, webhook
 from tests.support.campaign_folders import (
     WITH_FAST_VARIANTS,
@@ -166,7 +166,7 @@ def test_a_failure_does_not_hide_the_writes_that_a_primary_lost(code: str, times
 
 def test_a_passing_campaign_shows_its_overlaps_and_the_longest_outage_of_any_speed(tmp_path: Path) -> None:
     normal, fast = run_of_target("etcd"), run_of_target("etcd-fast")
-    fast[1].limited, fast[1].longest = Limited(1, 4.8), LongestTimes(30.0)
+    fast[1].limited, fast[1].longest = UnavoidableOverlaps(1, 4.8), LongestTimes(30.0)
     output = terminal.result(results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[2:], normal, fast)))
     assert "two candidates worked as leader at once for up to 4.8 s" in output
     assert "up to 30.00 s without a leader (etcd 3.4.23 (" in output

@@ -1,4 +1,4 @@
-"""The morning report, as somebody opens it at eight: from a file, in a real browser, without a network."""
+"""The campaign report, opened from a file in a real browser, without a network."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def failed(signature: Signature, message: str, folder: str) -> JobOutcome:
 
 @pytest.fixture
 def sample(tmp_path: Path) -> SampleCampaign:
-    """A night with a real failure, a planted one, a harness that failed, and what hosts said in it."""
+    """A campaign with a real failure, a planted one, a harness that failed, and what hosts said in it."""
     messages = SampleCampaign(tmp_path)
     messages.job("h00001", JobOutcome(failed=1), bug="half-quorum", canary=True)
     saved = tmp_path / "runs" / "h00002" / "h00002" / "20261128T000000Z"

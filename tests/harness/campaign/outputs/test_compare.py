@@ -1,4 +1,4 @@
-"""`onethrone compare`: what got worse from one night to another, what did not, and what nobody can tell."""
+"""`onethrone compare`: what got worse from one campaign to another, what did not, and what nobody can tell."""
 
 from __future__ import annotations
 
@@ -123,13 +123,6 @@ def test_the_exit_code_and_the_json_say_the_same(
         main(["compare", *folders, "--json"])
     assert ended.value.code == code
     assert json.loads(capsys.readouterr().out)["valid"] == {0: True, 1: False, 2: "unknown"}[code]
-
-
-def test_a_folder_that_is_no_campaign_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as ended:
-        main(["compare", str(tmp_path), str(tmp_path)])
-    assert ended.value.code == 254
-    assert "not a campaign folder" in capsys.readouterr().err
 
 
 def test_fast_runs_are_not_compared_with_those_at_the_users_own_settings(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The fast twins of a campaign's targets (the rules of harness/campaign/planning/fast_targets.py)."""
+"""A campaign's targets with shortened timeouts (see harness/campaign/planning/fast_targets.py)."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_a_plan_can_do_without_fast_variants(capsys: Capture, tmp_path: Path, ke
 
 
 def test_a_saved_plan_is_never_expanded_again(capsys: Capture, tmp_path: Path) -> None:
-    plan, _ = fast_targets.expanded(plans.from_document({"targets": [{"system": "etcd"}]}), 5)
+    plan, _ = fast_targets.with_fast_variants(plans.from_document({"targets": [{"system": "etcd"}]}), 5)
     path = tmp_path / plans.PLAN
     path.write_text(plan.to_toml())
     assert list(forecast(capsys, path)) == ["etcd-fast", "etcd"]

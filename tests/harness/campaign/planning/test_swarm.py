@@ -1,4 +1,4 @@
-"""Which scenarios, sizes and thresholds a campaign's runs get, and what the morning says of them."""
+"""Which scenarios, sizes and thresholds a campaign's runs get, and what the campaign report says of them."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.remote import messages, mirror
-from onethrone.harness.campaign.remote.messages import File, Kit, unpack
+from onethrone.harness.campaign.remote.messages import Kit, PackedFile, unpack
 from onethrone.harness.campaign.remote.mirror import Mirror, kit_of
 from tests.journeys.record import USURPER
 
@@ -106,7 +106,10 @@ def test_a_folder_comes_back_with_the_controllers_paths_and_without_logs_that_ar
 @pytest.mark.parametrize("name", ["../outside/file", "{outside}/file", "link/file"])
 def test_nothing_is_unpacked_outside_its_folder(tmp_path: Path, name: str) -> None:
     (outside := tmp_path / "outside").mkdir()
-    files = {b"link": File.of(bytes(outside), stat.S_IFLNK), name.format(outside=outside).encode(): File.of(b"x")}
+    files = {
+        b"link": PackedFile.of(bytes(outside), stat.S_IFLNK),
+        name.format(outside=outside).encode(): PackedFile.of(b"x"),
+    }
     with pytest.raises(OSError, match=r"is not a valid path|File exists"):
         unpack(files, tmp_path / "inside")
     assert not list(outside.iterdir())

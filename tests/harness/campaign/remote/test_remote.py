@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.harness.campaign.remote.messages import Kit, Reply
+from onethrone.harness.campaign.remote.messages import Kit, RemoteReply
 from onethrone.harness.campaign.remote.relay import framed
 from onethrone.harness.series import child
 from tests.journeys.record import USURPER
@@ -95,7 +95,7 @@ def counted_remotely(campaign: Path) -> set[str]:
 
 
 def is_clean(cluster: Cluster, worker: str = "*") -> bool:
-    processes = [pid for folder in cluster.folder.glob(f"worker{worker}") for pid in child.alive(folder)]
+    processes = [pid for folder in cluster.folder.glob(f"worker{worker}") for pid in child.worker_pids_in(folder)]
     return not processes and not cluster.scratch_folders(worker)
 
 
@@ -116,7 +116,7 @@ def test_a_runner_that_hears_nothing_for_its_lease_ends_and_removes_its_folder(t
         runner.stdin.write(framed(msgspec.msgpack.encode(kit)))
         runner.stdin.flush()  # and it stays open, like that of a frozen worker
         assert runner.wait(120) == 0
-        assert runner.stdout.read().endswith(msgspec.msgpack.encode(Reply()))  # it had accepted the kit
+        assert runner.stdout.read().endswith(msgspec.msgpack.encode(RemoteReply()))  # it had accepted the kit
     assert not list(tmp_path.iterdir())
 
 
@@ -152,7 +152,7 @@ def test_labs_on_workers_survive_a_killed_worker_a_frozen_one_and_a_killed_contr
     until(lambda: is_clean(cluster), "the workers of a killed controller keep nothing")
 
     with running(cluster, "--resume") as (process, _):
-        until(lambda: cut in ids(campaign, "count"), "the run that was cut is counted")
+        until(lambda: cut in ids(campaign, "count"), "the interrupted run is counted")
         orphaned = until(lambda: jobs_on(cluster, "2", "history.jsonl"), "the worker takes runs")[0]
         cluster.scheduler.kill()
         until(lambda: is_clean(cluster) and orphaned in ids(campaign, "count"), "the controller goes on by itself")

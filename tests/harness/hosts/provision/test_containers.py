@@ -14,7 +14,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.container_host import cgroups_of
-from onethrone.harness.hosts.provision.images import Image, Recipe
+from onethrone.harness.hosts.provision.images import HostImage, Recipe
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.provision.linux import PATH
 from onethrone.harness.hosts.ssh.remote import Remote
@@ -60,7 +60,7 @@ def test_root_has_the_rights_that_faults_need_and_none_over_this_machine(lab: La
 
 def test_an_image_that_hosts_use_cannot_be_removed(lab: Lab, image: Path) -> None:
     with pytest.raises(UsageError, match="is in use by running hosts"):
-        Image(image).remove()
+        HostImage(image).remove()
     assert image.is_dir()
 
 
@@ -109,7 +109,7 @@ def test_a_machine_where_every_trial_fails_is_refused_with_the_reasons(image: Pa
 WITHOUT_ROOT = """
 import subprocess, sys, tempfile
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.common.user_namespace import as_root
+from onethrone.harness.process.user_namespace import as_root
 image = tempfile.mkdtemp(dir="/var/tmp")
 subprocess.run(as_root("tar", "-C", image, "-xf", "image.tar"), check=True, timeout=120)
 try:

@@ -1,4 +1,4 @@
-"""What holds on every kind of host: deploying, faults, cut SSH, collecting, healing, killed controllers, cleaning.
+"""What holds on every host type: deploying, faults, broken SSH, collecting, healing, killed controllers, cleaning.
 
 Each kind lives in a sandbox, and is used through the command line alone.  `-rP` shows the times that were measured.
 """
@@ -226,7 +226,7 @@ def run(site: Site) -> Path:
 def test_servers_are_deployed_and_keep_their_guarantees(run: Path) -> None:
     verdict = check(run)
     assert not verdict.violations
-    # On a busy machine, acts as short as these may end before the servers converge.
+    # On a busy machine, recovery phases as short as these may end before the servers converge.
     undecided = {result.name for result in verdict.results if result.status in ("inconclusive", "not checked")}
     assert undecided - {"linearizable"} <= {"convergence", "availability"}  # our server has no lists
 

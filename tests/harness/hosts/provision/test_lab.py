@@ -120,7 +120,7 @@ def test_hosts_reach_each_other_by_name_and_nothing_else(lab: Lab, routes_before
     assert routes() == routes_before
 
 
-def test_ssh_still_works_when_the_hosts_network_is_cut(lab: Lab) -> None:
+def test_ssh_still_works_when_the_hosts_network_is_partitioned(lab: Lab) -> None:
     ssh(lab, "n3", "ip link set eth0 down")
     try:
         assert ssh(lab, "n3", "hostname") == "n3"

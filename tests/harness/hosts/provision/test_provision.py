@@ -16,13 +16,13 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.provision import images, registry
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.plan.hosts import HostsPlan, host_spec, names_of, on_hosts
+from onethrone.harness.plan.hosts import HostsPlan, host_spec, names_of, with_host_spec
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.cluster import open_cluster
+from onethrone.harness.terminal.progress import Progress
 from tests.journeys import command
 from tests.support.paths import ROOT
 
@@ -82,7 +82,7 @@ def test_names_are_hosts_that_exist_in_their_order() -> None:
 def test_the_text_of_a_spec_and_a_plan_of_it_are_that_spec_again(text: str) -> None:
     spec = registry.parse(text)
     assert registry.parse(spec.text) == spec
-    assert host_spec(on_hosts(HostsPlan(simulated=9), spec)) == spec
+    assert host_spec(with_host_spec(HostsPlan(simulated=9), spec)) == spec
     assert registry.parse(spec.first(2).text) == spec.first(2)
     assert spec.first(2).names == spec.names[:2]
 
@@ -153,9 +153,9 @@ def test_nothing_can_be_made_of_hosts_that_exist(tmp_path: Path) -> None:
 
 def test_a_plan_that_moves_to_other_hosts_takes_no_address_of_the_old_ones_along() -> None:
     old = HostsPlan(names=("a", "b"), network="10.99.0.0/24", addresses={"a": "10.99.0.1", "b": "10.99.0.2"})
-    existing = on_hosts(old, registry.parse("b,c"))
+    existing = with_host_spec(old, registry.parse("b,c"))
     assert (existing.network, existing.addresses) == ("10.99.0.0/24", {"b": "10.99.0.2"})
-    provisioned = on_hosts(old, registry.parse("lab:3"))
+    provisioned = with_host_spec(old, registry.parse("lab:3"))
     assert (provisioned.network, provisioned.addresses) == ("", {})
 
 
@@ -223,7 +223,7 @@ def test_hosts_check_looks_at_hosts_of_an_unknown_kind(toy: Path) -> None:
 
 @pytest.mark.slow
 def test_a_run_connects_to_hosts_of_an_unknown_kind_at_the_addresses_that_it_gives(toy: Path) -> None:
-    plan = Plan(hosts=on_hosts(HostsPlan(), registry.parse("toy:3")))
+    plan = Plan(hosts=with_host_spec(HostsPlan(), registry.parse("toy:3")))
     with open_cluster(plan, Progress(quiet=True)) as hosts:
         assert [remote.run("echo here").text for remote in hosts.remotes.values()] == ["here"] * 3
         firsts = [addresses[0] for addresses in hosts.addresses.values()]

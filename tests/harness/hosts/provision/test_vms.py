@@ -17,7 +17,7 @@ PLAN = "time.start_s = 300\nnemesis.heal_after_s = 120\ndeadlines.convergence_s 
 
 
 def test_a_run_freezes_a_machine_sets_its_clock_delays_its_packets_and_cuts_its_power(tmp_path: Path) -> None:
-    """Nobody is accused, and the machine whose power was cut serves again."""
+    """No violation is reported, and the machine whose power was cut serves again."""
     (tmp_path / "plan.toml").write_text(PLAN)
     options = ("--plan", tmp_path / "plan.toml", "--schedule", SCHEDULES / "whole-hosts.json", "--results", tmp_path)
     result = onethrone("run", "--hosts", "vms:3", "--time-limit", "300", "--allow-host-clock", *options, timeout_s=850)

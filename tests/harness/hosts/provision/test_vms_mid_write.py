@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from onethrone.harness import HostError
-from onethrone.harness.common.pyz import build
+from onethrone.harness.formats.pyz import build
 from onethrone.harness.hosts.power_command.client import POWER_OFF, POWER_ON, PowerController
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.reboots import DEADLINE_S, boot_id
@@ -32,12 +32,12 @@ CONFIG = (
 )
 WRITERS = 4
 WRITES = 20
-"""Minimum number of acknowledged writes before each cut."""
+"""Minimum number of acknowledged writes before each power cut."""
 ANSWER_S = 120
 
 
 class LoneServer:
-    """A server on a machine of its own, and what it has promised."""
+    """A server on a machine of its own, and what it has acknowledged."""
 
     def __init__(self, remote: Remote, power: PowerController, options: str) -> None:
         self.remote, self.power, self.options = remote, power, options
@@ -83,7 +83,7 @@ class LoneServer:
                 client.write(value)
                 self.acknowledged.add(value)
 
-    def lost_in_a_cut(self) -> set[int]:
+    def lost_in_a_power_cut(self) -> set[int]:
         """Cuts the power while clients wait for their writes.  Returns the acknowledged values that are gone."""
         enough = len(self.acknowledged) + WRITES
         with ThreadPoolExecutor(WRITERS) as pool, contextlib.ExitStack() as clients:
@@ -124,12 +124,12 @@ def lone_server(options: str = "") -> Iterator[LoneServer]:
             yield server
 
 
-def test_a_server_that_does_not_sync_its_log_loses_writes_in_such_a_cut() -> None:
+def test_a_server_that_does_not_sync_its_log_loses_writes_in_such_a_power_cut() -> None:
     with lone_server("--bug log-not-synced") as server:
-        assert any(server.lost_in_a_cut() for _ in range(5))  # the kernel may just have written by itself
+        assert any(server.lost_in_a_power_cut() for _ in range(5))  # the kernel may just have written by itself
 
 
-def test_the_correct_server_forgets_no_write_and_no_epoch_in_thirty_cuts() -> None:
+def test_the_correct_server_forgets_no_write_and_no_epoch_in_thirty_power_cuts() -> None:
     with lone_server() as server:
         for _ in range(30):
-            assert not server.lost_in_a_cut()
+            assert not server.lost_in_a_power_cut()

@@ -60,7 +60,7 @@ def test_a_machine_has_every_capability_and_a_network_that_leads_nowhere(vm_host
     (report,) = check_hosts(vm_hosts.names, vm_hosts.ssh_config)
     assert report.usable, report.findings
     assert set(report.capabilities.values()) == {""}
-    assert clock_permission.obstacle(report.facts) == ""
+    assert clock_permission.why_clock_cannot_be_set(report.facts) is None
     (route,) = remote.run("ip route").text.splitlines()
     assert "scope link" in route
 

@@ -1,4 +1,4 @@
-"""Virtual machines that lose their power or stand still: a server that forgets is caught, and no other is accused.
+"""Virtual machines that lose power or stand still: a server that forgets is caught, and no other is blamed.
 
 Run by `make suite NAME=vms`.
 """
@@ -48,7 +48,7 @@ BUGS = {
     "directory-not-synced": ("leader", NO_WRITES, "stored"),
     "log-not-synced": ("all", "", "durability"),
 }
-"""By bug: whom the fault hits, what the plan needs, and the promise that a power cut breaks."""
+"""By bug: whom the fault hits, what the plan needs, and the guarantee that a power cut violates."""
 
 
 @pytest.fixture(scope="module")
@@ -64,7 +64,8 @@ def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str
         f"{PLAN}{plan}[hosts]\nnames = {list(hosts.names)}\nssh_config = '{hosts.ssh_config}'\n"
         f"power_command = {json.dumps(shlex.join(hosts.power_command.command))}\n"
     )
-    # The acts wait for a server only if it is down by then, and a slow machine takes its time to lose its power.
+    # The recovery phases wait for a server only if it is down by then, and a slow machine takes its time to lose its
+    # power.
     over_s = faults[-1]["at_s"] + faults[-1]["for_s"] + (25 if faults[-1]["type"] == "power-cut" else 5)
     times = {
         "calm_s": 1,

@@ -1,4 +1,4 @@
-"""Commands on an SSH host share one connection, and arrive whole (rules 3 to 6 of harness/hosts/ssh/remote.py)."""
+"""Commands on an SSH host share one connection, and arrive intact."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.support.sshd import Sshd
 
 @pytest.mark.slow
 def test_many_threads_share_one_connection_and_lose_no_command(ssh: SshTransport) -> None:
-    """Sixteen threads at once killed 14 of 15 connections, or were refused by MaxSessions, without rules 3 and 6."""
+    """Sixteen uncoordinated threads once killed 14 of 15 connections, or were refused by MaxSessions."""
     errors: list[Exception] = []
 
     def work(remote: Remote, number: int) -> None:

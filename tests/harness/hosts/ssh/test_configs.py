@@ -1,4 +1,4 @@
-"""Keys, agents, proxies and jumps are OpenSSH's (rules 7 and 8 of harness/hosts/ssh/remote.py)."""
+"""OpenSSH handles keys, agents, proxies and jump hosts."""
 
 from __future__ import annotations
 

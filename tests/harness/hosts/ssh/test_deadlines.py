@@ -1,4 +1,4 @@
-"""An SSH host that hangs, floods or is cut off holds nobody up (rules 1 and 2 of harness/hosts/ssh/remote.py)."""
+"""An SSH host that hangs, floods or is unreachable blocks nobody."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def test_a_stopped_session_is_given_up_at_the_deadline(
 def test_a_session_that_stops_before_the_command_begins_is_given_up_at_the_deadline(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, operation: str, ssh: SshTransport
 ) -> None:
-    """The channel is open, and the answer to `exec` never comes: paramiko waits for it without any bound."""
+    """The channel is open, and the answer to `exec` never comes: paramiko waits for it without any timeout."""
     remote = Remote("here", sshd.config, ssh=ssh)
     remote.connect()
     connection = remote._connection

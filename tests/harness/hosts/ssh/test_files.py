@@ -1,4 +1,4 @@
-"""Files reach an SSH host whole (rule 9 of harness/hosts/ssh/remote.py), and connections are forwarded."""
+"""Files reach an SSH host intact, and connections are forwarded."""
 
 from __future__ import annotations
 

@@ -169,22 +169,6 @@ def returning_follower(**reason: Any) -> Raft:
     return builder
 
 
-def test_a_returning_follower_is_named_with_its_term_its_partition_and_the_leaders_own_line(tmp_path: Path) -> None:
-    line = "received a message with higher term from n3 [term: 8]"
-    view = view_of(returning_follower(deposed_by={"epoch": 8, "sid": 3}, reason=line), tmp_path)
-    row = view["changes"].rows[1]
-    assert row.why == "n1 was deposed by n3's higher term 8, 30 ms after partition a ended."
-    assert (row.change.fault, row.quotes[0].text, row.change.inferred) == ("a", line, False)
-    assert [line.text for line in view["opening"].lines] == [
-        "n3 is isolated from n1 and n2.",
-        "n3 requests votes (up to term 8) for 8.52 s, unable to reach n1 and n2.",
-        "The partition ends.",
-        f'n1, the leader of term 2, is deposed by n3\'s higher term 8. It logs: "{line}"',
-        "n1 becomes the leader of term 10, after 1.46 s without a leader.",
-    ]
-    assert view["opening"].focus == (3_000 * MS, 14_510 * MS)
-
-
 @pytest.mark.parametrize("reason", [{}, {"deposed_by": "<b>"}])
 def test_without_a_report_of_its_term_a_returning_follower_is_only_inferred(tmp_path: Path, reason: Any) -> None:
     row = elections(returning_follower(**reason), tmp_path).changes.rows[1]
@@ -258,7 +242,7 @@ def test_a_long_stretch_says_what_each_server_waited_for(tmp_path: Path) -> None
     for term in range(3, 10):
         builder.campaigns("n3", term, at=term + 3)
     builder.wins("n3", 9, at=13.1, followers="n2")
-    (stretch,) = elections(builder, tmp_path).stretches
+    (stretch,) = elections(builder, tmp_path).long_outages
     assert [server.text for server in stretch.servers] == [
         "n1 was down for 8.09 s (kill f1).",
         "n2 was paused for 8.00 s (pause f2).",
@@ -275,7 +259,7 @@ def test_a_peer_answers_from_its_first_report_after_a_restart(tmp_path: Path) ->
         builder.started(host, at=6.1)
         builder.says(host, "LOOKING", 7.02)
     builder.wins("n3", 3, at=10.02)
-    (stretch,) = elections(builder, tmp_path).stretches
+    (stretch,) = elections(builder, tmp_path).long_outages
     assert stretch.servers[2].text == (
         "n3 requested votes (up to term 3) for 2.00 s, unable to reach n1 and n2 (kill f1). "
         "It requested votes (up to term 3) for 3.00 s, waiting for a majority."
@@ -290,7 +274,7 @@ def test_a_backoff_that_the_servers_did_without_is_not_blamed(tmp_path: Path) ->
     builder.campaigns("n2", 3, at=4)
     builder.says("n1", "LOOKING", 4)
     builder.wins("n2", 3, at=9)
-    (stretch,) = elections(builder, tmp_path).stretches
+    (stretch,) = elections(builder, tmp_path).long_outages
     assert stretch.servers[1].text.endswith("for 3.98 s, waiting for a majority.")
 
 

@@ -43,7 +43,7 @@ def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Pa
 
 
 def test_the_timeline_shows_the_violation_at_the_top_and_other_groups_are_explained_too(tmp_path: Path) -> None:
-    """`late` breaks a promise first, but safety comes before liveness."""
+    """`late` violates a guarantee first, but safety comes before liveness."""
     twice = led(("n1", 1, 1.0), ("n2", 1, 8.0))
     twice.state("n3", at=3.0)
     twice.follow("n3", "n1", 1, at=4.0)

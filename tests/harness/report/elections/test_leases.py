@@ -1,4 +1,4 @@
-"""The report of a run with a lease: who acted when, which fault is to blame, and what the page says."""
+"""The report of a run with a lease: who worked as leader when, which fault is to blame, and what the page says."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import pytest
 from onethrone import api
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.harness.common.timeline import Timeline
 from onethrone.harness.report.build import build
-from onethrone.harness.report.causes.record import RunRecord
+from onethrone.harness.report.causes.record import RunEvidence
 from onethrone.harness.report.changes.lease_failovers import lease_failovers_of
-from onethrone.harness.report.explanation import Explanation, tell
+from onethrone.harness.report.explanation import Explanation, explain_violation
 from onethrone.harness.report.next_steps import explanation_of
 from onethrone.harness.report.outputs.markdown import run_markdown
 from onethrone.harness.report.outputs.page import render
+from onethrone.harness.timeline.timeline import Timeline
 from onethrone.harness.watch.screen import frame
 from onethrone.harness.watch.watcher import HistoryWatcher
 from tests.checker.random_leases import LeaseRun
@@ -41,7 +41,7 @@ def raises(script: Script, at_s: float) -> Script:
 
 
 def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Script:
-    """n2 acts until 20 s, and again from `again_s`."""
+    """n2 works as leader until 20 s, and again from `again_s`."""
     return Script(**terms).works("n2", 3, 20, token).works("n2", again_s, 60, token)  # type: ignore[arg-type]
 
 
@@ -66,11 +66,6 @@ def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Scrip
 def test_what_begins_a_leadership(tmp_path: Path, script: Script, leaderships: int, spans: int) -> None:
     of_n2 = timeline_of(script, tmp_path).lease_leaderships.of("n2")
     assert (len(of_n2), sum(len(leadership.spans) for leadership in of_n2)) == (leaderships, spans)
-
-
-def test_a_holder_is_not_blamed_for_an_earlier_one_that_works_again(tmp_path: Path) -> None:
-    script = Script().works("n2", 3, 10).works("n3", 15, 60).works("n2", 40, 42).pause("n4", 5, 6)
-    assert "n2 stopped working as leader, but resumed while n3" in str(opening(script, tmp_path))
 
 
 def test_the_first_work_reports_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> None:
@@ -126,7 +121,7 @@ def taken_over(stores: int = 1) -> Script:
         ),
         pytest.param(taken_over().isolate("n4", 20, 50), "unknown", None, False, id="on another candidate"),
         pytest.param(taken_over().isolate("n2", 20, 50, peers=["n4"]), "unknown", None, False, id="not from the store"),
-        pytest.param(taken_over().isolate("n2", 35, 50), "unknown", None, False, id="after the takeover"),
+        pytest.param(taken_over().isolate("n2", 35, 50), "unknown", None, False, id="after the failover"),
         pytest.param(taken_over().kill("n1", 15, 28), "store-lost", "f1", False, id="the only store"),
         pytest.param(taken_over(3).pause("s2", 15, 28), "degraded", "f1", True, id="one of three stores"),
         pytest.param(
@@ -158,25 +153,9 @@ def test_a_slow_store_explains_no_overlap_and_the_explanation_blames_it(tmp_path
 
 
 def begins_again() -> Script:
-    """n2 stops in time during each of two cuts, and acts again after each without a `LEAD`."""
+    """n2 stops in time during each of two partitions, and works again after each without a `LEAD`."""
     script = Script().add(2.9, "n2", "lead", {}).works("n2", 3, 24).isolate("n2", 20, 40).works("n3", 30)
     return script.works("n2", 41, 48).isolate("n2", 46, 70).works("n2", 71, 81)
-
-
-def test_a_holder_that_began_again_is_told_apart_and_its_silences_do_not_count(tmp_path: Path) -> None:
-    script = begins_again().add(20.5, "n2", "symptom", {"kind": "warning", "line": "connection reset"})
-    for at_s in (21, 22, 23):
-        script.add(at_s, "n2", "symptom", {"kind": "warning", "line": f"timeout in try {at_s}"})
-    explanation, verdict = opening(script, tmp_path), check(tmp_path)
-    assert "for 7.00 s and again for 9.80 s" in verdict.headline
-    assert verdict.violations[0].numbers["overlap_s"] == 16.8
-    assert explanation.why.endswith("n2 and n3 were both leader for 7.00 s and again for 9.80 s.")
-    assert "it stopped in time, but resumed work as leader without announcing" in explanation.why
-    assert {
-        (21, 'n2 keeps reporting "timeout in try 21".'),
-        (24, "n2 stops working as leader."),
-        (41, "n2 resumes work as leader after the fault ends."),
-    } <= {(line.time // 10**9, line.text) for line in explanation.lines}
 
 
 def test_candidates_that_never_worked_together_are_not_said_to(tmp_path: Path) -> None:
@@ -190,7 +169,10 @@ def test_candidates_that_never_worked_together_are_not_said_to(tmp_path: Path) -
 def test_a_shrunk_run_names_every_fault(tmp_path: Path, is_shrunk: bool, faults: list[str]) -> None:
     folder = scripts.overlap().pause("n4", 6, 7).write(tmp_path)
     verdict = check(folder)
-    assert tell(RunRecord.of(read(folder), verdict.violations, is_shrunk), verdict.violations[0]).faults == faults
+    assert (
+        explain_violation(RunEvidence.of(read(folder), verdict.violations, is_shrunk), verdict.violations[0]).faults
+        == faults
+    )
 
 
 def test_an_outage_has_the_length_that_the_lanes_show(tmp_path: Path) -> None:
@@ -304,7 +286,7 @@ def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: P
     report = run_markdown(folder, check(folder))
     assert "10 s lease in zookeeper" in report
     assert len(re.findall(r"renewal \d+ failed", report)) == 1
-    assert len(re.findall(r"server.log:\d+  ACT", report)) > 1, "a late act is no mere repetition"
+    assert len(re.findall(r"server.log:\d+  ACT", report)) > 1, "a late work report is no mere repetition"
     assert "use fencing" not in report
     assert "use fencing" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
 

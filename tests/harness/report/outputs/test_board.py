@@ -22,7 +22,7 @@ pytestmark = pytest.mark.browser
 
 @pytest.fixture(scope="module")
 def failed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Verdict]:
-    """The folder of a simulated run that broke promises, and its verdict."""
+    """The folder of a simulated run that violated guarantees, and its verdict."""
     folder = tmp_path_factory.mktemp("failed")
     simulate(7, bug="half-quorum", schedule=load(SCHEDULES / "one-burst.json"), save_to=folder)
     return folder, check(folder)

@@ -1,4 +1,4 @@
-"""The report of a broken promise about liveness, in a real browser: its whole span, wherever the reader comes from."""
+"""The report of a liveness violation, in a real browser: its whole span, wherever the reader comes from."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.harness.report.pages import drawn_labels, lane_point, view
@@ -25,7 +25,7 @@ def without_leader(since: int, until: int) -> Verdict:
     message = f"n1, n2, n3 had no common leader for {until - since}.0 s"
     faults = [{"fault": "f1", "f": "pause", "hosts": ["n4"], "surely": True}]
     times = (since + 9) * S, since * S, until * S
-    violation = Violation("convergence", message, [1], ["n1", "n2", "n3"], faults, *times)
+    violation = ViolationRecord("convergence", message, [1], ["n1", "n2", "n3"], faults, *times)
     return verdict_with(violation, summary="FAILED: convergence broken; first at 29 s.")
 
 

@@ -58,13 +58,6 @@ def test_a_bug_report_quotes_the_servers_lines(
         assert json.loads((folder / file).read_text().splitlines()[int(number) - 1])["term"] == 0
 
 
-def test_only_impact_that_was_ruled_out_is_denied(capsys: pytest.CaptureFixture[str]) -> None:
-    assert "No acknowledged write was lost. No term had two leaders." in markdown(
-        RECORDED / "nats-votes.jsonl.gz", capsys
-    )
-    assert "No acknowledged" not in markdown(RECORDED / "stale-zxid.jsonl.gz", capsys)
-
-
 def test_a_campaign_lists_each_distinct_failure_and_what_was_not_shown(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

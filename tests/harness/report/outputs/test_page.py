@@ -1,4 +1,4 @@
-"""The report, as somebody opens it in the morning: from a file, in a real browser, without a network."""
+"""The report, opened from a file in a real browser, without a network."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
-from onethrone.checker.results import Reason, Result, Violation
+from onethrone.checker.results import Reason, Result, ViolationRecord
 from onethrone.checker.verdict import Verdict
 from tests.checker.history_builder import HistoryBuilder
 from tests.harness.report.pages import PASSED, failed_verdict, lane_point, view
@@ -83,7 +83,7 @@ def test_however_many_transitions_share_a_pixel_an_established_leader_is_seen_on
     leading = [op for op in builder.ops if op["f"] == "state" and op["value"]["established"]]
     # A leader's bar is lower before broadcast, and the mark of the instant stands on the first one.
     high = [op for op in leading if op["value"]["phase"] == "broadcast" and op["time"] - leading[0]["time"] > 20 * S]
-    # So do the lines of the story, on theirs.
+    # So do the lines of the explanation, on theirs.
     marked = page.locator("#explanation a.time").evaluate_all("links => links.map((link) => link.dataset.from * 1000)")
     clear = [op for op in high if all(abs(op["time"] - time) > 30 * S for time in marked)]
     at = [(hosts.index(op["process"]), op["time"] // 1000) for op in clear]
@@ -271,7 +271,7 @@ def test_text_from_a_host_stays_text_wherever_it_stands(open_report: Open) -> No
             op["value"]["name"] = op["value"]["system"] = HOSTILE
     reason = next(op for op in builder.ops if op["f"] == "state" and op["value"]["reason"] == HOSTILE)
     faults = [{"fault": HOSTILE, "f": HOSTILE, "hosts": [HOSTILE], "surely": True}]
-    violation = Violation(HOSTILE, HOSTILE, [reason["index"]], [HOSTILE], faults, reason["time"])
+    violation = ViolationRecord(HOSTILE, HOSTILE, [reason["index"]], [HOSTILE], faults, reason["time"])
     result = Result(HOSTILE, False, [violation], inconclusive=[Reason(HOSTILE, HOSTILE)], stats={HOSTILE: HOSTILE})
     page = open_report(builder, Verdict("unknown", HOSTILE, result.inconclusive, [result], [HOSTILE], {}, {}))
     shown = HOSTILE.replace("\u202e", "\\u202e").replace("\x1b", "\\u001b")

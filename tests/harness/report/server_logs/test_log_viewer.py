@@ -101,7 +101,9 @@ def test_lines_are_filtered_and_an_op_leads_to_its_line_and_back(open_report: Op
     expect(page.locator("#lines .here a.log")).to_have_text(f"n5/server.log:{number}")
 
 
-def test_a_cut_log_says_what_is_missing(open_report: Open, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_truncated_log_says_what_is_missing(
+    open_report: Open, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(log_excerpt, "LINES_MAX", 20)
     page = open_report(run_of(a_minute(), tmp_path), PASSED)
     expect(page.locator("#log-help")).to_contain_text("The logs are too large for this page")

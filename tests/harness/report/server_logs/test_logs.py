@@ -16,18 +16,18 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.checker.results import Violation
-from onethrone.harness.common.timeline import Timeline
+from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.server_logs import log_excerpt, log_file, logs
 from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
 from onethrone.harness.results import log_index
 from onethrone.harness.systems.logs.log_parsing import unix_ns
+from onethrone.harness.timeline.timeline import Timeline
 from tests.journeys.record import unpack
 from tests.support.report_histories import MS, ReportHistoryBuilder, S, a_minute
 from tests.support.server_logs import START, log_line, write_logs
 
 
-def append_batch(folder: Path, batch: log_index.Batch) -> None:
+def append_batch(folder: Path, batch: log_index.LogBatch) -> None:
     with contextlib.closing(log_index.IndexWriter(folder)) as index:
         index.append(batch)
 
@@ -59,7 +59,7 @@ def index(folder: Path, lines: Sequence[str], times_ms: Sequence[int], ops: dict
     for row, time_ms in enumerate(times_ms):
         window = ((time_ms - 10) * MS, (time_ms + 10) * MS)
         sources = [(0, ops[row])] if row in ops else []
-        append_batch(folder, log_index.Batch("n1", "server.log", len("".join(lines[:row])), 1, *window, sources))
+        append_batch(folder, log_index.LogBatch("n1", "server.log", len("".join(lines[:row])), 1, *window, sources))
 
 
 def lines_of_n1(folder: Path) -> list[LogLine]:
@@ -133,7 +133,7 @@ def test_an_op_that_no_line_fits_gets_none(tmp_path: Path) -> None:
 def test_lines_that_a_power_cut_took_leave_their_ops_without_a_line(tmp_path: Path) -> None:
     first, second = run_with(tmp_path, ["kept\n", "new\n"])
     index(tmp_path, ["kept\n", "lost\n"], [500, 1000], {1: first})
-    append_batch(tmp_path, log_index.Batch("n1", "server.log", 5, 1, 19 * S, 21 * S, [(0, second)]))
+    append_batch(tmp_path, log_index.LogBatch("n1", "server.log", 5, 1, 19 * S, 21 * S, [(0, second)]))
     assert {op: row for op, (_, row) in logs_of(tmp_path)[0].sources.items()} == {second: 1}
 
 
@@ -199,7 +199,7 @@ def test_a_second_log_that_no_op_came_from_is_dated_by_the_wall_clock_of_its_hos
 ) -> None:
     run_with(tmp_path, [log_line((12 + 60 * zone_minutes) * S, "a warning")])
     wall_ns = unix_ns(START.replace(tzinfo=UTC)) + S
-    append_batch(tmp_path, log_index.Batch("n1", "states", 0, 1, 0, S, wall=wall_ns))
+    append_batch(tmp_path, log_index.LogBatch("n1", "states", 0, 1, 0, S, wall=wall_ns))
     assert times(tmp_path) == [expected]
 
 
@@ -242,7 +242,7 @@ def test_large_logs_are_cut_to_what_matters(tmp_path: Path, monkeypatch: pytest.
     _, second = run_with(tmp_path, lines)
     server_logs, timeline = logs_of(tmp_path)
     server_logs.cite(next(server_logs.between("n1", 7 * S, 8 * S)))
-    excerpt = log_excerpt.excerpt(server_logs, timeline, [Violation("epochs", "", [second], ["n1"], [], 20 * S)])
+    excerpt = log_excerpt.excerpt(server_logs, timeline, [ViolationRecord("epochs", "", [second], ["n1"], [], 20 * S)])
     texts = {text.rpartition(" - ")[2] for text in rows_of(excerpt)["text"]}
     assert {"the second reason", "at 19500", "at 20500", "it failed", "at 7000", "at 0", "at 29990"} <= texts
     assert not {"at 15000", "at 4000"} & texts

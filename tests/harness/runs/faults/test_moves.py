@@ -14,10 +14,10 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.harness.hosts import leftovers
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.faults.moves import Moves
 from onethrone.harness.systems.interface import Command, ServerSpec
-from onethrone.nemesis.faults import Fault, ResolvedFault, resolve
+from onethrone.nemesis.faults import FaultSpec, ResolvedFault, resolve
 from onethrone.nemesis.targets import ClusterView
 from tests.support.injectors import DEADLINE_S, DIRECTORY, Ensemble, Packets, ensemble, wait_for
 from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone
@@ -58,7 +58,7 @@ class Movable:
     def __init__(self, hosts: Ensemble) -> None:
         self.hosts, self._ids = hosts, itertools.count(1)
         self.homes = dict(hosts.addresses)
-        self.cluster = Cluster(hosts.remotes, self.homes, {}, {})
+        self.cluster = ConnectedHosts(hosts.remotes, self.homes, {}, {})
         self.servers = {host: self._start(host) for host in hosts.remotes}
         self.moves = Moves(self.cluster, hosts.injectors, self.servers, DIRECTORY)
 
@@ -78,7 +78,7 @@ class Movable:
         return {host: answer.expect() for host, answer in answers.items()}
 
     def resolve(self, fault_type: str, targets: str, shape: str = "", **params: Any) -> ResolvedFault:
-        fault = Fault(f"f{next(self._ids)}", fault_type, 0, 1, targets, shape, params)
+        fault = FaultSpec(f"f{next(self._ids)}", fault_type, 0, 1, targets, shape, params)
         return resolve(fault, ClusterView(tuple(self.homes)), seed=1)
 
     @contextlib.contextmanager
@@ -120,7 +120,7 @@ def packets(lab: Movable) -> Iterator[Packets]:
         yield probe
 
 
-def test_a_partition_never_leaks_and_cuts_no_other_link_while_hosts_move(lab: Movable) -> None:
+def test_a_partition_never_leaks_and_blocks_no_other_link_while_hosts_move(lab: Movable) -> None:
     heard: dict[str, set[str]] = {host: set() for host in HOSTS}
     with lab.fault("partition", "n1", "isolate"), contextlib.ExitStack() as stack:
         chatters = {}

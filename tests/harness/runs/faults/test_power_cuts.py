@@ -1,4 +1,4 @@
-"""Power cuts without a power command: which runs draw them, and what a run on a lab makes of one."""
+"""Power cuts without a power command: which runs generate them, and what a run on a lab makes of one."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ from onethrone.harness.hosts.power_command.client import (
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import Hosts, PowerCommand
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.faults import power_faults
 from onethrone.harness.runs.faults.power_faults import PowerFaults
 from onethrone.nemesis.faults import Request
@@ -179,7 +179,7 @@ def test_a_server_runs_on_where_the_power_was_not_cut_since_its_last_words_did_n
     script.chmod(0o755)
     with ensemble(1) as lab:
         pid = lab.start("n1", "import time\nwhile True: time.sleep(60)")
-        cluster = Cluster(lab.remotes, lab.addresses, {}, {}, PowerCommand((str(script),)))
+        cluster = ConnectedHosts(lab.remotes, lab.addresses, {}, {}, PowerCommand((str(script),)))
         whole = PowerFaults(cluster, lab.injectors, 30, lambda _: None, lambda *_: None)
         monkeypatch.setattr(power_faults, "DRAIN_DEADLINE_S", 0.0)
         relay = lab.sh("n1", "pgrep -f '[i]njector.pyz attach'")

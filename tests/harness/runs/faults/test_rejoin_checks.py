@@ -11,8 +11,7 @@ import pytest
 
 import onethrone
 from onethrone.errors import UsageError
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.replay.run import replay_run
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
@@ -21,6 +20,7 @@ from onethrone.harness.runs.scheduling.run_schedule import usable_capabilities
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import AttachedSystem, ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import Ensemble, Node, Profile, Timing
+from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.faults import FAULT_TYPES, Request
 from tests.support.injectors import wait_for
 
@@ -30,9 +30,9 @@ DEADLINE_S = 240
 def test_a_server_that_serves_keeps_its_data_and_an_absent_one_is_repaired_after_the_faults(tmp_path: Path) -> None:
     decisions: dict[str, str] = {}
 
-    def send_all(requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def send_all(requests: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         decisions.update({host: request["do"] for host, request in requests.items()})
-        return {host: Answer(ok=True) for host in requests}
+        return {host: InjectorAnswer(ok=True) for host in requests}
 
     with closing(Recorder(tmp_path / "history.jsonl")) as recorder:
         monitor = ClusterMonitor(recorder, ("n1", "n2"), (), Progress(quiet=True))
@@ -60,9 +60,9 @@ def test_the_data_of_attached_servers_is_out_of_reach() -> None:
         (AttachedSystem(ours, nodes, {"n1": theirs}, ConfiguredServers(None, {"n1": 1}, {})), True),
     ):
         reasons = usable_capabilities({"n1": {}}, system)["n1"]
-        assert {bool(reasons[fault_type.needs]) for fault_type in FAULT_TYPES.values() if fault_type.alone} == {
-            is_refused
-        }
+        assert {
+            bool(reasons[fault_type.needs]) for fault_type in FAULT_TYPES.values() if fault_type.permanent_damage
+        } == {is_refused}
 
 
 @pytest.mark.lab

@@ -1,4 +1,4 @@
-"""Kinds of fault that only a whole ensemble on hosts shows: one run with each of them."""
+"""Fault types that only a whole ensemble on hosts shows: one run with each of them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_applied_and_vi
     schedule, plan = SCHEDULES / "whole-ensemble.json", tmp_path / "plan.toml"
     plan.write_text("workload.rate_per_s = 60\n")  # a full disk refuses no write until the log's last page is full
     result = onethrone("run", "--hosts", "lab:3", "--plan", plan, "--schedule", schedule, "--results", tmp_path)
-    assert result.returncode in (0, 2), result.stdout + result.stderr  # acts as short as these need not prove anything
+    assert result.returncode in (0, 2), (
+        result.stdout + result.stderr
+    )  # recovery phases as short as these need not prove anything
     ops = list(read(latest_run(tmp_path)))
     answers = [op for op in ops if op.process == "nemesis" and op.type != "invoke"]
     assert [op for op in answers if op.type != "ok"] == []
@@ -35,7 +37,7 @@ def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_applied_and_vi
 
 
 def test_a_fast_run_holds_a_timed_fault_until_the_users_own_deadline_fails_the_run(tmp_path: Path) -> None:
-    """The bound is 9 s, and 5 s with the divided timeouts."""
+    """The deadline is 9 s, and 5 s with the divided timeouts."""
     (tmp_path / "cut.toml").write_text('fault = [{ type = "partition", targets = "leader", for = "6s" }]\n')
     options = ("--speedup", "5", "--bug", "leader-silence-ignored", "--schedule", tmp_path / "cut.toml")
     result = onethrone("run", "--hosts", "lab:3", *options, "--results", tmp_path)

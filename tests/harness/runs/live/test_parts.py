@@ -13,15 +13,15 @@ from typing import Any
 import pytest
 
 import onethrone
-from onethrone.checker.results import Violation
+from onethrone.checker.results import ViolationRecord
 from onethrone.errors import HarnessError, HostError, UnusableHosts, UsageError, WaitTimeout
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.live import proxy
 from onethrone.harness.runs.live.channel import decode_error, encode_error
 from onethrone.harness.runs.live.reported import ReportedViolations
 from onethrone.harness.runs.live.status import ClusterStatus
+from onethrone.harness.terminal.progress import Progress
 
 HOSTS = ("n1", "n2", "n3")
 
@@ -76,8 +76,8 @@ def test_with_groups_every_group_needs_a_leader_unless_one_is_named(monitor: Clu
         status.find_group("invoices")
 
 
-def violation(guarantee: str, ops: list[int], **numbers: float) -> Violation:
-    return Violation(guarantee, f"ops {ops}", ops, ["n1"], [], max(ops), code=guarantee, numbers=numbers)
+def violation(guarantee: str, ops: list[int], **numbers: float) -> ViolationRecord:
+    return ViolationRecord(guarantee, f"ops {ops}", ops, ["n1"], [], max(ops), code=guarantee, numbers=numbers)
 
 
 def test_a_violation_that_goes_on_is_old_and_another_with_the_same_first_op_is_new() -> None:
@@ -140,6 +140,6 @@ def test_a_controller_that_hangs_is_killed(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(proxy, "SILENCE_MAX_S", 0.5)
     controller = proxy.Proxy()
     os.kill(controller.pid, signal.SIGSTOP)
-    with pytest.raises(proxy.Ended):
+    with pytest.raises(proxy.ControllerExited):
         controller.call("status")
     assert "did not respond" in controller.death

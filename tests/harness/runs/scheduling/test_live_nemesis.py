@@ -14,8 +14,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import ensemble_of, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -23,8 +22,9 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
+from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
-from onethrone.nemesis.faults import BACKENDS, Fault, Request
+from onethrone.nemesis.faults import BACKENDS, FaultSpec, Request
 
 HOSTS = ("n1", "n2", "n3")
 DEADLINE_S = 120
@@ -67,11 +67,11 @@ class Bench:
             role = {"role": "LEADING", "established": True} if host == leader else {"role": "FOLLOWING"}
             self.report(host, "state", role)
 
-    def send(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def send(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         answers = {}
         for host, request in requests.items():
             refuses = (host, request["do"]) == ("n1", self.refused)
-            answers[host] = Answer(ok=not refuses, error="not today" if refuses else "")
+            answers[host] = InjectorAnswer(ok=not refuses, error="not today" if refuses else "")
             if not refuses:
                 (self.in_force.discard if request["do"] == "undo" else self.in_force.add)((host, request["fault"]))
         return answers
@@ -88,7 +88,7 @@ class Bench:
     def outcome(self) -> str:
         return self.answer
 
-    def saved(self) -> tuple[Fault, ...]:
+    def saved(self) -> tuple[FaultSpec, ...]:
         return schedules.load(self.folder / "schedule.json").faults
 
     def history(self, process: str) -> list[Any]:

@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import Op, read
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
-from onethrone.nemesis.faults import Fault, Request, When
+from onethrone.harness.terminal.progress import Progress
+from onethrone.nemesis.faults import FaultSpec, Request, When
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
 
@@ -32,17 +32,17 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("onethrone.nemesis.scheduler.UNDO_AGAIN_S", 0.01)
 
 
-FREEZE = Fault(id="f1", type="clock", at_s=0.0, for_s=0.1, targets="random", params={"change": "freeze"})
-PAUSE = Fault(id="f2", type="pause", at_s=0.05, for_s=0.1, targets="all")
+FREEZE = FaultSpec(id="f1", type="clock", at_s=0.0, for_s=0.1, targets="random", params={"change": "freeze"})
+PAUSE = FaultSpec(id="f2", type="pause", at_s=0.05, for_s=0.1, targets="all")
 
-SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
-
-
-def yes(orders: Mapping[str, Request]) -> dict[str, Answer]:
-    return {host: Answer(ok=True, verified={"rate": 1.0}) for host in orders}
+SendAll = Callable[[Mapping[str, Request], float], Mapping[str, InjectorAnswer]]
 
 
-def conducted(path: Path, send_all: SendAll, *faults: Fault) -> tuple[list[Op], list[str]]:
+def yes(orders: Mapping[str, Request]) -> dict[str, InjectorAnswer]:
+    return {host: InjectorAnswer(ok=True, verified={"rate": 1.0}) for host in orders}
+
+
+def conducted(path: Path, send_all: SendAll, *faults: FaultSpec) -> tuple[list[Op], list[str]]:
     """The nemesis' ops, and what the harness failed at."""
     schedule = Schedule(
         seed=1, servers=3, duration_s=0.2, warm_up_s=0.0, majority_at_s=0.2, full_recovery_at_s=0.2, faults=faults
@@ -55,19 +55,20 @@ def conducted(path: Path, send_all: SendAll, *faults: Fault) -> tuple[list[Op], 
     return [op for op in read(path) if op.process == "nemesis"], driver.errors
 
 
-def steps(ops: list[Op], fault: Fault = FREEZE) -> list[str]:
+def steps(ops: list[Op], fault: FaultSpec = FREEZE) -> list[str]:
     return [f"{op.type} {op.value['step']}" for op in ops if op.value["fault"] == fault.id]
 
 
 def test_a_stop_that_hosts_refuse_is_sent_again_until_they_confirm_it(tmp_path: Path) -> None:
     requests = 0
 
-    def refuse_twice(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def refuse_twice(orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         nonlocal requests
         requests += 1
         if requests in (2, 3):
             return {
-                host: Answer(ok=False, error="the clock runs at 29.980x speed instead of 1.000x") for host in orders
+                host: InjectorAnswer(ok=False, error="the clock runs at 29.980x speed instead of 1.000x")
+                for host in orders
             }
         return yes(orders)
 
@@ -83,7 +84,7 @@ def test_a_host_that_does_not_answer_holds_up_no_other_fault(tmp_path: Path) -> 
     """The start of the first fault is answered only when the second one is over."""
     second_is_over = threading.Event()
 
-    def first_is_late(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def first_is_late(orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         order = next(iter(orders.values()))
         if order["do"] == "clock":
             assert second_is_over.wait(DEADLINE_S)
@@ -100,13 +101,13 @@ def test_a_host_that_does_not_answer_holds_up_no_other_fault(tmp_path: Path) -> 
 def test_a_burst_of_a_scenario_waits_for_the_partition_before_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def slowly(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def slowly(orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         time.sleep(0.1)
         return yes(orders)
 
     monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.ANSWER_WAIT_S", DEADLINE_S)
-    partition = Fault("f1", "partition", 0.0, 0.1, "n1", "isolate", scenario="uncommitted-tail.1")
-    burst = Fault("f2", "load", 0.002, 0.1, "n1", params={"writers": 2}, scenario=partition.scenario)
+    partition = FaultSpec("f1", "partition", 0.0, 0.1, "n1", "isolate", scenario="uncommitted-tail.1")
+    burst = FaultSpec("f2", "load", 0.002, 0.1, "n1", params={"writers": 2}, scenario=partition.scenario)
     ops, _ = conducted(tmp_path / "history.jsonl", slowly, partition, burst)
     assert [(op.f, op.type) for op in ops[:3]] == [("partition", "invoke"), ("partition", "ok"), ("load", "invoke")]
 
@@ -114,7 +115,7 @@ def test_a_burst_of_a_scenario_waits_for_the_partition_before_it(
 def test_a_start_whose_sending_raises_is_undone_and_makes_the_run_incomplete(tmp_path: Path) -> None:
     """Hosts may have done it, and nobody knows."""
 
-    def break_once(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def break_once(orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         if any(order["do"] == "clock" for order in orders.values()):
             raise RuntimeError("out of threads")
         return yes(orders)
@@ -168,7 +169,7 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
         def catch_up(self) -> None:
             pass
 
-    pause = Fault("f1", "pause", 0.0, 0.01, "all", after="converged")
+    pause = FaultSpec("f1", "pause", 0.0, 0.01, "all", after="converged")
     schedule = Schedule(
         seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=(pause,)
     )
@@ -203,7 +204,7 @@ def test_a_timed_fault_is_held_while_a_fast_run_is_late(tmp_path: Path) -> None:
 
     record, progress = Steps(tmp_path / "history.jsonl"), Progress(quiet=True)
     monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
-    schedule = Schedule.fault_phase_only([Fault("f1", "pause", 0.0, 0.01, "all")], servers=3, end_s=0.1)
+    schedule = Schedule.fault_phase_only([FaultSpec("f1", "pause", 0.0, 0.01, "all")], servers=3, end_s=0.1)
     watch: Any = LateCluster()
     NemesisDriver(schedule, lambda o, _: yes(o), addresses, record, monitor, progress, watch=watch).run()
     record.close()
@@ -218,7 +219,7 @@ def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
     monitor = ClusterMonitor(record, HOSTS, (), progress)
     seen = []
 
-    def snapshot(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def snapshot(orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         seen.append(monitor.faults_in_force)
         return yes(orders)
 
@@ -228,7 +229,7 @@ def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
 
 
 def test_the_partition_of_majority_recovery_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
-    partition = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
+    partition = FaultSpec("f1", "partition", 0.0, targets="leader", shape="isolate")
     schedule = Schedule(
         seed=1, servers=3, duration_s=60, warm_up_s=0.0, majority_at_s=0.0, full_recovery_at_s=60, faults=(partition,)
     )
@@ -240,7 +241,7 @@ def test_the_partition_of_majority_recovery_waits_for_a_leader_to_hit(tmp_path: 
         state = {"role": "LEADING", "leader": 2, "epoch": 1, "established": True}
         monitor.report("n2", "state", state, controller_ns=time.monotonic_ns())
 
-    def end_the_run(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def end_the_run(orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         record.failed.set()
         return yes(orders)
 
@@ -261,7 +262,7 @@ def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path
         seed=1, servers=3, duration_s=60, warm_up_s=0.0, majority_at_s=60, full_recovery_at_s=60, faults=(FREEZE,)
     )
 
-    def disk_is_full(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def disk_is_full(orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         sent.extend(str(order["do"]) for order in orders.values())
         record.failure = "the disk is full"
         record.failed.set()
@@ -276,8 +277,8 @@ def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path
 
 
 def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_began(tmp_path: Path) -> None:
-    waits = Fault("f1", "kill", 0.0, 50.0, "reporter", when=When("elected", within_s=50.0))
-    came = Fault("f2", "pause", 0.0, 50.0, "reporter", when=When("looking", within_s=50.0))
+    waits = FaultSpec("f1", "kill", 0.0, 50.0, "reporter", when=When("elected", within_s=50.0))
+    came = FaultSpec("f2", "pause", 0.0, 50.0, "reporter", when=When("looking", within_s=50.0))
     schedule = Schedule(
         seed=1,
         servers=3,
@@ -290,13 +291,15 @@ def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_bega
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
     sent: list[str] = []
 
-    def arm(orders: Mapping[str, Request], when: When, over: threading.Event) -> dict[str, Answer]:
+    def arm(orders: Mapping[str, Request], when: When, over: threading.Event) -> dict[str, InjectorAnswer]:
         if when.event == "elected":
             assert over.wait(DEADLINE_S)
-        missed = dict.fromkeys(orders, Answer(ok=False, error="it was disarmed"))
-        return missed if when.event == "elected" else {**missed, "n2": Answer(ok=True, verified={"late_ms": 1.0})}
+        missed = dict.fromkeys(orders, InjectorAnswer(ok=False, error="it was disarmed"))
+        return (
+            missed if when.event == "elected" else {**missed, "n2": InjectorAnswer(ok=True, verified={"late_ms": 1.0})}
+        )
 
-    def send_all(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def send_all(orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         sent.extend(f"{host}: {order['do']}" for host, order in orders.items())
         return yes(orders)
 
@@ -336,7 +339,7 @@ class Servers:
         state = {"role": "LEADING" if host == "n3" else "FOLLOWING", "leader": 3, "epoch": 1, "established": True}
         self.monitor.report(host, "state", state | {"phase": phase}, controller_ns=time.monotonic_ns())
 
-    def send_all(self, orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def send_all(self, orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         for host, order in orders.items():
             if order["do"] == "undo":
                 self.on_undo(self, host)
@@ -346,7 +349,7 @@ class Servers:
                 self.monitor.report(host, "stopped", {}, controller_ns=time.monotonic_ns())
         return yes(orders)
 
-    def conduct(self, *faults: Fault, rejoin_s: float = DEADLINE_S, detect_s: float = 0.0) -> list[Op]:
+    def conduct(self, *faults: FaultSpec, rejoin_s: float = DEADLINE_S, detect_s: float = 0.0) -> list[Op]:
         schedule = Schedule(
             seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.1, full_recovery_at_s=0.1, faults=faults
         )
@@ -359,7 +362,7 @@ class Servers:
         return [op for op in read(self.record.path) if op.process == "nemesis"]
 
 
-ROLLING = Fault("f1", "rolling-restart", 0.0, 0.06, "oldest")
+ROLLING = FaultSpec("f1", "rolling-restart", 0.0, 0.06, "oldest")
 
 
 def test_a_rolling_restart_waits_until_each_server_has_rejoined(tmp_path: Path) -> None:
@@ -381,14 +384,14 @@ def test_a_server_that_never_rejoins_is_waited_for_only_so_long_and_no_other_is_
 
 
 def test_what_a_server_said_before_a_pause_counts_only_when_it_has_had_time_to_take_it_back(tmp_path: Path) -> None:
-    pauses = Fault("f1", "pause", 0.0, 0.01, "follower"), Fault("f2", "pause", 0.02, 0.01, "leader")
+    pauses = FaultSpec("f1", "pause", 0.0, 0.01, "follower"), FaultSpec("f2", "pause", 0.02, 0.01, "leader")
     ops = Servers(tmp_path / "history.jsonl", lambda *_: None).conduct(*pauses, detect_s=0.2)
     at = {(op.value["fault"], op.type, op.value["step"]): op.time for op in ops}
     assert at["f2", "ok", "start"] - at["f1", "invoke", "stop"] >= 0.2e9
 
 
 def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(tmp_path: Path) -> None:
-    waits = Fault("f2", "kill", 0.0, 1.0, "reporter", when=When("elected", within_s=50.0))
+    waits = FaultSpec("f2", "kill", 0.0, 1.0, "reporter", when=When("elected", within_s=50.0))
     schedule = Schedule(
         seed=1,
         servers=3,
@@ -396,21 +399,21 @@ def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(t
         warm_up_s=0.0,
         majority_at_s=200.0,
         full_recovery_at_s=250.0,
-        faults=(waits, FREEZE, Fault("f3", "kill", 100.0, 1.0, "all")),
+        faults=(waits, FREEZE, FaultSpec("f3", "kill", 100.0, 1.0, "all")),
     )
     record, progress, disarmed = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True), threading.Event()
     undone: list[bool] = []
 
-    def arm(orders: Mapping[str, Request], when: When, over: threading.Event) -> dict[str, Answer]:
+    def arm(orders: Mapping[str, Request], when: When, over: threading.Event) -> dict[str, InjectorAnswer]:
         assert over.wait(DEADLINE_S)
         disarmed.set()
-        return dict.fromkeys(orders, Answer(ok=False, error="it was disarmed"))
+        return dict.fromkeys(orders, InjectorAnswer(ok=False, error="it was disarmed"))
 
-    def send_all(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+    def send_all(orders: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         if all(order["do"] != "undo" for order in orders.values()):
             return yes(orders)
         undone.append(bool(undone) and disarmed.wait(DEADLINE_S))
-        return dict.fromkeys(orders, Answer(ok=False, error="no"))
+        return dict.fromkeys(orders, InjectorAnswer(ok=False, error="no"))
 
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
     driver = NemesisDriver(
@@ -430,14 +433,16 @@ def test_the_first_partition_does_not_wait_for_an_import() -> None:
 
 def test_recovery_waits_for_a_triggered_fault_that_answers_late(tmp_path: Path) -> None:
     """A graceful stop can take longer than both recovery phases, and the history shows it only afterwards."""
-    stop = Fault(id="f1", type="stop", at_s=0.0, for_s=0.01, targets="reporter", when=When(event="vote", within_s=0.01))
+    stop = FaultSpec(
+        id="f1", type="stop", at_s=0.0, for_s=0.01, targets="reporter", when=When(event="vote", within_s=0.01)
+    )
     schedule = Schedule(
         seed=1, servers=3, duration_s=0.1, warm_up_s=0.0, majority_at_s=0.05, full_recovery_at_s=0.07, faults=(stop,)
     )
 
-    def answer_late(orders: Mapping[str, Request], when: When, disarmed: threading.Event) -> dict[str, Answer]:
+    def answer_late(orders: Mapping[str, Request], when: When, disarmed: threading.Event) -> dict[str, InjectorAnswer]:
         disarmed.wait(0.5)
-        return {"n1": Answer(ok=True, began_ns=time.monotonic_ns(), done_ns=time.monotonic_ns())}
+        return {"n1": InjectorAnswer(ok=True, began_ns=time.monotonic_ns(), done_ns=time.monotonic_ns())}
 
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
     monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))

@@ -51,7 +51,7 @@ def say(hosts: Ensemble, event: str) -> None:
 @pytest.mark.slow
 def test_a_server_is_killed_as_it_accepts_an_epoch_and_an_event_that_does_not_come_is_no_fault(tmp_path: Path) -> None:
     result = onethrone("run", "--hosts", "lab:3", "--schedule", SCHEDULES / "triggers.json", "--results", tmp_path)
-    assert result.returncode in (0, 2), result.stdout + result.stderr  # the acts are short
+    assert result.returncode in (0, 2), result.stdout + result.stderr  # the recovery phases are short
     history = list(read(latest_run(tmp_path) / "history.jsonl"))
 
     def ops(fault: str) -> dict[str, Op]:

@@ -10,7 +10,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.harness import UsageError
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.servers import dns_names
 from onethrone.harness.systems import registry
@@ -28,12 +28,12 @@ fault = [
 """
 
 
-def cluster_of(*, resolves: bool = True) -> Cluster:
+def cluster_of(*, resolves: bool = True) -> ConnectedHosts:
     remotes: dict[str, Any] = dict.fromkeys(HOSTS)
-    return Cluster(remotes, {host: (f"10.42.0.{host[1]}",) for host in HOSTS}, {}, {}, resolves=resolves)
+    return ConnectedHosts(remotes, {host: (f"10.42.0.{host[1]}",) for host in HOSTS}, {}, {}, resolves=resolves)
 
 
-def system_on(name: str, cluster: Cluster) -> System:
+def system_on(name: str, cluster: ConnectedHosts) -> System:
     return registry.create(name, None, Ensemble(dns_names.nodes_of(cluster, "/run")))
 
 

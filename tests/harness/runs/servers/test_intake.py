@@ -1,7 +1,7 @@
 """What a host's file says becomes history, or an op that says that it could not: from the file to the verdict.
 
 Nothing here needs a host.  The injector's own tail reads a file, its pushes are heard as from the channel, and the
-checkers judge the history (harness/runs/servers/intake.py, harness/hosts/injector_client.py,
+checkers check the history (harness/runs/servers/intake.py, harness/hosts/injector_client.py,
 nemesis/injector/file_streams.py).
 """
 
@@ -21,8 +21,7 @@ import pytest
 from onethrone.checker.history import Op, ordered, read
 from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts.host_clock import WallClock
+from onethrone.harness.hosts.host_clock import HostWallClock
 from onethrone.harness.hosts.injector_client import Injector
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.schema import Plan
@@ -30,13 +29,14 @@ from onethrone.harness.results import log_index
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.servers import intake
 from onethrone.harness.runs.servers.intake import EVENTS
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.reports import HostTime, ProcessStarted, ServerReport, StateReport
+from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.faults import When
 from onethrone.nemesis.injector.daemon import timestamps
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
@@ -57,7 +57,7 @@ class LocalHosts:
         self.record = Recorder(folder / "history.jsonl")
         value = run_value("test", 1, under_test, ensemble)
         self.record.note("controller", "info", "run", value)
-        cluster = Cluster(
+        cluster = ConnectedHosts(
             {host: Remote(host) for host in HOSTS}, {}, {host: {} for host in HOSTS}, dict.fromkeys(HOSTS, "")
         )
         monitor = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
@@ -309,9 +309,9 @@ def test_a_log_line_is_dated_by_the_wall_clock_of_its_time(tmp_path: Path) -> No
     injector.wall_clock.add_reading(first, high, high)
     injector.wall_clock.add_reading(last, high - 3600 * 10**9, high - 3600 * 10**9)
     at = HostTime(wall_ns=first + high + 3 * 10**8, error_ns=500_000)
-    assert hosts.intake._record("n2", "state", {"role": "LOOKING"}, at) == ""
+    assert hosts.intake._record("n2", "state", {"role": "LOOKING"}, at) is None
     at = HostTime(wall_ns=last + high - 3600 * 10**9 - 10**8, error_ns=500_000)
-    assert hosts.intake._record("n2", "state", {"role": "LOOKING"}, at) == ""
+    assert hosts.intake._record("n2", "state", {"role": "LOOKING"}, at) is None
     before, after = hosts.ops("state")
     assert before.host_time is not None
     assert after.host_time is not None
@@ -319,9 +319,9 @@ def test_a_log_line_is_dated_by_the_wall_clock_of_its_time(tmp_path: Path) -> No
     assert before.earliest <= first + 3 * 10**8 - hosts.record.origin_ns <= before.latest
     assert after.earliest <= last - 10**8 - hosts.record.origin_ns <= after.latest
     at = HostTime(wall_ns=last + high + 5 * 10**9)
-    assert "no time that the host's wall clock has shown" in hosts.intake._record(
-        "n2", "state", {"role": "LOOKING"}, at
-    )
+    reason = hosts.intake._record("n2", "state", {"role": "LOOKING"}, at)
+    assert reason is not None
+    assert "no time that the host's wall clock has shown" in reason
     hosts.record.close()
 
 
@@ -341,7 +341,7 @@ def test_a_wall_clock_that_was_set_back_turns_no_reports_of_a_host_around(hosts:
     s, start = 10**9, NOW()
     injector = hosts.injector("n2")
     hosts.intake.parsers["n2"] = _WallReader()
-    injector.wall_clock = WallClock()
+    injector.wall_clock = HostWallClock()
     for half in range(17):
         at = start + half * s // 2
         injector.clock.exchange(at, at, at, at)

@@ -1,7 +1,7 @@
 """A run hears everything, or says that it did not: hostile lines, a controller that stands still, killed injectors.
 
-Each test is a run under a schedule that a run survives as valid where nobody interferes; the last of them says
-so.  None of the others may end as valid, and none may accuse the servers, which do what they should.
+Each test is a run under a schedule with which a run passes if nobody interferes; the last of them says
+so.  None of the others may pass, and none may blame the servers, which do what they should.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def until(condition: Callable[[], Any], why: str, deadline_s: float = 90) -> Any
 
 
 class Run:
-    """A run under way: the cut of its schedule is over, and everybody follows a leader."""
+    """A run under way: the partition of its schedule is over, and everybody follows a leader."""
 
     def __init__(self, lab: Lab, folder: Path, collect_s: float) -> None:
         self.lab = lab
@@ -66,7 +66,7 @@ class Run:
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         )  # fmt: skip
         try:
-            until(self._partition_is_over, "the cut is over")
+            until(self._partition_is_over, "the partition is over")
         except BaseException:
             self.kill()
             raise

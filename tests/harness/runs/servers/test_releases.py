@@ -1,4 +1,4 @@
-"""Upgrades and cuts of clients, as a test sees them on a system from a file; and what a run makes of ports."""
+"""Upgrades and isolated clients, as a test sees them on a system from a file; and what a run makes of ports."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.servers import releases
-from onethrone.nemesis.faults import BACKENDS, Fault
+from onethrone.nemesis.faults import BACKENDS, FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
-pytestmark = pytest.mark.filterwarnings("ignore:The run is inconclusive")  # the system claims nothing
+pytestmark = pytest.mark.filterwarnings("ignore:The run is inconclusive")  # the system guarantees nothing
 
 DEADLINE_S = 240
 LAB = HostsPlan(make="lab:3")
@@ -109,7 +109,7 @@ def test_a_server_keeps_its_new_release_until_another_upgrade(live: onethrone.Cl
     assert new["runs"] != old["runs"]
 
 
-def generated(system: str, fault_type: str) -> list[Fault]:
+def generated(system: str, fault_type: str) -> list[FaultSpec]:
     plan = Plan(system=system, seed=1, hosts=LAB, nemesis=NemesisPlan(faults=(fault_type,)))
     return list(run_schedule.generate(plan, system_of(plan), set(BACKENDS)).schedule.faults)
 
@@ -127,7 +127,10 @@ def test_the_generator_refuses_upgrades_without_a_next_release(system: str, why:
 
 
 def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> None:
-    plan, upgrade = Plan(system="zookeeper", hosts=LAB), Fault("f1", "upgrade", 1, 1, "all", params={"version": "3.9"})
+    plan, upgrade = (
+        Plan(system="zookeeper", hosts=LAB),
+        FaultSpec("f1", "upgrade", 1, 1, "all", params={"version": "3.9"}),
+    )
     schedule = Schedule(
         seed=1, servers=3, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=(upgrade,)
     )
@@ -147,9 +150,9 @@ def test_the_weakest_guarantee_of_all_releases_holds(tmp_path: Path) -> None:
     assert run_schedule.run_op_value(plan, old, ensemble_of(plan), [new])["bounds"]["convergence_s"] == pytest.approx(
         20, abs=1
     )
-    releases.check_same_guarantees(new, releases.Release(old, {}, "1"))
+    releases.check_same_guarantees(new, releases.InstalledRelease(old, {}, "1"))
     with pytest.raises(UsageError, match="release 2 has weaker guarantees"):
-        releases.check_same_guarantees(old, releases.Release(new, {}, "2"))
+        releases.check_same_guarantees(old, releases.InstalledRelease(new, {}, "2"))
 
 
 @pytest.mark.parametrize(("port", "advice"), [(2380, ""), (2379, "isolate-clients"), (2888, "they use 2380")])
@@ -169,6 +172,6 @@ def test_a_server_without_clients_counts_against_the_limit(targets: str, refused
         warm_up_s=1.0,
         majority_at_s=5.0,
         full_recovery_at_s=7.0,
-        faults=(Fault("f1", "isolate-clients", 1.0, 2.0, targets),),
+        faults=(FaultSpec("f1", "isolate-clients", 1.0, 2.0, targets),),
     )
     assert bool(run_schedule.over_limits(Plan(hosts=LAB, nemesis=NemesisPlan(max_down=1)), schedule)) is refused

@@ -12,7 +12,7 @@ MS = 1_000_000
 
 
 @given(st.lists(st.tuples(st.integers(0, 50), st.integers(-20, 20)), max_size=10))
-@example([(27, 6), (46, 3), (33, -1)])  # of NATS: a line, the stop, and a last line that made a good run unknown
+@example([(27, 6), (46, 3), (33, -1)])  # of NATS: a line, the stop, and a last line that made a good run inconclusive
 def test_lines_that_come_after_later_reports_are_sorted_as_the_host_wrote_them(reports: list[tuple[int, int]]) -> None:
     lines, history = ReportOrder(), []
     for index, (true_ms, off_ms) in enumerate(reports):

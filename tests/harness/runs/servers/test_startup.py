@@ -18,7 +18,6 @@ from onethrone.checker.history import read
 from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.run_op import run_value
@@ -26,6 +25,7 @@ from onethrone.harness.runs.servers.boot_timeout import BootTimeout
 from onethrone.harness.runs.servers.startup import SetupFailed, StartOrder
 from onethrone.harness.systems import services
 from onethrone.harness.systems.containers import Container, HealthCheck, Volume
+from onethrone.harness.terminal.progress import Progress
 from onethrone.systems import Ensemble, Node, ServerSpec, Startup
 from tests.support.lab_runs import latest_run, onethrone
 from tests.toys.claimant import Claimant, ClaimantSettings
@@ -75,11 +75,11 @@ def test_a_role_that_no_service_has_and_hosts_that_are_no_lab_are_refused(tmp_pa
 
 
 def test_data_faults_are_refused_where_the_data_may_be_shared() -> None:
-    def why_not(*volumes: Volume) -> str:
+    def why_not(*volumes: Volume) -> str | None:
         return services.why_no_data_faults(replace(spec("a"), container=Container(image="a", volumes=volumes)))
 
     shared = Volume(target="/both", name="both")
-    assert "/both" in why_not(shared)
+    assert "/both" in (why_not(shared) or "")
     assert not why_not(shared, Volume(target="/data"))
     assert not why_not(replace(shared, read_only=True))
 

@@ -13,12 +13,12 @@ import pytest
 
 from onethrone.checker.history import Op, read
 from onethrone.harness import ConnectionRefused
-from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.servers.status_poller import StatusPoller
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.terminal.progress import Progress
 
 HOSTS = ("n1", "n2", "n3")
 DEADLINE_S = 60

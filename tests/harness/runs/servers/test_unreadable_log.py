@@ -34,4 +34,4 @@ def test_one_host_whose_log_is_not_understood_stops_the_run_before_the_first_fau
     assert "set --start-timeout above 5 s. Otherwise, check the patterns in [patterns]." in result.stderr
     run = tmp_path / "results" / "latest"
     assert not [op for op in read(run) if op.process == "nemesis"]
-    assert check(run).valid == "unknown", "the servers are not accused of having no leader"
+    assert check(run).valid == "unknown", "the servers are not blamed for having no leader"

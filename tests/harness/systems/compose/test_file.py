@@ -16,7 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.masking import masked
 from onethrone.harness.systems.compose import copies, file, mounts
 from onethrone.harness.systems.compose.file import Project
-from onethrone.harness.systems.containers import File, HealthCheck, Volume
+from onethrone.harness.systems.containers import HealthCheck, Volume, VolumeFile
 
 pytestmark = pytest.mark.containers
 
@@ -127,7 +127,7 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
         Volume(target="/run", tmpfs=True, tmpfs_options=("size=1m",)),
     ]
     assert volumes["/conf"].files.keys() == {".", "empty", "run.sh"}
-    assert volumes["/conf"].files["run.sh"] == File(0o100700, b"#!/bin/sh")
+    assert volumes["/conf"].files["run.sh"] == VolumeFile(0o100700, b"#!/bin/sh")
     assert list(volumes["/absent"].files) == ["."]
     assert volumes["/etc/greeting"].files["."].content == b"it costs $5"
     assert (worker.container.image, worker.aliases, worker.restart) == (
@@ -183,8 +183,8 @@ def test_privileges_kernel_settings_and_mount_options_reach_the_container_and_th
     assert "db.ours" in db.qualified_names
     volumes = {volume.target: volume for volume in db.volumes}
     assert (volumes["/sized"].tmpfs_options, volumes["/empty"].nocopy) == (("size=1024", "mode=750"), True)
-    assert volumes["/inline"].files["."] == File(0o100400, b"text", 7, 8)
-    assert volumes["/run/secrets/from-file"].files["."] == File(0o100444, b"Zq8vX2mK7pLw4")
+    assert volumes["/inline"].files["."] == VolumeFile(0o100400, b"text", 7, 8)
+    assert volumes["/run/secrets/from-file"].files["."] == VolumeFile(0o100444, b"Zq8vX2mK7pLw4")
     assert project.services["job"].restart == "on-failure:2"
     ignored = [note.split("`")[1] for note in project.notes]
     assert ignored == ["cap_add: SYS_NICE", "extra_hosts: machine=host-gateway", "sysctls"]
@@ -280,7 +280,7 @@ def test_the_machines_of_a_swarm_each_get_an_empty_folder_for_a_missing_one(tmp_
 
 
 def test_the_home_folders_that_exist_stay_refused() -> None:
-    assert all(mounts.refusal(str(home)) for home in (Path.home(), *Path("/home").glob("*")))
+    assert all(mounts.why_forbidden(str(home)) for home in (Path.home(), *Path("/home").glob("*")))
 
 
 DEEP = f"x-deep: {'[' * 1100}{']' * 1100}\n"
@@ -388,7 +388,7 @@ def test_a_copy_has_no_secret_and_says_which_it_needs(tmp_path: Path, monkeypatc
         for name, value in project.secrets.items():
             receiver.setenv(name, value)
         assert file.read(copy) == project
-    file.hand_down(project)
+    file.export_secrets(project)
     assert file.read(copy) == project
 
     shutil.rmtree(tmp_path / "mine")

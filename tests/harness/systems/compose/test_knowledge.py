@@ -6,7 +6,9 @@ from onethrone.harness.systems.compose.system import formats
 
 def test_each_system_is_found_in_its_own_folder_or_in_the_catalog() -> None:
     names = [each.name for each in formats()]
-    known = {name for name in names if knowledge.description(name) or knowledge.of(name) != knowledge.Knowledge()}
+    known = {
+        name for name in names if knowledge.description(name) or knowledge.for_system(name) != knowledge.Knowledge()
+    }
     assert known >= {"etcd", "zookeeper", "nats", "consul", "nomad", "mongodb", "kraft", "vault"}
 
 

@@ -12,8 +12,8 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems.compose import document, proposal
-from onethrone.harness.systems.compose.proposal import Step, Trial
-from onethrone.harness.systems.compose.wording import Reader
+from onethrone.harness.systems.compose.proposal import LogTrial, TrialStep
+from onethrone.harness.systems.compose.wording import LineInterpreter
 from onethrone.harness.systems.containers import Container, Service
 from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.toml_system import schema
@@ -22,9 +22,9 @@ from tests.toys.own_raft import WORDINGS, Raft
 NAMES = ["peer1", "peer2", "peer3"]
 
 
-def new_trial() -> Trial:
+def new_trial() -> LogTrial:
     members = {name: Service(name=name, container=Container(image="raft")) for name in NAMES}
-    return Trial(members, {name: Node(name, sid, f"10.42.0.{sid}") for sid, name in enumerate(NAMES, 1)})
+    return LogTrial(members, {name: Node(name, sid, f"10.42.0.{sid}") for sid, name in enumerate(NAMES, 1)})
 
 
 class Simulation:
@@ -47,13 +47,16 @@ class Simulation:
         self.trial.feed(name, line)
 
     def fault(self, action: Any, undo: Any, name: str) -> None:
-        for step in (Step(action, name, failover_s=2.5 if name == self.leaders[-1] else None), Step(undo, name)):
+        for step in (
+            TrialStep(action, name, failover_s=2.5 if name == self.leaders[-1] else None),
+            TrialStep(undo, name),
+        ):
             self.trial.begin(step)
             if step.action == "restart":
                 self.servers[name] = self.start(name, self.servers[name].disk)
             self.leaders.append(self.run(step))
 
-    def run(self, step: Step) -> str:
+    def run(self, step: TrialStep) -> str:
         for _ in range(64):
             self.now += 0.125
             for name, server in self.servers.items():
@@ -82,7 +85,7 @@ def test_the_patterns_of_one_trial_read_another(wording: str, tmp_path: Path) ->
     guarantees = schema.read(tmp_path / "raft.toml").guarantees
     assert guarantees == {"convergence": "15s"} | ({} if wording == "terse" else {"unique-leader": "always"})
     assert ("(?P<leader>" in text, findings) == (wording in CAPTURES_LEADER, ["The slowest failover took 2.5 s."]), text
-    assert ("follows = " in text) == (wording in {*CAPTURES_LEADER, "labels"}), "a silent follower would be accused"
+    assert ("follows = " in text) == (wording in {*CAPTURES_LEADER, "labels"}), "a silent follower would be blamed"
     assert text.count("\n    # peer") >= len(patterns), "a pattern comes without its lines"
 
 
@@ -100,7 +103,7 @@ def test_the_patterns_of_one_trial_read_another(wording: str, tmp_path: Path) ->
     ],
 )
 def test_words_that_mislead(line: str, key: str | None, epoch: int | None) -> None:
-    reading = Reader(NAMES).read(line)
+    reading = LineInterpreter(NAMES).read(line)
     assert (reading and reading.key, reading and reading.epoch) == (key, epoch)
 
 
@@ -111,7 +114,7 @@ def test_a_leader_that_nobody_replaces_is_named_and_no_file_is_overwritten(
     trial, mine = new_trial(), Path("mine.toml")
     for name in NAMES:
         trial.feed(name, "became leader, term 1" if name == "peer1" else "follows leader peer1, term 1")
-    trial.begin(Step("kill", "peer1"))
+    trial.begin(TrialStep("kill", "peer1"))
     for path in (mine, Path("mine-proposed.toml")):
         path.write_text('compose = "compose.yaml"\ntitle = "Mine"\n')
     with pytest.raises(

@@ -196,7 +196,7 @@ def test_redis_is_the_cluster_under_test_wherever_its_sentinels_run() -> None:
 def test_sentinels_that_never_stay_up_are_quoted() -> None:
     logs = logs_of(a=redis("M"), b=redis("S"), s1="sh: /init.sh: Permission denied", idle="")
     (tier,) = recognition.tiers(logs)
-    keys = document.recognized(tier, logs, AssumedTable(no_deadlines="no Sentinel"))
+    keys = document.recognized_keys(tier, logs, AssumedTable(no_deadlines="no Sentinel"))
     with pytest.raises(UsageError) as error:
         document.require_coordinators(tier, keys, Path("compose.yaml"), logs, [])
     assert re.findall(r"\S+ logs: .*", str(error.value)) == ["s1 logs: sh: /init.sh: Permission denied"]
@@ -224,7 +224,7 @@ def test_a_database_that_exits_before_its_first_usual_line_is_quoted() -> None:
 def test_a_store_waits_for_what_may_be_its_database() -> None:
     logs = logs_of(**STORE, p1="initdb", p2="", proxy="")
     services = [service(name, name) for name in logs]
-    assert document.awaited(FILE, recognition.tiers(logs)[0], logs, services) == ["p1", "p2"]
+    assert document.awaited_services(FILE, recognition.tiers(logs)[0], logs, services) == ["p1", "p2"]
 
 
 def test_brokers_finished_jobs_and_single_services_are_no_second_cluster() -> None:
@@ -239,7 +239,7 @@ def test_of_two_tiers_the_chosen_one_is_tested_and_the_other_is_named() -> None:
     logs = logs_of(**{f"p{n}": patroni(f"p{n}") for n in range(1, 5)}, **STORE)
     file = SystemFile(compose="compose.yaml", members=tuple(STORE))
     tier = document.checked_tier(file, Path("compose.yaml"), logs, [])
-    keys = document.recognized(tier, logs, document.inspected(tier, {"ea": "it is gone"}))
+    keys = document.recognized_keys(tier, logs, document.inspect_servers(tier, {"ea": "it is gone"}))
     assert (keys.system, keys.members) == ("etcd", ["ea", "eb", "ec"])
     assert 'members = ["p1", "p2", "p3", "p4"]' in keys.assumed.notes[0]
     assert "ea could not be inspected" in keys.assumed.no_deadlines
@@ -266,7 +266,7 @@ def test_a_second_leader_is_left_out_only_if_nothing_ties_it_to_the_cluster(
     services = [service(name, "db", command if name == other else peers) for name in logs]
     with contextlib.nullcontext() if is_standalone else pytest.raises(UsageError, match="several leaders"):
         tier = document.checked_tier(FILE, Path("compose.yaml"), logs, [], services)
-        keys = document.recognized(tier, logs, AssumedTable())
+        keys = document.recognized_keys(tier, logs, AssumedTable())
         assert keys.members == ["p1", "p2", "p3"]
         assert [note.split()[0] for note in keys.assumed.notes] == ["solo"]
 

@@ -1,4 +1,4 @@
-"""Known systems get bounds and clients from their Compose file alone: on any port, with passwords, formed by hand."""
+"""Known systems get deadlines and clients from a Compose file alone: on any port, with passwords, formed by hand."""
 
 from __future__ import annotations
 

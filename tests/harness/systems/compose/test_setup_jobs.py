@@ -8,12 +8,16 @@ from typing import Any
 import pytest
 
 from onethrone.harness.systems.compose import guess
-from onethrone.harness.systems.containers import Container, File, HealthCheck, Service, Volume
+from onethrone.harness.systems.containers import Container, HealthCheck, Service, Volume, VolumeFile
 from tests.harness.systems.compose.runs import elsewhere, run, write  # noqa: F401 - a fixture
 from tests.support import images
 from tests.support.sandbox import NEEDS_ROOT
 
-SCRIPTS = [Volume(target="/scripts", files={".": File(stat.S_IFDIR), "rs.sh": File(stat.S_IFREG, b"rs.initiate()")})]
+SCRIPTS = [
+    Volume(
+        target="/scripts", files={".": VolumeFile(stat.S_IFDIR), "rs.sh": VolumeFile(stat.S_IFREG, b"rs.initiate()")}
+    )
+]
 KILL_LEADER = '[[fault]]\ntype = "kill"\ntargets = "leader"\nuntil = "converged"\n'
 
 

@@ -1,4 +1,4 @@
-"""A Compose file as an ordinary system, without hosts: its size, its bounds, what overrides them, and the errors."""
+"""A Compose file as an ordinary system, without hosts: its size, its deadlines, what overrides them, and the errors."""
 
 from __future__ import annotations
 

@@ -170,7 +170,7 @@ def test_a_run_and_its_pack_have_no_secret_and_your_folders_stay_as_they_are(
     assert f"does not include {tmp_path}/mine/client.conf" in output
     assert not files_with(SECRET, tmp_path / "sent.zip")
     assert "thing.files/compose.yaml" in files_with("/app:nightly", tmp_path / "sent.zip")
-    untrusted = shutil.copytree(run, tmp_path / "foreign")
+    untrusted = shutil.copytree(run, tmp_path / "untrusted")
     assert "--password=" in succeeds("run", "--plan", untrusted / "plan.toml", "--dry-run")
 
 

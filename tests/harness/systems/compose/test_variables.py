@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan import originals
+from onethrone.harness.plan import original_system
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, system_of
@@ -55,7 +55,7 @@ def test_a_saved_plan_keeps_the_values_and_no_secret(options: Options, monkeypat
         plan, _ = plan_of(options, resources, dry_run=True)
         assert command_of(plan) == expected
         assert Path(plan.system).stem.endswith("-ELECTION_MS-500000-COMMIT-remote_apply-PEERS-x_y")
-        original = originals.of(Path(plan.system))
+        original = original_system.find_original(Path(plan.system))
         assert original is not None
         assert original.environment["COMMIT"] == "remote_apply", "a generated test would not set it"
         save(plan, saved)

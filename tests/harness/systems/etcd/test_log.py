@@ -119,7 +119,7 @@ def test_a_message_that_quotes_another_reports_nothing() -> None:
 
 
 def test_a_follower_whose_leader_wins_the_next_term_goes_on_following() -> None:
-    """etcd names the leader only when it changes.  A real run was accused of 14 s without a common leader."""
+    """etcd names the leader only when it changes.  A real run was wrongly failed for 14 s without a common leader."""
     log = EtcdLog()
     messages = (
         "raft.node: c3 elected leader a1 at term 21",

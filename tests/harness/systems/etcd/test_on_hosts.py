@@ -1,4 +1,4 @@
-"""Real etcd on hosts, under faults, and judged: nothing that it does rightly is held against it."""
+"""Real etcd on hosts, under faults: correct behavior is never reported as a violation."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from onethrone.checker.history import Op, read
 from onethrone.checker.verdict import check
-from tests.harness.importer import truth
+from tests.harness.incidents.importer import truth
 from tests.support.lab_runs import uncertain_reasons
 
 PLAN = """

@@ -1,4 +1,4 @@
-"""Why etcd's maintenance status is never polled: it would accuse a correct cluster, which its log does not.
+"""Why etcd's maintenance status is never polled: it would blame a correct cluster, which its log does not.
 
 `etcd_polls/` is one recording of three servers of etcd 3.4.23, whose leader n1 was killed.  `status.jsonl` has each
 answer of `/v3/maintenance/status` with a new leader or term.  The logs have every line of the Raft module.
@@ -45,7 +45,7 @@ def logged() -> Iterator[tuple[str, StateReport]]:
 
 
 def violated(reports: Iterable[tuple[str, StateReport]], folder: Path) -> list[str]:
-    """The promises that a history of these reports breaks."""
+    """The guarantees that a history of these reports violates."""
     sid_of = {ETCD.server(host).identity: node.sid for host, node in THREE.nodes.items()}
     dated = sorted(((report.at.wall_ns or 0, host, report) for host, report in reports), key=lambda item: item[0])
     ops = [Op(0, 0, "controller", "info", "run", run_value("etcd", 1, ETCD, THREE))]

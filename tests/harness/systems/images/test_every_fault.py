@@ -1,4 +1,4 @@
-"""Every kind of fault reaches a server in its container, or is refused by name.  Nothing is left after `kill -9`."""
+"""Every fault type reaches a server in its container, or is refused by name.  Nothing is left after `kill -9`."""
 
 from __future__ import annotations
 

@@ -75,7 +75,7 @@ def test_the_paths_of_a_configuration_stay_below_the_root() -> None:
         "User": None,
     }
     image = config.decode(json.dumps({"config": settings}).encode(), DIGEST)
-    assert image.config == config.Config(working_dir="/x", volumes={"/b": {}, "/c": {}})
+    assert image.config == config.ImageConfig(working_dir="/x", volumes={"/b": {}, "/c": {}})
 
 
 def install(folder: Path, name: str, output: str) -> None:

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.common import user_dirs
+from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.systems.images import config, sources, workspace
-from onethrone.harness.systems.packages.program_cache import Tree, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import ProgramTree, UnavailableProgram
 from tests.support import images
 from tests.support.images import PASSWORD, USER, Image, Registry
 from tests.support.sandbox import NEEDS_ROOT
@@ -44,7 +44,7 @@ def served() -> Iterator[Registry]:
         yield registry
 
 
-def fetch(image: str | Path, pins: Sequence[str] = ()) -> Tree:
+def fetch(image: str | Path, pins: Sequence[str] = ()) -> ProgramTree:
     with sources.fetched(str(image), platform.machine(), pins) as tree:
         return tree
 

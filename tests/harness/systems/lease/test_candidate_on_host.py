@@ -75,10 +75,10 @@ class Running:
 
     def await_heartbeats(self, count: int) -> None:
         wanted = self.heartbeats() + count
-        wait_for(lambda: self.heartbeats() >= wanted, "it goes on acting")
+        wait_for(lambda: self.heartbeats() >= wanted, "it keeps working")
 
     def await_work_reports(self, count: int = 3) -> None:
-        wait_for(lambda: len(self.ops()) >= count, f"{count} acts")
+        wait_for(lambda: len(self.ops()) >= count, f"{count} work reports")
 
     def go(self) -> None:
         """End the candidate's AWAIT_GO."""
@@ -133,7 +133,7 @@ def test_it_has_a_terminal_its_files_and_its_environment(hosts: Ensemble) -> Non
 
 
 def test_every_work_report_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None:
-    """Each token is the true time of its act, which is well before its line."""
+    """Each token is the true time of its work, which is well before its line."""
     script = "import time\nwhile 1: at = time.monotonic_ns(); time.sleep(0.02); print('ACT', at)"
     run = Running(hosts, python(script))
     run.await_work_reports()
@@ -255,13 +255,13 @@ def test_buffered_output_is_refused(hosts: Ensemble, start: str) -> None:
 
 
 def test_a_loop_without_a_pause_is_not_refused_and_its_windows_move_on(hosts: Ensemble) -> None:
-    """Its first act is steady.  Otherwise one stall after its first lines would look like a buffer."""
+    """Its first work report is steady.  Otherwise one stall after its first lines would look like a buffer."""
     run = Running(hosts, f"echo ACT; {AWAIT_GO}; for token in $(seq 999); do yes ACT $token | head -n 20000; done")
     run.await_work_reports(1)
     run.go()
     run.await_work_reports()
     first_ns = run.ops()[1].at.host_ns or 0
-    wait_for(lambda: earliest_ns(run.ops()[-1]) > first_ns, "a window that begins after the loop's first act")
+    wait_for(lambda: earliest_ns(run.ops()[-1]) > first_ns, "a window that begins after the loop's first work report")
     run.await_heartbeats(1)
     assert run.unreadable() == []
 

@@ -1,4 +1,4 @@
-"""The examples under drawn schedules: true bugs are found, and correct candidates are not accused."""
+"""The examples under generated schedules: true bugs are found, and correct candidates are not blamed."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_bisect_names_the_release_whose_work_ends_with_its_election(tmp_path: Pa
     assert (answer["kind"], answer["release"]) == ("first good", "36.0.3"), answer
 
 
-# ---- no false accusation ---------------------------------------------------------------------------------------------
+# ---- no false violations ---------------------------------------------------------------------------------------------
 
 
 def assert_not_blamed(verdict: Verdict, seed: int) -> None:
@@ -111,9 +111,9 @@ def test_an_unchanged_program_shows_only_limits(example: str, explained_by: str 
 @pytest.mark.parametrize(
     ("example", "fault_type", "targets", "violations"),
     [
-        ("kazoo.toml", "partition", "working", {"overlap"}),  # no epoch has two leaders, and still both act
+        ("kazoo.toml", "partition", "working", {"overlap"}),  # no epoch has two leaders, and still both work
         ("kazoo-corrected.toml", "kill", "followers", set()),  # candidates need no quorum
-        ("kazoo-corrected.toml", "kill", "store", set()),  # nobody may act without the store
+        ("kazoo-corrected.toml", "kill", "store", set()),  # nobody may work as leader without the lock service
     ],
 )
 def test_hosts_are_checked_by_their_roles(

@@ -38,7 +38,7 @@ CANDIDATES: dict[str, dict[str, object]] = {
     "redis": {"start": f'until redis-cli -u "$REDIS_URL" set test 1 nx px 5000 | grep OK; do sleep 0.5; done; {WORK}'},
     "postgres": {"start": f"exec psql -v ON_ERROR_STOP=1 -c 'SELECT pg_advisory_lock(1)' -c '\\! {WORK}'"},
 }
-"""Those of the last four act for a second, and exit."""
+"""Those of the last four work for a second, and exit."""
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,15 @@ import pytest
 from onethrone.checker.history.op import Op, encode
 from onethrone.harness.runs.servers.intake import BEFORE_STOP_NS, ReportOrder
 from onethrone.harness.systems.lease import work_reports
-from onethrone.harness.systems.lease.work_reports_on_host import SECOND, WORDS, Contract, Dater, Event, Folder, plain
+from onethrone.harness.systems.lease.work_reports_on_host import (
+    SECOND,
+    WORDS,
+    CandidateEvent,
+    EventTimestamper,
+    MarkerMatcher,
+    WorkReportCollapser,
+    strip_escapes,
+)
 from onethrone.harness.systems.reports import CandidateReport, ReportedError, UnreadableLine
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 
@@ -26,8 +34,8 @@ class Reader:
     def __init__(self, lease_s: float = 4) -> None:
         self.records: list[dict[str, Any]] = []
         self.heartbeats: list[int] = []
-        self.folder = Folder(self._emit, lease_s)
-        self.dater = Dater(self.folder, self._emit, self.heartbeats.append)
+        self.folder = WorkReportCollapser(self._emit, lease_s)
+        self.dater = EventTimestamper(self.folder, self._emit, self.heartbeats.append)
         self.now_ms = 0
 
     def _emit(self, **record: Any) -> None:
@@ -43,7 +51,7 @@ class Reader:
         for at_ms in times_ms:
             if awake:
                 self.wait(at_ms)
-            self.dater.add(Event(kind, self.now_ms * MS, at_ms * MS, token))
+            self.dater.add(CandidateEvent(kind, self.now_ms * MS, at_ms * MS, token))
         self.now_ms = at_ms
 
     def end(self) -> list[dict[str, Any]]:
@@ -74,20 +82,20 @@ class Reader:
     ],
 )
 def test_the_words_of_the_contract(line: str, tokens: dict[str, int | None]) -> None:
-    assert Contract(WORDS).match(plain(line)) == tokens
+    assert MarkerMatcher(WORDS).match(strip_escapes(line)) == tokens
 
 
 @pytest.mark.parametrize("line", [".ACT", "12:00 ACT", "retryingLEAD 7", "50% WANT"])
 def test_a_word_after_other_output_is_an_error_unless_a_pattern_replaces_it(line: str) -> None:
     with pytest.raises(ValueError, match="on a line of its own"):
-        Contract(WORDS).match(line)
-    assert Contract({kind: [kind] for kind in WORDS}).match(line) == {}
+        MarkerMatcher(WORDS).match(line)
+    assert MarkerMatcher({kind: [kind] for kind in WORDS}).match(line) == {}
 
 
 @pytest.mark.parametrize("line", ["ACT None", "ACT 1.5", "LEAD 1 2", "ACT 1_0", "ACT \u0661", f"ACT {2**64}", "ACT 0x"])
 def test_a_malformed_token_is_an_error(line: str) -> None:
     with pytest.raises(ValueError, match="not an integer"):
-        Contract(WORDS).match(line)
+        MarkerMatcher(WORDS).match(line)
 
 
 @pytest.mark.parametrize(
@@ -124,13 +132,15 @@ def test_a_work_report_reaches_back_to_its_lead_and_a_want_only_to_its_own_line(
 @pytest.mark.parametrize("flush_ms", [50, 450, 1000, 20_000])
 @pytest.mark.parametrize("cut_line", [False, True])
 def test_buffered_work_reports_lie_in_their_windows(flush_ms: int, cut_line: bool) -> None:
-    """A hundred acts a second.  Each token is its act's true time.  A buffer's last line may wait for the next one."""
+    """A hundred work reports a second.  Each token is the work's true time.  A buffer's last line may wait for the next
+    one.
+    """
     reader = Reader()
     late_ms = 10 * cut_line
     for at_ms in range(1000 + flush_ms, 2000 + 4 * flush_ms, flush_ms):
         reader.wait(at_ms)
         for token in range(at_ms - flush_ms + 10 - late_ms, at_ms + 10 - late_ms, 10):
-            reader.dater.add(Event("act", reader.now_ms * MS, at_ms * MS, token))
+            reader.dater.add(CandidateEvent("act", reader.now_ms * MS, at_ms * MS, token))
         reader.now_ms = at_ms
     assert all(record["since_ns"] <= record["token"] * MS <= record["until_ns"] for record in reader.end())
     assert reader.refused == (flush_ms >= 1000)
@@ -201,12 +211,12 @@ def test_a_repeated_want_is_recorded_once() -> None:
 @pytest.mark.parametrize("seed", range(10))
 def test_folding_accounts_for_every_work_report(seed: int) -> None:
     rng, records = random.Random(seed), []
-    folder = Folder(lambda **record: records.append(record), 4)
+    folder = WorkReportCollapser(lambda **record: records.append(record), 4)
     events, now_ns, token = [], 0, 1
     for _ in range(500):
         since_ns, now_ns = now_ns, now_ns + rng.choices((10, 300, 5000), (20, 20, 1))[0] * MS
         token += rng.random() < 0.02
-        events.append(Event("act", since_ns, now_ns, token))
+        events.append(CandidateEvent("act", since_ns, now_ns, token))
         folder.tick(now_ns - rng.randrange(now_ns - since_ns))
         folder.add(events[-1])
     folder.interrupt()

@@ -10,7 +10,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.interface import Ensemble, Node
-from onethrone.harness.systems.nats.attach import configured
+from onethrone.harness.systems.nats.attach import read_cluster
 from onethrone.harness.systems.nats.system import Nats
 from onethrone.harness.systems.reports import StateReport, UnreadableLine
 
@@ -42,14 +42,14 @@ def cluster(**changes: RunningServer) -> dict[str, RunningServer]:
 
 
 def test_the_meta_group_and_replicated_streams_are_checked_by_the_slowest_pings() -> None:
-    found = configured(cluster(n2=server("n2", ping_s=120)))
+    found = read_cluster(cluster(n2=server("n2", ping_s=120)))
     assert [group.label for group in found.leader_groups] == ["the meta group", "stream orders"]
     assert found.settings.reconnect_s == 45
 
 
 def test_the_log_continues_from_the_state_that_was_found_and_ignores_consumers() -> None:
     nodes = {host: Node(host, sid) for sid, host in enumerate(IDS, 1)}
-    log = Nats(configured(cluster()).settings, Ensemble(nodes)).server("n1").parser()
+    log = Nats(read_cluster(cluster()).settings, Ensemble(nodes)).server("n1").parser()
     assert not list(log.parse(f"{DEBUG}RAFT [k2My6qdB - {CONSUMER}] Switching to follower"))
     (report,) = log.parse(f"[15501] [DBG] RAFT [k2My6qdB - {STREAM}] Switching to follower")
     assert isinstance(report, StateReport)
@@ -70,4 +70,4 @@ def test_the_log_continues_from_the_state_that_was_found_and_ignores_consumers()
 )
 def test_a_cluster_that_cannot_be_checked_is_refused(changed: RunningServer, problem: str) -> None:
     with pytest.raises(UsageError, match=problem):
-        configured(cluster(n2=changed))
+        read_cluster(cluster(n2=changed))

@@ -1,4 +1,4 @@
-"""Real NATS on hosts: a release that forgets its votes is found out, and the next one is not accused of anything."""
+"""Real NATS on hosts: a release that forgets its votes is caught, and the next release has no violation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A real run of pysyncobj: its votes and its disks are judged, and nothing that it does rightly is held against it."""
+"""A real run of pysyncobj: its votes and its disks are checked, and nothing that it does rightly is held against it."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.systems.toml_system.clients import CommandClients, parse_values
-from onethrone.harness.systems.toml_system.clients_on_host import Client
+from onethrone.harness.systems.toml_system.clients_on_host import ClientProcess
 from onethrone.harness.systems.toml_system.commands_on_host import Commands
 from onethrone.harness.workloads.interface import ClientNotStarted, ListClient, OperationFailed, OutcomeUnknown
 from tests.harness.systems.toml_system.on_host import Server, running
@@ -213,10 +213,10 @@ def test_a_command_that_exits_with_0_is_not_believed_when_it_prints_an_error() -
 def test_a_commands_stderr_is_complete_although_the_thread_that_copies_it_is_late(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Client, "_follow_stderr", lambda _: None)
+    monkeypatch.setattr(ClientProcess, "_follow_stderr", lambda _: None)
     (tmp_path / "data").mkdir()
     (tmp_path / "commands.json").write_text('{"user": "root"}')
-    client = Client(Commands(str(tmp_path / "commands.json")), "echo refused >&2")
+    client = ClientProcess(Commands(str(tmp_path / "commands.json")), "echo refused >&2")
     with contextlib.closing(client), socket.create_server(("127.0.0.1", 0)) as quiet:
         assert client.run(60, 100, quiet) == {"code": 0, "stdout": "", "stderr": "refused"}
 

@@ -162,7 +162,7 @@ def test_clients_write_and_read_with_commands(python: str) -> None:
 
 
 def test_a_poll_that_cannot_start_has_no_output_and_is_retried(python: str) -> None:
-    """If the questions ended in silence, the server would be judged by its last answer for the rest of the run."""
+    """If the questions ended in silence, the server would be checked by its last answer for the rest of the run."""
     with running(python, "sleep 1000", poll="printf leader") as server:
         server.wait(lambda: '"answer": "leader"' in server.log)
         (server.folder / "data").rename(server.folder / "away")

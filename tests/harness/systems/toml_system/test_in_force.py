@@ -24,7 +24,7 @@ from onethrone.harness.systems.containers import Container, Service
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
 from onethrone.harness.systems.toml_system import commands_on_host, in_force, schema
 from onethrone.harness.systems.toml_system.commands_on_host import Commands
-from onethrone.harness.systems.toml_system.in_force import Answer
+from onethrone.harness.systems.toml_system.in_force import InForceAnswer
 from onethrone.harness.systems.toml_system.tables import InForceTable, SystemFile
 
 THING = """
@@ -114,24 +114,24 @@ def test_attaching_says_why_it_has_no_deadlines(tmp_path: Path, answer: dict[str
 @pytest.mark.parametrize(
     ("other", "problem"),
     [
-        (Answer({"mode": "a; reboot"}), "not a single word"),
-        (Answer({"wait_s": "reboot"}), "type of its default"),
-        (Answer({"wait_s": -1}), "type of its default"),
-        (Answer({"count": 1.5}), "type of its default"),
-        (Answer({"nothing": 1}), "'nothing'"),
-        (Answer({"mode": "slow"}), "different values for mode (fast, slow)"),
-        (Answer(voters=3), "3 voters, but Onethrone found 1"),
+        (InForceAnswer({"mode": "a; reboot"}), "not a single word"),
+        (InForceAnswer({"wait_s": "reboot"}), "type of its default"),
+        (InForceAnswer({"wait_s": -1}), "type of its default"),
+        (InForceAnswer({"count": 1.5}), "type of its default"),
+        (InForceAnswer({"nothing": 1}), "'nothing'"),
+        (InForceAnswer({"mode": "slow"}), "different values for mode (fast, slow)"),
+        (InForceAnswer(voters=3), "3 voters, but Onethrone found 1"),
     ],
 )
-def test_uncertain_answers_leave_the_deadlines_unknown(other: Answer, problem: str) -> None:
-    assert problem in in_force.combined(FILE, {"a": Answer({"mode": "fast"}), "b": other}).no_deadlines
+def test_uncertain_answers_leave_the_deadlines_unknown(other: InForceAnswer, problem: str) -> None:
+    assert problem in in_force.combine_answers(FILE, {"a": InForceAnswer({"mode": "fast"}), "b": other}).no_deadlines
 
 
 def test_only_a_command_that_fails_makes_the_settings_unreadable() -> None:
     crashing = SystemFile(in_force=InForceTable(f"{sys.executable} -c '{{}}[\"min-replicas-to-write\"]'"))
-    answers = {"a": Answer(no_deadlines="it uses TLS")}
-    assert not in_force.combined(crashing, answers).unreadable
-    assumed = in_force.combined(crashing, answers | in_force.ask(crashing, {"b": run_here}))
+    answers = {"a": InForceAnswer(no_deadlines="it uses TLS")}
+    assert not in_force.combine_answers(crashing, answers).unreadable
+    assumed = in_force.combine_answers(crashing, answers | in_force.ask(crashing, {"b": run_here}))
     assert assumed.unreadable
     assert "KeyError: 'min-replicas-to-write'" in assumed.no_deadlines
 
@@ -142,8 +142,8 @@ def test_an_attached_timeout_beyond_every_range_is_named(tmp_path: Path) -> None
 
 
 def test_a_coordinator_is_found_by_any_of_its_names() -> None:
-    answers = {"db": Answer(coordinators=("10.0.0.5", "kv2", "elsewhere"))}
-    assumed = in_force.combined(FILE, answers, {"kv1": ["10.0.0.5"], "kv2": [], "proxy": ["10.0.0.9"]})
+    answers = {"db": InForceAnswer(coordinators=("10.0.0.5", "kv2", "elsewhere"))}
+    assumed = in_force.combine_answers(FILE, answers, {"kv1": ["10.0.0.5"], "kv2": [], "proxy": ["10.0.0.9"]})
     assert assumed.coordinators == ("kv1", "kv2")
 
 
@@ -205,7 +205,7 @@ def test_kraft_is_read_from_its_properties(tmp_path: Path) -> None:
     assert file is not None
     with listening(tmp_path, "java", "kafka.Kafka", "server.properties") as (_, port):
         answers = in_force.ask(file, {"kafka1": lambda script: run_here(script, ONETHRONE_PORTS=str(port))})
-    assumed = in_force.combined(file, answers)
+    assumed = in_force.combine_answers(file, answers)
     assert (assumed.no_deadlines, assumed.settings, assumed.ports) == ("", {"fetch_timeout_ms": 9000}, (9193,))
 
 

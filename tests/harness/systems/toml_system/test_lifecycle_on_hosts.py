@@ -8,7 +8,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.nemesis.faults import CONVERGED, Fault
+from onethrone.nemesis.faults import CONVERGED, FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.support.lab_runs import faults, latest_run, onethrone
 
@@ -42,9 +42,9 @@ convergence = "60s"
 """
 """The servers learn their epoch from `init`, and the leader stores another one."""
 FAULTS = (
-    Fault("f1", "step-down", 0.2, 0.1, "leader"),
-    Fault("f2", "disk-full", 0.2, 0.1, "leader"),
-    Fault("f3", "kill", 0.6, 0.2, "all"),
+    FaultSpec("f1", "step-down", 0.2, 0.1, "leader"),
+    FaultSpec("f2", "disk-full", 0.2, 0.1, "leader"),
+    FaultSpec("f3", "kill", 0.6, 0.2, "all"),
 )
 
 
@@ -108,7 +108,7 @@ faults = ["pause"]
 
 def test_an_exit_by_design_is_restarted_and_any_other_violates_no_crash(tmp_path: Path) -> None:
     (tmp_path / "toy.toml").write_text(EXITING)
-    pause = Fault("f1", "pause", 0.2, 0.1, "followers")
+    pause = FaultSpec("f1", "pause", 0.2, 0.1, "followers")
     Schedule(
         seed=1, servers=3, duration_s=3.2, warm_up_s=0.1, majority_at_s=3.0, full_recovery_at_s=3.1, faults=(pause,)
     ).save(tmp_path / "faults.json")

@@ -45,7 +45,7 @@ def read(system: LogFormat | str, log: str, identity: str = "me") -> list[Any]:
 
 
 def states_of(system: LogFormat | str, log: str, identity: str = "me") -> list[str]:
-    """Each state in a few words.  An epoch that cannot convict ends with `?`."""
+    """Each state in a few words.  An epoch that cannot prove a violation ends with `?`."""
     return [
         " ".join(str(part) for part in (each.group, each.role, each.leader, each.epoch) if part is not None)
         + "?" * bool(each.extra.get("epoch_inferred"))

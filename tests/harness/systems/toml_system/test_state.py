@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import Op
-from onethrone.checker.reported_errors import ReportedErrors
+from onethrone.checker.reported_errors import LoggedErrorCounter
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
@@ -259,7 +259,7 @@ def test_the_traceback_of_a_poll_does_not_end_a_boot(tmp_path: Path) -> None:
 
 
 def test_a_restarted_server_that_leads_is_up_whatever_ready_says(tmp_path: Path) -> None:
-    """Otherwise its followers would be accused of having no leader.  But `init` may still run at the first start."""
+    """Otherwise its followers would be reported as having no leader.  But `init` may still run at the first start."""
     parser = system(tmp_path, 'ready = "false"', LOG).server("n2").parser()
     assert told(parser, STARTED, "leads 1") == []
     assert told(parser, PREFIX + '{"ready": true}', STARTED, "candidate") == ["LEADING 1"]
@@ -416,7 +416,7 @@ def test_errors_that_differ_in_ids_and_keys_are_one_kind(tmp_path: Path) -> None
 
 
 def test_long_errors_leave_the_summary_short() -> None:
-    errors = ReportedErrors()
+    errors = LoggedErrorCounter()
     for word in "abcdefg":
         errors.add(Op(1, 1, "n1", "info", "complaint", {"signature": signature_of(f"{word}: " * 200)}))
     assert errors.summary().endswith("and 5 other error types.")
@@ -502,7 +502,7 @@ def lines_of(events: Iterable[Event], way: str) -> Iterable[tuple[float, str]]:
 
 
 def verdict(folder: Path, way: str, *events: Event) -> Verdict:
-    """The verdict on a run in which n3 leads term 1, and is cut off from 2 s to 8 s."""
+    """The verdict on a run in which n3 leads term 1, and is isolated from 2 s to 8 s."""
     thing = system(folder, WAYS[way], GUARANTEES)
     builder = HistoryBuilder(3, **run_value("thing", 1, thing, Ensemble(NODES)))
     builder.drop("state", at=0.15)

@@ -43,7 +43,7 @@ def test_a_dry_run_shows_the_commands_of_the_file() -> None:
 @pytest.mark.lab
 @pytest.mark.system
 def test_etcd_passes_the_check_and_its_logs_can_be_checked_again() -> None:
-    """On a busy machine a promise may be unknown, but nothing is broken, and every part of the file works."""
+    """On a busy machine a guarantee may be inconclusive, but none is violated, and every part of the file works."""
     result = onethrone(*shown("check", "--hosts"), "--json").expect(0, 2).json
     codes = {finding["code"] for finding in result["findings"]}
     assert codes >= {"matched", "write-works", "read-works", "missing-works", "read-all-works", "restarts", "held"}

@@ -9,7 +9,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.logs.log_parsing import UnreadableLog
-from onethrone.harness.systems.zookeeper.attach import configured
+from onethrone.harness.systems.zookeeper.attach import read_ensemble
 
 ZOO_CFG = """
 tickTime=2000
@@ -51,7 +51,7 @@ def ensemble(**changes: RunningServer) -> dict[str, RunningServer]:
 
 
 def test_everything_comes_from_the_servers_own_configuration() -> None:
-    found = configured(ensemble())
+    found = read_ensemble(ensemble())
     assert found.sids == {"a": 7, "b": 1, "c": 2}
     assert found.addresses == {"a": "fd00::7", "b": "zk1", "c": "10.0.0.2"}
     assert found.observers == ["a"]
@@ -59,7 +59,7 @@ def test_everything_comes_from_the_servers_own_configuration() -> None:
 
 
 def test_a_leader_reports_its_epoch_and_a_silent_server_reports_nothing() -> None:
-    expected: dict[str, Any] = dict(configured(ensemble()).states)
+    expected: dict[str, Any] = dict(read_ensemble(ensemble()).states)
     assert {host: (item.role, item.epoch) for host, item in expected.items()} == {
         "a": ("OBSERVING", None),
         "b": ("LEADING", 5),
@@ -82,7 +82,7 @@ UNKNOWN = "15:04:27 | INFO | "
 def test_a_log_in_an_unknown_layout_is_refused_although_the_server_answers(log: list[str], sample: str) -> None:
     leader = server("b", "1", SAYS.format(zxid="500000000", mode="leader"), backlog=lambda: log)
     with pytest.raises(UnreadableLog, match="default layout") as refused:
-        configured(ensemble(b=leader))
+        read_ensemble(ensemble(b=leader))
     assert refused.value.message == f"b: cannot parse the server's state from its output, for example: {sample}"
 
 
@@ -92,23 +92,25 @@ def test_a_log_in_an_unknown_layout_is_refused_although_the_server_answers(log: 
     ids=["just rotated", "quiet", "the layout was corrected"],
 )
 def test_a_log_that_gives_no_reason_for_suspicion_is_accepted(log: list[str]) -> None:
-    assert configured(ensemble(b=server("b", "1", backlog=lambda: log))).sids["b"] == 1
+    assert read_ensemble(ensemble(b=server("b", "1", backlog=lambda: log))).sids["b"] == 1
 
 
 def test_a_role_may_be_in_capitals_as_for_zookeeper() -> None:
     """An observer that counted as a voter would change every quorum that the checkers ask for."""
-    assert configured(ensemble(a=server("a", "7", config=ZOO_CFG.replace("observer", "OBSERVER")))).observers == ["a"]
+    assert read_ensemble(ensemble(a=server("a", "7", config=ZOO_CFG.replace("observer", "OBSERVER")))).observers == [
+        "a"
+    ]
 
 
 def test_numbers_and_groups_are_read_as_zookeeper_reads_them() -> None:
     config = ZOO_CFG + "tickTime=+500\ngroup.1=1:2:\nweight.1=3\nweight.9=1\n"
-    found = configured(ensemble(a=server("a", "7", config=config)))
+    found = read_ensemble(ensemble(a=server("a", "7", config=config)))
     assert (found.settings.tick_ms, found.groups, found.weights) == (500, [["b", "c"]], {"b": 3})
 
 
 def test_members_may_stand_in_the_dynamic_file() -> None:
     static = "dataDir=/data\nclientPort=2182\ndynamicConfigFile=/etc/zoo.dynamic\n"
-    assert configured(ensemble(b=server("b", "1", config=static))).sids["b"] == 1
+    assert read_ensemble(ensemble(b=server("b", "1", config=static))).sids["b"] == 1
 
 
 @pytest.mark.parametrize(
@@ -133,5 +135,5 @@ def test_members_may_stand_in_the_dynamic_file() -> None:
 )
 def test_servers_that_are_no_whole_ensemble_are_refused(changed: dict[str, RunningServer], expected: str) -> None:
     with pytest.raises(UsageError) as refused:
-        configured(ensemble(**changed))
+        read_ensemble(ensemble(**changed))
     assert expected in refused.value.message

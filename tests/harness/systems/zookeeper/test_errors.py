@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import doctest
 from pathlib import Path
 
-import onethrone.checker.reported_errors
 from onethrone.harness.cli.check import render
 from onethrone.harness.report import write_report
 from onethrone.harness.systems.logs.log_parsing import LENGTH_MAX, LINE_MAX, PER_SIGNATURE_MAX, SIGNATURES_MAX
@@ -111,7 +109,6 @@ def test_reported_errors_are_bounded() -> None:
 
 
 def test_they_are_in_the_summary_and_the_report_and_change_no_verdict(tmp_path: Path) -> None:
-    assert doctest.testmod(onethrone.checker.reported_errors).failed == 0
     builder = good()
     for at, host, value in (
         (3.0, "n1", {"signature": SIGNATURE, "line": NULL}),

@@ -94,7 +94,7 @@ def test_epochs_are_unknown_after_a_leadership_whose_epoch_was_not_logged() -> N
 
 
 def test_without_phases_newleader_shows_that_the_epoch_was_accepted() -> None:
-    """Real 3.4.14 was accused of a current epoch above its accepted one, after it had led and then followed."""
+    """Real 3.4.14 was wrongly failed for a current epoch above its accepted one, after it had led and then followed."""
     server = Server(1).logs(vote(1, 1), (PEER, "LEADING"), supported(" 1,3 ", 5), (PEER, "LOOKING"))
     server.logs(vote(1, 3), vote(3, 3), (PEER, "FOLLOWING"), (LEARNER, "i UNKNOWN17 600000000 null"))
     assert server.last.extra["accepted_epoch"] == 5

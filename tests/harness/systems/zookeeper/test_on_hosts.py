@@ -1,8 +1,8 @@
-"""Real ZooKeeper on hosts, given faults and judged: nothing that it does rightly is held against it.
+"""Real ZooKeeper on hosts, given faults and checked: nothing that it does rightly is held against it.
 
 ZooKeeper 3.8.0 does lose acknowledged values, in one of about thirty such runs: its followers log asynchronously while
-they synchronize (ZOOKEEPER-4785 is one of the reports), and drawn faults may kill a leader in that moment.  So a run
-may be accused of lost values, and then a second judge, which shares no code with the checkers, has to find the same.
+they synchronize (ZOOKEEPER-4785 is one of the reports), and generated faults may kill a leader in that moment.  So a
+run may fail with lost values, and then a second checker, which shares no code with the others, has to find the same.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from onethrone.harness.systems.zookeeper.release import DEBIAN
 from onethrone.harness.systems.zookeeper.txn_log import transactions
 from tests.checker.referee.answers import VIOLATED
 from tests.checker.referee.trial import referee_answer
-from tests.harness.importer import truth
+from tests.harness.incidents.importer import truth
 from tests.support.injectors import STALL
 from tests.support.lab_runs import uncertain_reasons
 
@@ -106,7 +106,7 @@ def test_real_zookeeper_is_blamed_for_what_it_lost_and_of_nothing_else(
 
 
 def test_it_was_put_to_the_test(checked_run: dict[str, Any], ops: list[Op]) -> None:
-    """How many faults fit into the minute depends on the machine.  The first burst and the last cut always do."""
+    """How many faults fit into the minute depends on the machine.  The first burst and the last partition always do."""
     assert sum(checked_run["counts"]["faults_verified"].values()) >= 6
     assert len(checked_run["counts"]["faults_verified"]) >= 4
     assert len({op.value["epoch"] for op in ops if op.f == "state" and op.value["established"]}) >= 3

@@ -60,7 +60,7 @@ def test_logs_in_order_that_a_kill_cut_are_nothing_wrong(tmp_path: Path) -> None
     }
 
 
-def test_disorder_from_one_file_to_the_next_and_damage_are_found(tmp_path: Path) -> None:
+def test_disorder_from_one_file_to_the_next_and_corruption_are_found(tmp_path: Path) -> None:
     damaged = bytearray(entry(6))
     damaged[50] ^= 1
     later = HEADER + entry(4) + entry(6) + entry(5) + bytes(damaged)

@@ -18,7 +18,7 @@ from urllib.parse import parse_qsl
 import pytest
 
 from onethrone.harness.systems.zookeeper.release import JARS
-from onethrone.node.config import Config
+from onethrone.node.config import ServerConfig
 from onethrone.node.properties import ConfigError
 from onethrone.node.zoo_cfg import load
 
@@ -169,7 +169,7 @@ def theirs(answer: dict[str, str]) -> dict[str, str]:
     return values
 
 
-def ours(config: Config) -> dict[str, str]:
+def ours(config: ServerConfig) -> dict[str, str]:
     def joined(client: tuple[str, int] | None) -> str:
         return f"{host(client[0])} {client[1]}" if client is not None else ""
 

@@ -14,7 +14,7 @@ from onethrone.nemesis.injector import capabilities, watchdog
 from onethrone.nemesis.injector.clock import wall_clock
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.operations import Operations
+from onethrone.nemesis.injector.operations import HostOperations
 
 SECOND = 10**9
 HOUR_MS = 3_600_000
@@ -30,7 +30,7 @@ class Machine:
         self.due: list[tuple[int, Callable[[], None]]] = []
         self.watchdog_states: list[dict[str, Any]] = []
         self.notified: list[str] = []
-        self.operations = Operations(Host(str(folder), self._notify, self._later, self.watchdog_states.append))
+        self.operations = HostOperations(Host(str(folder), self._notify, self._later, self.watchdog_states.append))
 
     def _notify(self, event: str, **_: Any) -> None:
         self.notified.append(event)
@@ -75,7 +75,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(wall_clock, "set_clock", new_machine.set)
     monkeypatch.setattr(wall_clock, "read_clock", new_machine.read)
     monkeypatch.setattr(wall_clock, "since_boot", new_machine.since_boot)
-    monkeypatch.setattr(capabilities, "why_clock_is_shared", lambda: "")
+    monkeypatch.setattr(capabilities, "why_clock_is_shared", lambda: None)
     return new_machine
 
 
@@ -163,7 +163,9 @@ def test_a_service_that_sets_the_clock_is_a_reason_to_leave_it_alone(
     service = shutil.copy("/bin/sleep", tmp_path / "systemd-timesyncd")
     with subprocess.Popen([service, "60"]) as running:
         try:
-            assert capabilities.why_clock_is_shared().startswith("systemd-timesyncd would correct the clock")
+            reason = capabilities.why_clock_is_shared()
+            assert reason is not None
+            assert reason.startswith("systemd-timesyncd would correct the clock")
         finally:
             running.kill()
 

@@ -46,7 +46,7 @@ def run(trial: Trial, *lines: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
-def test_a_cut_leaves_what_was_synced_and_no_more(trial: Trial, way: str) -> None:
+def test_a_power_cut_leaves_what_was_synced_and_no_more(trial: Trial, way: str) -> None:
     trial.run(syncing_program.__file__, way)
     evidence = trial.cut()
     files, expected = files_in(trial.data), WAYS[way][1]
@@ -57,7 +57,7 @@ def test_a_cut_leaves_what_was_synced_and_no_more(trial: Trial, way: str) -> Non
         assert 0 < evidence["lost_bytes"] <= len(LATER)
 
 
-def test_unsynced_writes_outlive_a_kill_and_what_outlives_a_cut_is_durable(trial: Trial) -> None:
+def test_unsynced_writes_outlive_a_kill_and_what_outlives_a_power_cut_is_durable(trial: Trial) -> None:
     run(trial, "os.fsync(write('log', b'a'))", "write('log', b'bb')", "write('vote', b'1', os.O_SYNC)")
     run(trial, "write('log', b'ccc')")
     assert files_in(trial.data)["log"] == b"abbccc"
@@ -79,7 +79,7 @@ def test_no_held_sync_completes_once_the_power_is_off(trial: Trial, has_power: b
     assert trial.cut()["lost_bytes"] == lost_bytes
 
 
-def test_a_cut_spares_what_the_run_counts_as_synced_and_what_is_not_its_own(trial: Trial, tmp_path: Path) -> None:
+def test_a_power_cut_spares_what_the_run_counts_as_synced_and_what_is_not_its_own(trial: Trial, tmp_path: Path) -> None:
     (trial.data / "before").write_text("before")
     run(trial, "write('early', b'early')", "write('../moved', b'moved')")
     time.sleep(0.02)  # the times of files are coarse
@@ -276,7 +276,7 @@ def start(hosts: Ensemble) -> None:
 
 
 @pytest.mark.lab
-def test_a_cut_hides_the_host_and_takes_data_also_from_a_server_that_is_down(one: Ensemble) -> None:
+def test_a_power_cut_hides_the_host_and_takes_data_also_from_a_server_that_is_down(one: Ensemble) -> None:
     start(one)
     one.ask("n1", "kill", fault="f1")
     evidence = one.ask("n1", "power-off", fault="f2")
@@ -297,7 +297,7 @@ def test_a_server_without_snapshots_is_not_touched(one: Ensemble) -> None:
 
 
 @pytest.mark.lab
-def test_when_the_supervisor_dies_in_a_cut_the_failure_is_ours(one: Ensemble) -> None:
+def test_when_the_supervisor_dies_in_a_power_cut_the_failure_is_ours(one: Ensemble) -> None:
     start(one)
     one.ask("n1", "power-off", fault="f1")
     one.sh("n1", f"kill -9 $({SUPERVISORS})")
@@ -309,7 +309,7 @@ def test_when_the_supervisor_dies_in_a_cut_the_failure_is_ours(one: Ensemble) ->
 @pytest.mark.lab
 @pytest.mark.slow
 @pytest.mark.parametrize("victim", ["injector", "controller"])
-def test_when_we_die_in_a_cut_nothing_is_left(victim: str) -> None:
+def test_when_we_die_in_a_power_cut_nothing_is_left(victim: str) -> None:
     with ensemble(1, heal_after_s=5) as hosts:
         start(hosts)
         hosts.ask("n1", "power-off", fault="f1")

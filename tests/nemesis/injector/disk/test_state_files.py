@@ -1,4 +1,6 @@
-"""Files in which servers keep their promises are reported each time that they are written, wherever they appear."""
+"""Files in which servers keep their epochs and votes are reported each time that they are written, wherever they
+appear.
+"""
 
 from __future__ import annotations
 

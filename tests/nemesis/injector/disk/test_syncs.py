@@ -272,7 +272,7 @@ def test_when_we_die_the_hang_ends_and_nothing_is_left(doomed: Server, victim: s
 
 
 def test_a_host_whose_sandbox_has_a_listener_lacks_the_capability() -> None:
-    assert capabilities.seccomp() == ""
+    assert capabilities.seccomp() is None
     name = f"test-{os.getpid()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as door:
         door.settimeout(DEADLINE_S)

@@ -9,7 +9,7 @@ from itertools import groupby, pairwise
 import pytest
 
 from onethrone.harness.hosts.ssh.process import RemoteProcess
-from onethrone.nemesis.faults import Fault, resolve
+from onethrone.nemesis.faults import FaultSpec, resolve
 from onethrone.nemesis.targets import ClusterView
 from tests.support.injectors import DEADLINE_S, RUNNING, Ensemble, Packets, ensemble, wait_for
 
@@ -54,7 +54,7 @@ def test_a_one_way_partition_drops_what_comes_from_one_host_and_nothing_else(thr
 
 
 def test_a_partition_of_the_ensemble_is_applied_and_undone_by_its_requests(three: Ensemble, packets: Packets) -> None:
-    fault = Fault(id="f1", type="partition", at_s=0, for_s=1, targets="leader", shape="isolate")
+    fault = FaultSpec(id="f1", type="partition", at_s=0, for_s=1, targets="leader", shape="isolate")
     resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
     answers = three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S)
     assert all(answer.ok for answer in answers.values())
@@ -185,7 +185,7 @@ def test_an_address_without_a_route_needs_no_queue(three: Ensemble, link: dict[s
 @pytest.mark.parametrize("fault_type", ["slow", "duplicate"])
 def test_a_fault_of_links_is_refused_if_one_peer_has_no_route(three: Ensemble, fault_type: str) -> None:
     params = {"bytes_per_s": 1000} if fault_type == "slow" else {"percent": 50}
-    fault = Fault("f1", fault_type, 0.0, 1.0, targets="leader", shape="mute", params=params)
+    fault = FaultSpec("f1", fault_type, 0.0, 1.0, targets="leader", shape="mute", params=params)
     resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
     request = resolved.requests(three.addresses | {"n3": ("10.66.0.11",)})["n2"]
     assert three.refused("n2", **request) == "there is no route to 10.66.0.11"
@@ -343,7 +343,7 @@ def test_a_table_that_somebody_else_deletes_is_noticed_and_made_again_with_the_n
     assert packets.received("n3", "n1") == []
 
 
-def test_the_control_path_is_never_cut(three: Ensemble) -> None:
+def test_the_control_path_is_never_blocked(three: Ensemble) -> None:
     server = "import socket\nfor port in (22, 23): globals()[f's{port}'] = socket.create_server(('', port))\n"
     listening = three.remotes["n1"].spawn(["python3", "-u", "-c", server + "print('up')\ninput()"])
     assert listening.read_line(DEADLINE_S) == b"up"
@@ -458,7 +458,7 @@ def check_connection(three: Ensemble, source: str, port: int, works: bool, prefi
 def test_a_fault_with_a_port_spares_the_others(
     three: Ensemble, fault_type: str, shape: str, params: dict[str, int]
 ) -> None:
-    fault = Fault("f1", fault_type, 0, 1, "leader", shape, {"port": 7124, **params})
+    fault = FaultSpec("f1", fault_type, 0, 1, "leader", shape, {"port": 7124, **params})
     resolved = resolve(fault, ClusterView(servers=tuple(three.lab.hosts), leader="n1"), seed=1)
     assert resolved.effects == [{"degraded": resolved.grudge}]
     for answer in three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S).values():

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from onethrone.nemesis.injector.network import resolver
-from onethrone.nemesis.injector.network.resolver import NOERROR, NXDOMAIN, SERVFAIL, Resolver
+from onethrone.nemesis.injector.network.resolver import NOERROR, NXDOMAIN, SERVFAIL, LabResolver
 
 ADDRESSES = {f"n{number}": f"10.42.0.{number}" for number in range(1, 51)}
 AAAA = 28
@@ -25,7 +25,7 @@ class Host:
 
     def __init__(self, folder: Path, server: socket.socket, client: socket.socket) -> None:
         self.folder, self.server, self.client = folder, server, client
-        self.resolver = Resolver(server, ADDRESSES, str(folder))
+        self.resolver = LabResolver(server, ADDRESSES, str(folder))
         client.connect(server.getsockname())
         client.settimeout(30)
 

@@ -1,0 +1,161 @@
+"""Maintains the table of facts for a run that is still in progress, for `checker.watch`.
+
+A table is built from all its ops at once, but a run asks for one many times a second. So this module keeps only the
+ops that can still matter, and rebuilds the table only when a host, the nemesis or the controller has added such an op.
+In that table, whatever is true now stays true forever.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from onethrone.checker.facts import clients, dns
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.record import HistoryRecord
+from onethrone.checker.facts.table import Table, last_until
+from onethrone.checker.history import Op
+from onethrone.checker.loading import tabulate
+from onethrone.checker.parsing import parse_value
+from onethrone.checker.schema import InvalidValue, RunOp
+
+IGNORED = frozenset(
+    {"stored", "snapshot", "status", "complaint", "unmatched", "unreadable", "symptom", "toggle", "end"}
+)
+"""The `f` of the ops that cannot affect whether a wait is over."""
+
+
+class LiveTable:
+    """The recent ops of a run in progress, their table of facts, and the times of the latest events, in ns.
+
+    Attributes:
+        is_malformed: Whether any op was malformed. The final check reports which one.
+        phase: The current phase of the run.
+        step_at: The time of the latest nemesis op or membership change op.
+        fault_started_at: When the latest fault or membership change started, or `-FOREVER` if a stop has followed.
+        elected_at: When a server last became the leader.
+        joined_at: When a server last became the leader or a follower.
+        written_at: When the latest write was acknowledged.
+        tried_at: Maps each server to the time of the latest attempt to write to it.
+        application_write: The latest acknowledged write of the application's client.
+    """
+
+    def __init__(self) -> None:
+        self.is_malformed = False
+        self.phase = ""
+        self.step_at = self.elected_at = self.joined_at = 0
+        self.fault_started_at = self.written_at = -FOREVER
+        self.tried_at: dict[str | None, int] = {}
+        self.application_write: Op | None = None
+        self._record: HistoryRecord | None = None
+        self._table: Table | None = None
+        self._roles: dict[object, dict[object, object]] = {}
+        """Maps host -> group -> the role-related fields of the host's latest `state` op."""
+
+    @property
+    def run(self) -> RunOp | None:
+        """The value of the `run` op, or None until that op has been added."""
+        return None if self._record is None else self._record.run
+
+    @property
+    def table(self) -> Table:
+        """The current table of facts, rebuilt if it is out of date. The `run` op must have been added."""
+        assert self._record is not None
+        if self._table is None:
+            self._table = tabulate(self._record, self._record.run)
+        return self._table
+
+    def extend(self, ops: Iterable[Op]) -> None:
+        """Adds the next ops of the history without modifying them. A malformed op sets `is_malformed`."""
+        for op in ops:
+            try:
+                if self._record is None:
+                    self._record = HistoryRecord(op, parse_value)
+                    self._record.known_until = FOREVER
+                elif type(op.process) is int:
+                    self._add_client_op(self._record, op)
+                elif op.f == "cpu-wait" and op.process != "nemesis":  # it changes no fact, so the table stays valid
+                    self._record.extend([op])
+                elif op.process == "nemesis" or (op.f not in IGNORED and not self._repeats_role(op)):
+                    self._add_event(self._record, op)
+            except InvalidValue:
+                self.is_malformed = True
+
+    def _add_client_op(self, record: HistoryRecord, op: Op) -> None:
+        """Updates the times of the latest write attempt and acknowledgement. Ops that are not writes are ignored."""
+        op_class = clients.class_of(op.f, record.run)
+        is_writer = op_class == "connect" and (self.tried_at or not record.run.workload)
+        if not (op_class == "write" or is_writer or (op_class == "conditional" and op.type in ("ok", "info"))):
+            return
+        if op.type == "ok" or not self.tried_at:
+            record.clients.append(op)
+        if not self.tried_at:
+            self._table = None
+        if op.type == "invoke" or op_class == "conditional":  # only its answer shows that it was not refused
+            self.tried_at[op.server] = op.time
+        if op.type == "ok":
+            self.written_at = max(self.written_at, op.time)
+            self.application_write = op if op.via else self.application_write
+
+    def _repeats_role(self, op: Op) -> bool:
+        """Returns True if `op` is a `state` op that repeats its server's previous role, and remembers the role.
+
+        Most `state` ops are steps of an election in which the server still has no role. Skipping them avoids rebuilds.
+        """
+        if op.f != "state" or not isinstance(state := op.value, dict):
+            return False
+        role = [state.get("established") or False, state.get("assumed")]
+        if state.get("role") != "LOOKING" and state.get("phase") in (None, "broadcast"):
+            role += map(state.get, ("role", "leader", "epoch", "established", "epoch_inferred"))
+        roles, group = self._roles.setdefault(op.process, {}), str(state.get("group"))
+        previous, roles[group] = roles.get(group), role
+        return role == previous
+
+    def _add_event(self, record: HistoryRecord, op: Op) -> None:
+        """Records an op of a host, the nemesis or the controller, and updates the phase and the latest times.
+
+        This invalidates the cached table, unless the op only starts or stops a burst of writes.
+        """
+        record.extend([op])
+        if op.process == "nemesis" and op.value.get("is_load"):
+            return
+        self._table = None
+        if op.process == "nemesis" or op.f == "reconfigure":
+            self.step_at = max(self.step_at, op.time)
+            if op.type == "invoke":
+                self.fault_started_at = op.time if op.value.get("step", "start") == "start" else -FOREVER
+            if any(
+                "down" in effect for effect in op.value.get("effects") or ()
+            ):  # It may restart without reporting it.
+                self._roles.clear()
+        elif op.f == "phase":
+            self.phase = record.events[-1].value.phase
+        elif op.f in ("started", "stopped"):
+            self._roles.pop(op.process, None)
+        elif op.f == "state" and (state := record.events[-1].value).has_joined and state.role != "OBSERVING":
+            self.joined_at = max(self.joined_at, op.earliest)
+            if state.role == "LEADING":
+                self.elected_at = max(self.elected_at, op.earliest)
+
+    def forget_past(self, memory_ns: int) -> None:
+        """Drops the faults that ended, and the reports that were superseded, more than `memory_ns` ago.
+
+        Call this only while no wait is being timed, because that wait may depend on the dropped ops.
+        """
+        table, record, then = self.table, self.table.record, self.table.last_time - memory_ns
+        del record.clients[:-1]
+        record.cpu_waits = [op for op in record.cpu_waits if op.time > then]
+        if table.ops("reconfigure") or table.when("data").may or table.run.replication:
+            return  # these leave facts that depend on old reports
+        lasting = {times.fault for times in dns.fault_times(table) if times.over > then}
+        faults = [fault for fault in table.faults if fault.until > then or fault in lasting]
+        kept = {id(op) for fault in faults for op in fault.ops}
+        for group in {table, *table.groups.values()}:
+            for reports in (("state", "started", "stopped"), ("starved", "recovered")):
+                kept.update(id(last_until(ops, then)) for ops in group.by_host(*reports).values())
+        kept.update(id(last_until(table.by_host("stopped")[host], then)) for host in table.hosts("stopped", then))
+        replaced = ("state", "started", "stopped", "starved", "recovered")
+        record.events = [
+            op
+            for op in record.events
+            if op.time > then or id(op) in kept or (op.process != "nemesis" and op.f not in replaced)
+        ]

@@ -1,1 +1,0 @@
-"""Helpers that every other package may use: signals, files, exit codes, TOML, durations, progress, the terminal."""

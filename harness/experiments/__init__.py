@@ -1,1 +1,0 @@
-"""Commands that make many runs on hosts to answer one question: failover, bisect, shrink."""

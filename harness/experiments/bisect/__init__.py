@@ -1,1 +1,0 @@
-"""Bisection: runs a failing schedule with several releases of a system, to find the one that made the difference."""

@@ -1,0 +1,128 @@
+"""Reads files safely from paths that a user or an untrusted run supplies, and writes files atomically.
+
+Such a path may be a pipe that blocks forever, an endless device, or a file that does not fit into memory. So it must
+be opened through this module (or `checker.history`, for a history). Every problem is raised as an OSError with a
+readable `strerror`, so callers can report our refusals and the file system's errors in the same way.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import secrets
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO, TypeVar
+
+import msgspec
+
+from onethrone import _old_files
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.history.reader import open_file as open_file  # noqa: PLC0414 - the one way to open a file
+
+T = TypeVar("T")
+
+PACK_SUFFIX = ".zip"
+"""The file name suffix of a packed run (`harness.results.packed_run`)."""
+
+PLAN_BYTES_MAX = 1 << 20
+JSON_BYTES_MAX = 64 << 20
+"""The size limit for reading verdicts and the other JSON files that our commands write."""
+
+
+def read(path: Path, bytes_max: int = JSON_BYTES_MAX) -> bytes:
+    """Returns the content of a file. Raises OSError, also if it is not a regular file or is larger than `bytes_max`."""
+    with open_file(path) as file:
+        parts, size = [], 0
+        while part := file.read(bytes_max + 1 - size):
+            parts.append(part)
+            size += len(part)
+            if size > bytes_max:
+                raise OSError(errno.EFBIG, f"it is larger than {bytes_max >> 20} MB", str(path))
+    return b"".join(parts)
+
+
+def read_saved(path: Path, file_name: str = "") -> bytes:
+    """Reads a JSON file that Onethrone saved, and translates the names of release 0.5 in it. Raises OSError.
+
+    `file_name` is the name under which such a file is usually saved, in case the user has renamed it.
+    """
+    return _old_files.upgrade_saved(read(path), file_name or path.name)
+
+
+def read_record(path: Path, kind: type[T]) -> T | None:
+    """Decodes a saved JSON file as the type `kind`. Returns None if the file is missing, unreadable or corrupt."""
+    try:
+        return msgspec.json.decode(read_saved(path), type=kind)
+    except (OSError, *JSON_ERRORS):
+        return None
+
+
+def open_below(folder: Path, name: str) -> IO[bytes]:
+    """Opens a regular file in an untrusted folder for buffered reading. Raises OSError, also for a symlink."""
+    if os.path.realpath(folder / name) != os.path.join(os.path.realpath(folder), name):
+        raise OSError(errno.ELOOP, "it is a symlink", str(folder / name))
+    return open_file(folder / name, buffering=-1)
+
+
+def subfolder(folder: Path, name: str) -> Path | None:
+    """Returns `folder / name` for an untrusted `name`, or None unless that is an existing folder inside `folder`."""
+    try:
+        path = (folder / name).resolve()
+        inside = not Path(name).is_absolute() and path.is_relative_to(folder.resolve()) and path.is_dir()
+    except (OSError, RuntimeError, ValueError):
+        return None
+    return folder / name if name and inside else None
+
+
+def walk(folder: Path) -> Iterator[Path]:
+    """Yields every file and folder below `folder`, at any depth, without following symlinks. Raises OSError."""
+    pending = [folder]
+    while pending:
+        for path in pending.pop().iterdir():
+            yield path
+            if not path.is_symlink() and path.is_dir():
+                pending.append(path)
+
+
+@contextlib.contextmanager
+def temporary_folder() -> Iterator[Path]:
+    """Creates a folder that is removed after the block. If this process is killed, a helper shell removes it."""
+    with tempfile.TemporaryDirectory(prefix="onethrone-") as folder:
+        # `read` returns when our end of the pipe closes, which also happens after a SIGKILL.
+        command = ["/bin/sh", "-c", 'read -r _; rm -rf -- "$1"', "sh", folder]
+        quiet = subprocess.DEVNULL
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True) as sh:
+            try:
+                yield Path(folder)
+            finally:
+                sh.kill()
+
+
+def temporary_path(path: Path) -> Path:
+    """Returns a hidden, random path next to `path`, for writing a file before it gets its final name.
+
+    The name cannot be guessed, so the sender of an untrusted folder cannot have planted a symlink there.
+    """
+    # `Path.with_name` would raise for "." and "/".
+    return path.parent / f".{path.name}.{secrets.token_hex(6)}"
+
+
+@contextlib.contextmanager
+def replacing(path: Path) -> Iterator[Path]:
+    """Yields a temporary path to write to. That file replaces `path` if the block succeeds, or else is removed."""
+    partial_path = temporary_path(path)
+    try:
+        yield partial_path
+        partial_path.replace(path)
+    finally:
+        partial_path.unlink(missing_ok=True)
+
+
+def write_atomically(path: Path, data: bytes) -> None:
+    """Writes a file so that it is never seen partly written. Raises OSError."""
+    with replacing(path) as partial_path:
+        partial_path.write_bytes(data)

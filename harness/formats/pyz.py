@@ -1,0 +1,67 @@
+"""Builds the programs that run on hosts as reproducible `.pyz` archives.
+
+Hosts store an archive under its SHA-256, so that it is uploaded only once. The same sources must therefore give the
+same bytes on any machine: names are sorted, dates are 1980, permissions are fixed, nothing is compressed (zlib
+versions differ), and only `.py` files are included.
+
+    data = build("onethrone.node")  ->  the bytes of `python3 onethrone-node.pyz serve ...`
+
+Python does not cache bytecode for modules in an archive, so a host compiles them at each start. A `compiled` archive
+avoids that if the host has our Python version, and other versions use the sources. Such an archive differs between
+machines, but the file `digest` in it does not, because that is a hash of the sources.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import importlib.util
+import io
+import marshal
+import zipfile
+from collections.abc import Mapping
+from pathlib import Path
+
+from onethrone.harness import UsageError
+
+SHEBANG = b"#!/usr/bin/env python3\n"
+_EPOCH = (1980, 1, 1, 0, 0, 0)
+_MAIN = "import sys\n\nfrom {package}.__main__ import main\n\nsys.exit(main())\n"
+
+
+def build(package: str, *, compiled: bool = False) -> bytes:
+    """Returns an archive with all modules of `package`, which runs `main()` of `<package>.__main__`.
+
+    `package` is a dotted name such as "onethrone.nemesis.injector". Its parent packages are empty in the archive. With
+    `compiled`, the archive also contains bytecode.
+    """
+    spec = importlib.util.find_spec(package)
+    if spec is None or not spec.submodule_search_locations:
+        raise UsageError(f"{package}: cannot build an archive, because there is no such package")
+    folder = Path(spec.submodule_search_locations[0])
+    top = folder.parents[package.count(".")]
+    names = {path.relative_to(top).as_posix(): path.read_bytes() for path in folder.rglob("*.py")}
+    names |= {f"{above.as_posix()}/__init__.py": b"" for above in folder.relative_to(top).parents if above.name}
+    digest = hashlib.blake2b(b"".join(names[name] for name in sorted(names)), digest_size=8).hexdigest()
+    if compiled:
+        names |= {f"{name}c": _bytecode(name, source) for name, source in names.items()}
+    return pack({**names, "digest": digest.encode(), "__main__.py": _MAIN.format(package=package).encode()})
+
+
+@functools.cache
+def _bytecode(name: str, source: bytes) -> bytes:
+    """Compiles a module into a `.pyc` file that Python loads without comparing it with its source (PEP 552)."""
+    code = compile(source, name, "exec", dont_inherit=True, optimize=0)
+    return importlib.util.MAGIC_NUMBER + b"\1\0\0\0" + importlib.util.source_hash(source) + marshal.dumps(code)
+
+
+def pack(names: Mapping[str, bytes]) -> bytes:
+    """Returns a reproducible, executable zip archive. `names` maps each path in the archive to its content."""
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_STORED) as archive:
+        for name in sorted(names):
+            info = zipfile.ZipInfo(name, _EPOCH)
+            info.create_system = 3  # Unix
+            info.external_attr = 0o644 << 16
+            archive.writestr(info, names[name])
+    return SHEBANG + buffer.getvalue()

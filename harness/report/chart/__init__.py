@@ -1,0 +1,1 @@
+"""Builds the data from which the page's script draws the timeline."""

@@ -1,0 +1,126 @@
+"""Builds the data that the page's script draws on the timeline. `static/run.js` reads it.
+
+Times are in whole microseconds. A host is given as its lane number, and a group as its index in the page's group list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, get_args
+
+import msgspec
+
+from onethrone.checker.schema import Role
+from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.report.chart.lanes import Lanes
+from onethrone.harness.report.explanation import Explanation
+from onethrone.harness.report.faults import fault_data
+from onethrone.harness.report.formatting import US, compact, truncate, visible
+from onethrone.harness.report.members import membership_data
+from onethrone.harness.report.violations import ViolationRow, violation_data
+from onethrone.harness.timeline.timeline import Timeline
+
+NOTE_MAX = 300
+"""Maximum length of a note on the page."""
+
+Row = dict[str, Any]
+
+
+def observed_period(timeline: Timeline) -> tuple[int, int]:
+    """Returns the period from the first server start until the final shutdown, in nanoseconds.
+
+    The time before and after it is Onethrone's own setup and teardown.
+    """
+    lanes = [transitions for transitions in timeline.transitions.values() if transitions]
+    end = next((phase.time for phase in timeline.phases if phase.phase == "end"), timeline.now)
+    stops = [lane[-1].time for lane in lanes if lane[-1].role == "down" and lane[-1].time >= end]
+    return min((lane[0].time for lane in lanes), default=0), min(stops, default=timeline.now)
+
+
+def run_data(
+    timeline: Timeline,
+    lanes: Lanes,
+    opening: Explanation,
+    violations: Sequence[ViolationRow],
+    on_timeline: Mapping[str, int],
+) -> Row:
+    """Returns the timeline data that all groups share: phases, faults, violations and the opening explanation.
+
+    `on_timeline` maps the groups that the page can show to their indexes. Any other group gets the index -1.
+    """
+    lane_of = {host: lane for lane, host in enumerate(timeline.lanes)}
+    groups = [None if row.violation.group is None else on_timeline.get(row.violation.group, -1) for row in violations]
+    blamed = {line.fault for line in opening.lines}
+    notes = [{"t": note.time // US, "text": truncate(visible(note.text), NOTE_MAX)} for note in timeline.notes]
+    return {
+        "end": timeline.now // US,
+        "observed": [time // US for time in observed_period(timeline)],
+        "focus": opening.focus and [time // US for time in opening.focus],
+        "wholeExplanation": [
+            {"n": n, "t": line.time // US, "h": lane_of.get(line.host or ""), "text": line.text}
+            for n, line in enumerate(opening.lines, 1)
+        ],
+        "explanationGroup": next(iter(groups), None) or 0,
+        "words": _words(timeline.words),
+        "texts": lanes.texts.texts,
+        "evidence": lanes.evidence.texts,
+        "phases": [
+            {
+                "t": phase.time // US,
+                "name": phase.name,
+                "details": visible(", ".join(f"{name} {compact(value)}" for name, value in phase.details.items())),
+            }
+            for phase in timeline.phases
+        ],
+        **({"notes": notes} if notes else {}),
+        **membership_data(timeline, lane_of),
+        "faults": [
+            fault_data(fault, timeline, lane_of) | {"blamed": fault.id in blamed}
+            for fault in timeline.faults.values()
+            if fault.happened and fault.requested is not None
+        ],
+        "violations": [
+            violation_data(row, timeline.words) | {"g": group} for row, group in zip(violations, groups, strict=True)
+        ],
+    }
+
+
+def group_data(
+    timeline: Timeline, hosts: list[str], lanes: Lanes, links: Row, outages: Sequence[tuple[int, int]]
+) -> Row:
+    """Returns the timeline data of the timeline's group, or of the whole cluster if it has no groups.
+
+    This covers the members, lanes, leaderships and outages. `links` is the result of `connectivity`.
+    """
+    leaderships = timeline.leaderships_of(timeline.group)
+    bars = [(own.epoch, hosts.index(own.host), own.since, timeline.until(own)) for own in leaderships]
+    members = timeline.members.get(timeline.group or "", hosts)
+    return {
+        "members": [
+            lane
+            for lane, host in enumerate(hosts)
+            if host in (*members, *timeline.services) or timeline.shows_membership
+        ],
+        "lanes": lanes.columns(timeline, hosts),
+        **leader_row(bars, outages),
+        "connectivity": links,
+    }
+
+
+def leader_row(bars: Sequence[tuple[int | None, int, int, int]], outages: Sequence[tuple[int, int]]) -> Row:
+    """Returns the data for the timeline's leader row. Each bar is (epoch, lane, start, end) in nanoseconds."""
+    return {
+        "leaderships": {
+            "e": [-1 if epoch is None else epoch for epoch, _, _, _ in bars],
+            "h": [lane for _, lane, _, _ in bars],
+            "a": [since // US for _, _, since, _ in bars],
+            "b": [until // US for _, _, _, until in bars],
+        },
+        "outages": [[since // US, until // US] for since, until in outages],
+    }
+
+
+def _words(words: Vocabulary) -> Row:
+    """Returns the system's own terms, such as "term" or "primary", and its role names, for the page's script."""
+    roles = {role: words.role(role) for role in get_args(Role)}
+    return msgspec.structs.asdict(words) | {"zab": words.zab, "roles": roles}

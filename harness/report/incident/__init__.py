@@ -1,1 +1,0 @@
-"""What imported logs show, and whether a run repeats it."""

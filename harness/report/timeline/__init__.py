@@ -1,1 +1,0 @@
-"""The data from which the page's script draws the timeline."""

@@ -1,0 +1,93 @@
+"""Creates the workload of a run: the system's built-in clients, or the user's custom clients."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+
+from onethrone.harness import ConnectionRefused
+from onethrone.harness.plan import custom
+from onethrone.harness.runs.endpoints import Endpoints
+from onethrone.harness.runs.phases.context import RunContext
+from onethrone.harness.workloads.custom import CustomOperations
+from onethrone.harness.workloads.interface import SocketLike
+from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
+from onethrone.harness.workloads.workers import GENTLE_RATE_PER_S, Workload, WorkloadOptions
+
+
+def create_built_in_workload(context: RunContext) -> Workload | None:
+    """Returns the system's own workload, not yet started, or None if it has none or the plan does not use it."""
+    plan = context.plan
+    clients = context.system.profile().clients
+    if clients is None or not plan.workload.is_default:
+        return None
+    connect = _make_connector(context)
+    may_run_fast = clients.lightweight and not plan.attach.enabled
+    default_rate_per_s = None if may_run_fast else GENTLE_RATE_PER_S
+    options = WorkloadOptions(
+        workers=plan.workload.workers,
+        rate_per_s=plan.workload.rate_per_s or default_rate_per_s,
+        deadline_s=context.run_op.client_timeout_ns / 1e9,
+        seed=plan.seed,
+        is_member=context.monitor.members.is_member,
+    )
+    return RegisterWorkload(
+        [host for host in context.host_names if host not in clients.without],
+        clients.sessions,
+        connect,
+        context.recorder.append_client,
+        options,
+        _cluster_news(context),
+        leader_reads=clients.leader_reads,
+        appends="linearizable" in context.run_op.enforced_opt_ins,
+        application=clients.application,
+    )
+
+
+def create_custom_workload(context: RunContext, resources: contextlib.ExitStack) -> Workload | None:
+    """Returns the user's workload, not yet started, or None if the plan names no custom client.
+
+    The forwarded ports that its clients connect to stay open until `resources` is closed.
+
+    Raises:
+        UsageError: The custom client cannot be loaded.
+    """
+    plan = context.plan
+    if not plan.workload.custom_client:
+        return None
+    port = custom.load(plan.workload.custom_client, "workload").port
+    hosts = [host for host in context.host_names if host not in context.run_op.candidates] or context.host_names
+    endpoints = resources.enter_context(Endpoints(context.cluster, context.system))
+    endpoint_by_host = {host: endpoints.endpoint(host, port) for host in hosts}
+    operations = CustomOperations(context.recorder.append_client)
+    return custom.workload_of(plan, endpoint_by_host, operations, context.monitor.members.is_member)
+
+
+def _make_connector(context: RunContext) -> Callable[[str, int], SocketLike]:
+    """Returns the function with which clients open a connection, through SSH, to a port on a host."""
+    cluster, system = context.cluster, context.system
+    default_port = system.profile().default_port
+    configured_ports = {(host, default_port): system.server(host).client_port for host in context.host_names}
+
+    def connect(host: str, port: int) -> SocketLike:
+        remote, configured_port = cluster.remotes[host], configured_ports.get((host, port))
+        if not configured_port:
+            return remote.forward("127.0.0.1", port)
+        # A server that somebody else configured has its own port, and may not listen on the loopback address.
+        with contextlib.suppress(ConnectionRefused):
+            return remote.forward("127.0.0.1", configured_port)
+        return remote.forward(cluster.current_addresses[host][0], configured_port)
+
+    return connect
+
+
+def _cluster_news(context: RunContext) -> ClusterNews:
+    """Returns the callbacks through which clients learn who leads, and which servers are paused or have restarted."""
+    monitor = context.monitor
+    has_many_leaders = context.system.profile().features.many_leaders
+    return ClusterNews(
+        leader=(lambda: None) if has_many_leaders else monitor.leader,
+        is_paused=monitor.processes.is_paused,
+        restarts=monitor.processes.restarts,
+        wait=lambda condition, seconds: monitor.wait(lambda _: condition(), seconds),
+    )

@@ -1,0 +1,83 @@
+"""The state that the phases of a run share."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from onethrone.checker.schema import RunOp
+from onethrone.harness import HarnessError
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.cluster import ConnectedHosts
+from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.elections.interface import ElectionRules
+from onethrone.harness.runs.error_text import summarize_errors
+from onethrone.harness.runs.member_changes import MemberChanges
+from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
+from onethrone.harness.systems.interface import System
+from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.workloads.workers import Workload
+from onethrone.nemesis.scheduler import UndoFailure
+
+
+@dataclass
+class RunContext:
+    """Everything that the phases of a run work with, and the problems that they have found so far."""
+
+    plan: Plan
+    folder: RunFolder
+    progress: Progress
+    host_names: Sequence[str]
+    """The hosts of all servers, spares and candidates."""
+    cluster: ConnectedHosts
+    system: System
+    rules: ElectionRules
+    recorder: Recorder
+    monitor: ClusterMonitor
+    deployment: Deployment
+    run_op: RunOp
+    """The value of the history's first op, which describes the run."""
+    host_problems: dict[str, str] = field(default_factory=dict)
+    """For each affected host, the problem with the test setup that kept its server out of elections."""
+    undo_failures: list[UndoFailure] = field(default_factory=list)
+    """The faults that could not be undone."""
+    test_workload_errors: list[str] = field(default_factory=list)
+    """The errors of a workload that runs in the test's own process. Only a live cluster has such a workload."""
+
+    def __post_init__(self) -> None:
+        self.member_changes = MemberChanges(self.system, self.host_names, self.deployment, self.monitor, self.boot_s)
+
+    @property
+    def boot_s(self) -> float:
+        """The time that a server may take to restart, in seconds."""
+        return self.run_op.boot_deadline_ns / 1e9
+
+    @property
+    def servers(self) -> Sequence[str]:
+        """The hosts that elect a leader among themselves: the current members, but not the candidates for a lease."""
+        return self.monitor.members.electors
+
+    def why_incomplete(self, driver: NemesisDriver, workload: Workload | None) -> str | None:
+        """Returns one line with all errors of the harness that make the run incomplete so far, or None."""
+        errors = [failure.message for failure in self.undo_failures]
+        errors.extend(driver.errors)
+        errors.extend(self.deployment.intake.errors)
+        if workload:
+            errors.extend(workload.errors)
+        errors.extend(self.test_workload_errors)
+        return summarize_errors(errors)
+
+    def record_shutdown(self) -> None:
+        """Records the start of the phase `end` in the history, unless the schedule has already done so.
+
+        The checker does not blame the system for servers that stop after this point.
+        """
+        if self.recorder.phase != "end":
+            # The recorder remembers its failure, and the servers must be stopped in any case.
+            with contextlib.suppress(HarnessError):
+                self.deployment.order.end_setup(self.recorder, self.run_op)
+                self.recorder.note("controller", "info", "phase", {"phase": "end"})

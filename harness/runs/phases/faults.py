@@ -1,0 +1,132 @@
+"""The second phase of a run: injects the faults of a schedule, or the faults that a live cluster asks for."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+
+from onethrone.harness.filesystem import files
+from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.error_text import describe_error
+from onethrone.harness.runs.phases.context import RunContext
+from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.live_faults import LiveFaults
+from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
+from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
+from onethrone.harness.runs.servers.releases import Releases, check_same_guarantees
+from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.workloads.workers import Workload
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
+from onethrone.nemesis.schedule import Schedule
+
+LiveHandler = Callable[[RunContext, LiveNemesis, Workload | None], None]
+"""Requests the faults of a live cluster, in place of a schedule (`harness.runs.live`). The run ends when it returns."""
+
+
+def inject_schedule(context: RunContext, schedule: Schedule, watch: RunWatch | None) -> NemesisDriver:
+    """Runs the schedule to its end, including the recovery phases. Returns the driver, which holds any errors."""
+    driver = _create_driver(context, schedule, watch)
+    context.undo_failures = driver.not_undone
+    context.member_changes.cancelled = driver.finished
+    loads = context.deployment.faults.loads
+    if loads and any(FAULT_TYPES[fault.type].is_load for fault in schedule.faults):
+        loads.prepare(driver.cursor)
+    untried = _log_untried_faults(context, schedule)
+    try:
+        with _show_time_left(context.progress, schedule):
+            driver.run()
+    finally:
+        context.recorder.listener = None
+        _save_actual_times(context, driver.cursor.recorded())
+    # Fewer faults may have run than were planned.
+    _log_untried_faults(context, driver.cursor.recorded(), already_logged=untried)
+    return driver
+
+
+def inject_live_faults(
+    context: RunContext,
+    live_faults: LiveFaults,
+    watch: RunWatch,
+    live: LiveHandler,
+    workload: Workload | None,
+    releases: Releases,
+) -> NemesisDriver:
+    """Lets `live` request faults until it returns. Returns the driver, which holds any errors."""
+
+    def stage_releases(faults: Sequence[FaultSpec]) -> None:
+        """Fetches the releases that the faults upgrade to, and stages them on the hosts."""
+        for release in releases.fetch(faults):
+            check_same_guarantees(context.system, release)
+            context.deployment.installation.stage(release)
+
+    live_faults.prepare = stage_releases
+    nemesis = LiveNemesis(
+        live_faults,
+        context.folder.schedule,
+        context.member_changes.send_all,
+        context.cluster.addresses,
+        context.recorder,
+        context.monitor,
+        context.progress,
+        watch,
+    )
+    context.undo_failures = nemesis.not_undone
+    context.member_changes.cancelled = nemesis.finished
+    try:
+        with nemesis:
+            live(context, nemesis, workload)
+    finally:
+        context.recorder.listener = None
+    return nemesis
+
+
+def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | None) -> NemesisDriver:
+    """Returns a driver that is ready to inject the schedule's faults on the run's hosts."""
+    plan = context.plan
+    return NemesisDriver(
+        schedule,
+        context.member_changes.send_all,
+        context.cluster.addresses,
+        context.recorder,
+        context.monitor,
+        context.progress,
+        context.deployment.faults.arm,
+        settle_s=plan.nemesis.settle_s,
+        limits=run_schedule.limits_of(plan),
+        detect_s=context.system.profile().timing.detect_s,
+        rejoin_s=max(plan.time.request_s, context.boot_s),
+        watch=watch,
+        election=context.run_op.election,
+        objection=lambda: context.rules.objection(context.deployment, context.monitor, context.folder.history),
+    )
+
+
+def _log_untried_faults(context: RunContext, schedule: Schedule, already_logged: str = "") -> str:
+    """Logs which of the usual faults a generated schedule does not contain, unless that line is `already_logged`.
+
+    Returns the line, which is empty if no fault is missing or the user supplied the schedule.
+    """
+    line = ""
+    if not context.plan.nemesis.schedule:
+        line = context.rules.describe_untried(schedule) or ""
+    if line != already_logged:
+        context.progress.log(line)
+    return line
+
+
+def _show_time_left(progress: Progress, schedule: Schedule) -> contextlib.AbstractContextManager[object]:
+    """Returns a context manager that shows the schedule's remaining time, unless the live view already shows it."""
+    if progress.terminal is not None:
+        return contextlib.nullcontext()
+    return progress.working("running the schedule", usually_s=schedule.expected_s)
+
+
+def _save_actual_times(context: RunContext, recorded: Schedule) -> None:
+    """Overwrites the saved schedule with the faults that ran and the length of each wait, if it has any waits."""
+    if not recorded.conditional:
+        return
+    try:
+        files.write_atomically(context.folder.schedule, recorded.to_json().encode())
+    except OSError as error:
+        why = describe_error(error, context.folder)
+        context.progress.announce(f"could not save the actual fault times of this run: {why}")

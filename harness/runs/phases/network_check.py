@@ -1,0 +1,24 @@
+"""Checks whether the hosts can still reach each other, so that a broken network is not blamed on the system."""
+
+from __future__ import annotations
+
+from onethrone.harness.hosts import reachability
+from onethrone.harness.runs.cluster import ConnectedHosts
+from onethrone.harness.systems.attached import AttachedSystem
+from onethrone.harness.systems.interface import System
+
+
+def find_network_problems(cluster: ConnectedHosts, system: System) -> dict[str, str]:
+    """Tests the connections between the servers' hosts, and returns a description for each host that has a problem.
+
+    Stop the servers first, because the test uses their ports. A lack of CPU time is not reported here, since the
+    history already records it (`checker.waits`).
+    """
+    # Attached servers keep running, so their ports are still in use.
+    ports = () if isinstance(system, AttachedSystem) else system.profile().ports
+    remotes = {host: cluster.remotes[host] for host in cluster.servers}
+    result = reachability.recheck(remotes, cluster.current_addresses, ports, cluster.privilege)
+    by_host: dict[str, list[str]] = {}
+    for problem in result.problems:
+        by_host.setdefault(problem.host, []).append(problem.what)
+    return {host: "; ".join(sentences) for host, sentences in by_host.items()}

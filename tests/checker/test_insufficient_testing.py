@@ -1,0 +1,46 @@
+"""A run gets no credit for changes that were refused, or for faults that had no effect."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.insufficient_testing import MEMBERSHIP_FAULT_TYPES
+from onethrone.harness.timeline.timeline import Timeline
+from onethrone.nemesis.faults import FAULT_TYPES
+from tests.checker.history_builder import good
+
+
+def test_the_checker_knows_every_fault_type_that_changes_members() -> None:
+    assert set(MEMBERSHIP_FAULT_TYPES) == {
+        name for name, fault_type in FAULT_TYPES.items() if fault_type.changes_members
+    }
+
+
+@pytest.mark.parametrize("is_default", [False, True])
+@pytest.mark.parametrize("reaches_the_system", [False, True])
+def test_changes_that_the_user_asked_for_must_take_effect(
+    reaches_the_system: bool, is_default: bool, tmp_path: Path
+) -> None:
+    builder = good()
+    builder.entries[0][2].value["default_faults"] = is_default
+    for outcome, at in (("invoke", 1.6), ("fail", 1.7)):
+        if reaches_the_system:
+            builder.add("controller", outcome, "reconfigure", {"change": "c", "action": "remove", "host": "n1"}, at=at)
+        else:
+            builder.add("nemesis", outcome, "remove-member", {"fault": "f9", "step": "start", "effects": []}, at=at)
+    verdict = builder.check(tmp_path)
+    assert [reason.code for reason in verdict.inconclusive] == ([] if is_default else ["no-change"])
+    assert verdict.valid_in_campaign is True
+
+
+@pytest.mark.parametrize("syncs", [0, 1])
+def test_a_fault_that_had_no_effect_is_not_counted(syncs: int, tmp_path: Path) -> None:
+    builder, timeline = good(), Timeline()
+    builder.fault("f9", "disk-failing", [{"disk": ["n1"]}], 1.6, 1.7)
+    builder.entries[-1][2].value["evidence"] = {"n1": {"syncs": syncs}}
+    assert builder.check(tmp_path).counts["faults_verified"].get("disk-failing", 0) == syncs
+    for op in builder.ops:
+        timeline.feed(op)
+    assert timeline.faults["f9"].had_no_effect == (not syncs)
