@@ -142,4 +142,4 @@ def describe(outages: Sequence[ViolationRecord]) -> str:
         shown.append(exits[0])
     more = f" (and {plural(len(outages) - len(shown), 'more outage')})" if len(outages) > len(shown) else ""
     events = ". Also, ".join(f"at {seconds(outage.time):.1f} s, {outage.message}" for outage in shown)
-    return f"Impact of DNS faults (not counted as a violation): {events}{more}."
+    return f"Attributed to DNS faults, so not counted as a violation: {events}{more}."

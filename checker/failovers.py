@@ -25,6 +25,7 @@ from onethrone.checker.facts.conditions import NOBODY, certain_majority, conditi
 from onethrone.checker.facts.table import Table
 from onethrone.checker.results import Reason, Result
 from onethrone.checker.schema import RunOp
+from onethrone.checker.wording import describe_cluster
 
 NO_FAILOVER, NO_DEADLINE = "no-failover", "no-failover-deadline"
 CODES: Final = frozenset({NO_FAILOVER, NO_DEADLINE, "lead-never-moved", "no-long-fault"})
@@ -84,6 +85,5 @@ def why_no_deadline(run: RunOp) -> Reason | None:
 def why_no_failover(run: RunOp) -> Reason:
     """Returns the inconclusive reason for a run that checked no failover, with advice on what to add."""
     advice = f'add a schedule that kills the {run.words.leader} with until = "converged"'
-    return why_no_deadline(run) or Reason(
-        NO_FAILOVER, f"no fault caused a failover of {run.cluster_under_test}; {advice}"
-    )
+    cluster = describe_cluster(run.cluster_under_test)
+    return why_no_deadline(run) or Reason(NO_FAILOVER, f"no fault caused a failover of {cluster}; {advice}")

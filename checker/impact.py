@@ -24,7 +24,7 @@ from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.checker.wording import Phrases, name_servers
+from onethrone.checker.wording import Phrases, describe_cluster, name_servers
 
 REFUSED_DATA, NOT_REJOINED = "refused-data", "not-rejoined"
 """The codes that only occur in the impact of a data fault. Its other entries use the codes of violations."""
@@ -39,7 +39,7 @@ class ImpactSentence(NamedTuple):
     """One sentence that summarizes all violations of one type."""
 
     text: str
-    """The sentence, with its period."""
+    """The sentence, with its period, followed by any `ViolationType.details`."""
     code: str
     """The code of the violation type."""
     violation: int
@@ -78,7 +78,7 @@ def name_cluster(sentence: str, code: str, cluster: str) -> str:
     violation_type = catalog.violation_types().get(code)
     if violation_type is None or not violation_type.headline:
         return sentence
-    return violation_type.headline.format(cluster=cluster, impact=sentence[:1].lower() + sentence[1:])
+    return violation_type.headline.format(cluster=describe_cluster(cluster), impact=sentence[:1].lower() + sentence[1:])
 
 
 def describe_causes(impact: Sequence[ViolationRecord]) -> str:
@@ -113,9 +113,12 @@ def _sentence(phrases: Phrases) -> str:
         return f"Your guarantee {worst.guarantee} was violated{f' {count:,} times' if count > 1 else ''}."
     if worst.code not in catalog.violation_types():  # from a version without codes, or a later one
         return f"The {worst.guarantee} guarantee was violated."
-    text = catalog.violation_types()[worst.code].impact(phrases)
+    violation_type = catalog.violation_types()[worst.code]
+    text = violation_type.impact(phrases)
     if worst.since is not None and len(phrases.violations) > 1:
-        return f"{text} ({'one' if phrases.at_least else 'the longest'} of {count:,} occurrences)."
-    if len(groups) > 1:
-        return f"{text} in {phrases.at_least}{plural(len(groups), phrases.words.group)}."
-    return f"{text} ({phrases.words.group} {worst.group})." if groups else f"{text}."
+        text += f" ({'one' if phrases.at_least else 'the longest'} of {count:,} occurrences)"
+    elif len(groups) > 1:
+        text += f" in {phrases.at_least}{plural(len(groups), phrases.words.group)}"
+    elif groups:
+        text += f" ({phrases.words.group} {worst.group})"
+    return f"{text}. {violation_type.details(phrases)}".rstrip()

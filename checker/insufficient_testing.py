@@ -24,6 +24,7 @@ FAULTS_UNKNOWN = Reason(
 MEMBERSHIP_FAULT_TYPES = ("add-member", "remove-member", "replace-member")
 """The fault types that request a membership change. A request refused at once leaves no `reconfigure` op."""
 NO_CHANGE = Reason("no-change", "membership changes were requested, but none took effect")
+NO_LEADER_EVER = Reason("no-leader-ever", "no leader was ever elected")
 NO_FAULT = Reason("no-fault", "no fault was confirmed to have taken effect")
 
 
@@ -65,7 +66,7 @@ def _server_reasons(table: Table) -> Iterator[Reason]:
     """Yields a reason if no leader was ever elected, all hosts were always short of CPU, or recovery failed."""
     groups = table.groups.values()
     if not any(op.value.established for group in groups for op in group.ops("state")):
-        yield Reason("no-leader-ever", "no leader was ever elected")
+        yield NO_LEADER_EVER
     if any(map(_was_always_starved, groups)):
         yield Reason("starved", "every host was short of CPU time for as long as its server was running")
     if table.run.must_recover and "convergence" in table.run.unchecked:

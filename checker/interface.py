@@ -63,6 +63,7 @@ class ViolationType:
         severity: How bad such a violation is.
         title: What happened, for a list of many runs, such as "a server crashed".
         impact: Returns a sentence for the headline, without a period, about all violations of this type in one run.
+        details: Returns whole sentences that follow the impact, or "". The terminal keeps them out of its headline.
         headline: How the terminal's headline names the cluster, such as "{cluster} had {impact}". The impact then
             starts in lowercase. Empty if the impact has a subject of its own.
         rank: The order among types of the same severity. The lowest rank is the worst.
@@ -74,12 +75,14 @@ class ViolationType:
     severity: Severity
     title: str
     impact: Callable[[Phrases], str]
+    details: Callable[[Phrases], str] = lambda _: ""
     headline: str = ""
     rank: int = 1000
     extent: Callable[[ViolationRecord], tuple[float, ...]] = lambda _: ()
     data_fault_rule: DataFaultRule | None = None
 
     def __post_init__(self) -> None:
+        """Raises ValueError if the code is malformed or the severity is unknown."""
         _check_name("code", self.code)
         _check_choice(self.code, "severity", self.severity, Severity)
 
@@ -144,6 +147,7 @@ class Guarantee:
         return not {"votes", "disk", "restarts", "internals"}.isdisjoint(self.needs)
 
     def __post_init__(self) -> None:
+        """Raises ValueError if a field is invalid, so that a mistake shows where the guarantee is defined."""
         _check_name("guarantee name", self.name)
         _check_choice(self.name, "category", self.category, Category)
         for need in self.needs:

@@ -334,6 +334,7 @@ class RunOp(msgspec.Struct):
     schema: int = SCHEMA
 
     def __post_init__(self) -> None:
+        """Moves the hosts whose role is "service" from `ensemble` to `services`."""
         self.services = self.services | {
             host: entry for host, entry in self.ensemble.items() if entry.role == "service"
         }
@@ -491,6 +492,7 @@ class Phase(msgspec.Struct):
     phase: Literal["calm", "storm", "majority", "everyone", "end", "core", "all"]
 
     def __post_init__(self) -> None:
+        """Replaces a phase name from release 0.1 with its current name."""
         self.phase = PHASES_OF_0_1.get(self.phase, self.phase)  # type: ignore[assignment]
 
 

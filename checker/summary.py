@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
@@ -21,7 +22,7 @@ from onethrone.checker.results import Reason, Result, Valid, ViolationRecord, fo
 from onethrone.checker.schema import UNSORTED_REPORTS, End, RunOp
 from onethrone.checker.units import Seconds
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.checker.wording import GuaranteeSummary, Phrases
+from onethrone.checker.wording import GuaranteeSummary, Phrases, describe_cluster
 
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
@@ -133,11 +134,14 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def reasons(self) -> list[str]:
         """A line for each reason, such as "the delay and reorder faults: WHY"."""
-        return [
-            f"{_named(noun, [name for name in reasons if reasons[name] == why])}: {why}"
-            for noun, reasons in self._by_noun.items()
-            for why in dict.fromkeys(reasons.values())
-        ]
+        lines = []
+        for noun, reasons in self._by_noun.items():
+            for why in dict.fromkeys(reasons.values()):
+                names = [name for name in reasons if reasons[name] == why]
+                # Each reason was written for a single guarantee.
+                text = re.sub(r"\b(check|claim|guarantee) it\b", r"\1 them", why) if len(names) > 1 else why
+                lines.append(f"{_named(noun, names)}: {text}")
+        return lines
 
 
 def _named(noun: str, names: Collection[str]) -> str:
@@ -371,7 +375,9 @@ def _summarize_passed(
     if not warnings:
         headline = passed_headline(run.cluster_under_test, count)
         return extend_headline(Summary(f"{headline}. {details}", headline, details), cost.describe() if cost else "")
-    details = f"Otherwise, {run.cluster_under_test} had no violations{_in_failovers(count)}. {details}"
+    details = (
+        f"Otherwise, {describe_cluster(run.cluster_under_test)} had no violations{_in_failovers(count)}. {details}"
+    )
     if cost and not cost.is_harmed:
         details = f"{details} {cost.describe()}".strip()
     if outages := known_limits(results.values()):
@@ -382,7 +388,7 @@ def _summarize_passed(
 
 def passed_headline(cluster: str, failover_count: int) -> str:
     """Returns the headline of a run that passed without warnings, without a period."""
-    return f"PASSED: {cluster} had no violations{_in_failovers(failover_count)}"
+    return f"PASSED: {describe_cluster(cluster)} had no violations{_in_failovers(failover_count)}"
 
 
 def _in_failovers(count: int) -> str:
@@ -465,7 +471,7 @@ def describe_fault_impact(impact: Sequence[ViolationRecord], results: Sequence[R
     if not impact:
         return ""
     sentences = " ".join(fault_impact_of(impact, results, words))
-    return f"Impact of {describe_causes(impact)} (not counted as a violation): {sentences}"
+    return f"Attributed to {describe_causes(impact)}, so not counted as a violation: {sentences}"
 
 
 def _summarize_failed(results: Sequence[Result], words: Vocabulary) -> Summary:

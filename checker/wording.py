@@ -100,6 +100,19 @@ def name_servers(names: Iterable[str]) -> str:
     return plural(len(servers), "server") if len(servers) > NAMED_MAX else join_with_and(servers) or "A server"
 
 
+def describe_cluster(name: str) -> str:
+    """Returns the phrase that a sentence uses for the cluster under test.
+
+    The built-in server has the tool's own name, so "onethrone lost 3 writes" would seem to blame the tool.
+
+    >>> describe_cluster("etcd"), describe_cluster("onethrone"), describe_cluster("db1 and db2")
+    ('etcd', 'the built-in server', 'the cluster of db1 and db2')
+    """
+    if name == "onethrone":
+        return "the built-in server"
+    return f"the cluster of {name}" if " and " in name else name
+
+
 class GuaranteeSummary(NamedTuple):
     """One guarantee's `result`, with the parts of the verdict that its summary sentences may use."""
 

@@ -317,7 +317,7 @@ def _check_size(context: Context, duration_s: float) -> None:
     least_s = max(MIN_DURATION_S, math.ceil(WARM_UP_S + round_s + 2 * min(round_s, context.recovery_s)))
     if duration_s < least_s:
         raise TooShort(
-            f"{duration_s:g} s is too short for the fault phase and both recovery phases; use at least {least_s:g} s"
+            f"{duration_s:g} s is too short to inject faults and let the cluster recover; use at least {least_s:g} s"
         )
 
 

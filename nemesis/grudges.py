@@ -89,7 +89,7 @@ def halves(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) ->
 
 
 def isolate(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """Isolates each target from all other servers, in both directions. The other servers stay connected."""
+    """No target can exchange packets with any other server. The remaining servers can still reach each other."""
     rest = [server for server in servers if server not in chosen]
     return complete(servers, [*([server] for server in chosen), rest])
 
@@ -162,7 +162,7 @@ def shatter(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -
 def from_store(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
     """Partitions the targets from the lock service, DCS or Sentinels. They can still reach all other hosts.
 
-    `servers` are only the chosen ones and the store: see `nemesis.faults.resolve`.
+    `servers` are only the chosen servers and the lock service: see `nemesis.faults.resolve`.
     """
     return split(servers, chosen, rng)
 

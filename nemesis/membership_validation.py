@@ -51,8 +51,8 @@ def impossible(
         services: The hosts of services, which are never members.
     """
     lab = [f"n{number}" for number in range(1, servers + spares_needed(faults, servers) + 1)]
-    roster = _MembershipTracker(hosts or lab, servers, voters_min, services)
-    return {fault.id: why for fault in faults if (why := roster.take(fault))}
+    tracker = _MembershipTracker(hosts or lab, servers, voters_min, services)
+    return {fault.id: why for fault in faults if (why := tracker.take(fault))}
 
 
 def voters_to_keep(faults: Sequence[FaultSpec], servers: int) -> int:

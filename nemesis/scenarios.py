@@ -327,7 +327,7 @@ def late_votes(script: ScenarioScript) -> None:
 
 @scenario(Sign.HANDOVER)
 def interrupted_handover(script: ScenarioScript) -> None:
-    """Leadership transfers stall on an isolated follower, the leader is replaced, and then each server leads again."""
+    """The leader tries to hand over to an isolated follower, and is then isolated too. Later, each server must lead."""
     lagging = script.start(SILENT_PARTITION, several(script.minority, "follower"))
     _write(script, "leader", 0.3, writers=2)
     _hand_over(script, script.minority)  # the system chooses the successor, so the lead may have to go round first
@@ -346,7 +346,7 @@ def interrupted_handover(script: ScenarioScript) -> None:
 
 @scenario(Sign.TAIL, Sign.FAILOVER)
 def uncommitted_tail(script: ScenarioScript) -> None:
-    """An isolated leader piles up uncommitted writes, and returns after its successor, with a shorter log, has died."""
+    """An isolated leader logs writes that it cannot commit. It rejoins just after its successor has failed."""
     quiet = script.maybe(QUIET, "followers")
     old = script.start(PARTITION, "leader")
     load = script.maybe(LOAD, old, writers=WRITERS)
@@ -393,7 +393,7 @@ def lagging_leader(script: ScenarioScript) -> None:
 
 @scenario(Sign.TAIL, Sign.ABSENTEE_LED)
 def leads_again(script: ScenarioScript) -> None:
-    """A leader replicates writes to a minority, loses them, and is reelected while the log is still shorter."""
+    """A leader's last writes reach only a minority, and are discarded in a failover. It is then made leader again."""
     old = script.start(PARTITION, _leader_and(script.minority - 1, "follower"), "split")
     _write(script, f"{old}.1", BRIEF)
     quiet = script.maybe(QUIET, all_but(old))

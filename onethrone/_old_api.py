@@ -15,9 +15,11 @@ from __future__ import annotations
 
 import functools
 import inspect
+import linecache
+import re
 import sys
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -36,16 +38,16 @@ def warn(old: str, new: str) -> None:
 
 
 def current_value(value: Value, names: Mapping[str, str]) -> Value:
-    """Translates the old names in a string, in a list or tuple of strings, or in the keys of a dict."""
+    """Translates the old names in a string, in a list, tuple or set of strings, or in the keys of a mapping."""
     given: Any = value
     result: Any = value
     if isinstance(value, str):
         for rename in _old_files.renames_in(value, names):
             warn(repr(rename.old[0]), repr(rename.new[0]))
         result = _old_files.with_new_names(value, names)
-    elif type(value) is dict:
+    elif isinstance(value, Mapping):
         result = {current_value(key, names): item for key, item in given.items()}
-    elif type(value) in (list, tuple):
+    elif type(value) in (list, tuple, set, frozenset):
         result = type(given)(current_value(item, names) for item in given)
     return result  # type: ignore[no-any-return]
 
@@ -75,11 +77,28 @@ def current_keywords(owner: str, keywords: Mapping[str, Any]) -> dict[str, Any]:
     return current
 
 
+def old_fault_types_in(function: Callable[..., Any]) -> dict[str, str]:
+    """Returns the fault types that a custom guarantee knows only by their old names, as a map from new to old.
+
+    A guarantee that tests `op.f == "cut-port"` would never see that fault under its new name, and would silently pass.
+    So we look for the quoted names in the file that defines the function.
+    """
+    function = inspect.unwrap(function.func if isinstance(function, functools.partial) else function)
+    code = getattr(function, "__code__", None) or getattr(type(function).__call__, "__code__", None)
+    source = "".join(linecache.getlines(code.co_filename)) if code else ""
+    quoted = set(re.findall(r"""(?<=["'])[\w-]+(?=["'])""", source))
+    found = {new: old for old, new in _old_names.FAULT_TYPES.items() if old in quoted and new not in quoted}
+    for new, old in found.items():
+        warn(f"{old!r} in a custom guarantee", repr(new))
+    return found
+
+
 class StructWithOldKeywords(msgspec.StructMeta):
     """The metaclass of a public Struct with a renamed field. A Struct has no `__init__` that could be wrapped."""
 
     def __call__(cls, *arguments: Any, **keywords: Any) -> Any:
-        return super().__call__(*arguments, **current_keywords(cls.__name__, keywords))
+        values, keywords = _current_arguments(cls.__name__, cls.__struct_fields__, arguments, keywords)
+        return super().__call__(*values, **keywords)
 
 
 def add_aliases(module: dict[str, Any], *other_classes: type) -> None:
@@ -145,15 +164,23 @@ def _accepting_old_keywords(function: Callable[..., Any], owner: str) -> Callabl
     @functools.wraps(function)
     def call(*arguments: Any, **keywords: Any) -> Any:
         __tracebackhide__ = True
-        values, keywords = list(arguments), current_keywords(owner, keywords)
-        for name, names in _values_of(owner).items():
-            if name in keywords:
-                keywords[name] = current_value(keywords[name], names)
-            elif name in positional[: len(values)]:
-                values[positional.index(name)] = current_value(values[positional.index(name)], names)
+        values, keywords = _current_arguments(owner, positional, arguments, keywords)
         return function(*values, **keywords)
 
     return call
+
+
+def _current_arguments(
+    owner: str, positional: Sequence[str], arguments: Sequence[Any], keywords: Mapping[str, Any]
+) -> tuple[list[Any], dict[str, Any]]:
+    """Translates the old keywords and values of a call. `positional` has the names of the positional parameters."""
+    values, current = list(arguments), current_keywords(owner, keywords)
+    for name, names in _values_of(owner).items():
+        if name in current:
+            current[name] = current_value(current[name], names)
+        elif name in positional[: len(values)]:
+            values[positional.index(name)] = current_value(values[positional.index(name)], names)
+    return values, current
 
 
 def _has_old_arguments(owner: str) -> bool:

@@ -92,7 +92,7 @@ def upgrade_saved(text: bytes, file_name: str) -> bytes:
     if all_keys is None:
         return text
     # Searching the text is much faster than walking the document, and `onethrone serve` reads thousands of files.
-    keys = {old: new for old, new in all_keys.items() if f'"{old.rpartition(".")[2]}":'.encode() in text}
+    keys = {old: new for old, new in all_keys.items() if _has_key(text, old.rpartition(".")[2])}
     places = _old_names.PLACES["saved"] | _old_names.PLACES.get(file_name, {})
     places = {path: names for path, names in places.items() if any(f'"{old}'.encode() in text for old in names)}
     if not keys and not places:
@@ -103,6 +103,11 @@ def upgrade_saved(text: bytes, file_name: str) -> bytes:
         return json.dumps(document).encode() if renames else text
     except (ValueError, RecursionError):
         return text
+
+
+def _has_key(text: bytes, key: str) -> bool:
+    """Returns whether JSON text may have this key. Some libraries print a space before the colon."""
+    return re.search(rf'"{re.escape(key)}"\s*:'.encode(), text) is not None
 
 
 def with_new_names(text: str, names: Mapping[str, str]) -> str:

@@ -302,6 +302,7 @@ PLACES: dict[str, dict[str, dict[str, str]]] = {
         "Cluster.random_faults(faults)": FAULT_TYPES,
         "DesignedExit(faults)": FAULT_TYPES,
         "GuaranteeSpec(guarantee)": GUARANTEES,
+        "KnownLimit(type)": FAULT_TYPES,
         "ServerSpec(unsupported_faults)": FAULT_TYPES,
         "held(guarantee)": GUARANTEES,
         "run(faults)": FAULT_TYPES,

@@ -61,7 +61,7 @@ class Status(NamedTuple):
 
     Attributes:
         role: "leader", "follower", "observer", "elected" (won, but not yet acknowledged by a quorum), "looking",
-            "paused", "down", "spare", "removed" or "unknown". In a lock test, a candidate is "acting" while it works
+            "paused", "down", "spare", "removed" or "unknown". In a lock test, a candidate is "working" while it works
             as leader, and "waiting" otherwise.
         epoch: The server's epoch, also available as `term`. None if it has not reported one, or is in several groups.
     """

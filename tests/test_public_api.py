@@ -18,7 +18,7 @@ from onethrone import harness, systems
 from tests.support.paths import ROOT
 
 PUBLIC = sorted(f"onethrone.{file.stem}" for file in (ROOT / "onethrone").glob("[!_]*.py"))
-SEAMS = [
+INTERFACES = [
     "onethrone.harness.systems.interface",
     "onethrone.harness.systems.reports",
     "onethrone.harness.workloads.interface",
@@ -74,7 +74,7 @@ def class_gaps(cls: type) -> Iterator[str]:
             yield from function_gaps(function, function.__doc__)
 
 
-@pytest.mark.parametrize("module", [*PUBLIC, *SEAMS])
+@pytest.mark.parametrize("module", [*PUBLIC, *INTERFACES])
 def test_every_public_name_documents_its_parameters_and_its_result(module: str) -> None:
     gaps = [
         gap
@@ -91,8 +91,8 @@ def test_a_public_module_lists_its_names_and_shows_an_example(module: str) -> No
     assert "from onethrone" in (imported.__doc__ or "")
 
 
-def test_every_protocol_of_the_seams_is_public() -> None:
-    classes = {value.__name__ for module in SEAMS for value in public_objects(module) if inspect.isclass(value)}
+def test_every_protocol_of_the_interfaces_is_public() -> None:
+    classes = {value.__name__ for module in INTERFACES for value in public_objects(module) if inspect.isclass(value)}
     assert classes <= set(systems.__all__)
 
 

@@ -1,4 +1,4 @@
-"""The one rule of the floor plan that import-linter cannot state: only a seam knows its implementations by name.
+"""The one layering rule that import-linter cannot state: only an interface's package names its implementations.
 
 The other rules are contracts in pyproject.toml, and `make check` runs them.
 """
@@ -14,7 +14,7 @@ import pytest
 ROOT = Path(__file__).parents[1]
 PRODUCT = ("node", "nemesis", "checker", "harness")
 
-SEAMS = ("harness/systems/", "harness/hosts/provision/")
+INTERFACE_PACKAGES = ("harness/systems/", "harness/hosts/provision/")
 """Only here may a system or a kind of host be asked for by its name."""
 
 
@@ -30,7 +30,7 @@ def relative_path(file: Path) -> str:
     return file.relative_to(ROOT).as_posix()
 
 
-def names_behind_the_seams() -> set[str]:
+def names_behind_the_interfaces() -> set[str]:
     """Every system and every scheme of hosts that is known."""
     from onethrone.harness.hosts.provision import registry as hosts
     from onethrone.harness.systems import registry as systems
@@ -61,13 +61,13 @@ def keyed_by(tree: ast.AST, names: set[str]) -> Iterator[int]:
             yield getattr(node, "lineno", 0)
 
 
-def test_outside_the_seams_nothing_depends_on_the_name_of_a_system_or_a_kind_of_host() -> None:
-    names = names_behind_the_seams()
+def test_outside_the_interfaces_nothing_depends_on_the_name_of_a_system_or_a_kind_of_host() -> None:
+    names = names_behind_the_interfaces()
     assert {"onethrone", "zookeeper", "lab"} <= names
     offenders = [
         f"{relative_path(file)}:{line}"
         for file in sources(*PRODUCT)
-        if not relative_path(file).startswith(SEAMS)
+        if not relative_path(file).startswith(INTERFACE_PACKAGES)
         for line in keyed_by(tree_of(file), names)
     ]
     assert offenders == []
@@ -79,7 +79,7 @@ def test_outside_the_seams_nothing_depends_on_the_name_of_a_system_or_a_kind_of_
         "if system == 'zookeeper': pass",
         "if scheme in ('lab', 'vms'): pass",
         "match system:\n case 'zookeeper': pass",
-        "UNJUDGED = {'zookeeper': ()}",
+        "UNENFORCED = {'zookeeper': ()}",
         "BY_NAME['lab']",
         "plan.get('lab')",
         "spec.startswith('lab:')",

@@ -22,7 +22,7 @@ The rules:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any, Final
 
@@ -251,25 +251,42 @@ def _listed(first_values: list[int], total: int) -> str:
 
 
 def _lost_writes(of: Phrases) -> str:
-    """Describes the impact of lost writes, such as "Lost 37 of 530 acknowledged writes", over all final reads.
-
-    It says that the servers diverged if at least half of the lost values are still on some server.
-    """
+    """Describes the impact of lost writes, such as "Lost 37 of 530 acknowledged writes", over all final reads."""
     numbers = of.worst.numbers
     if "window_s" in numbers:
         lost, acknowledged, windows = (int(numbers[name]) for name in ("lost", "acknowledged", "windows"))
         parts = failover_cost.describe_loss(lost, acknowledged, "diverged" in numbers, windows, numbers["window_s"])
         return "".join(parts)
-    only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
-    acknowledged = int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read
-    where = ""
-    if any("diverged" in violation.numbers for violation in of.violations):
-        where = f" on {of.servers if len(of.hosts) == 1 else 'at least one server'} (the servers diverged)"
+    acknowledged, only_read = _count_lost(of.worst.numbers)
+    where = f" on {of.servers} (the servers diverged)" if _has_diverged(of) and len(of.hosts) == 1 else ""
     if only_read and not acknowledged:
         return f"Lost {plural(only_read, 'write')} that clients had read{where}"
     total = plural(int(numbers.get("acknowledged", 0)), "acknowledged write")
-    more = f", plus {only_read:,} more that clients had read" if only_read else ""
-    return f"Lost {acknowledged:,} of {total}{where}{more}"
+    return f"Lost {acknowledged:,} of {total}{where}"
+
+
+def _lost_write_details(of: Phrases) -> str:
+    """Returns sentences on what `_lost_writes` leaves out: divergence of several servers, and unacknowledged writes."""
+    if "window_s" in of.worst.numbers:
+        return ""
+    sentences = []
+    if _has_diverged(of) and len(of.hosts) != 1:
+        sentences.append("The servers ended up with different data.")
+    acknowledged, only_read = _count_lost(of.worst.numbers)
+    if acknowledged and only_read:
+        sentences.append(f"Clients read {plural(only_read, 'unacknowledged write')} that later disappeared.")
+    return " ".join(sentences)
+
+
+def _count_lost(numbers: Mapping[str, float]) -> tuple[int, int]:
+    """Returns how many lost writes had been acknowledged, and how many had only been read."""
+    only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
+    return int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read, only_read
+
+
+def _has_diverged(of: Phrases) -> bool:
+    """Returns True if at least half of the values that some final read missed are still on another server."""
+    return any("diverged" in violation.numbers for violation in of.violations)
 
 
 def _values_read(of: Phrases) -> str:
@@ -305,6 +322,7 @@ LOST_WRITE = ViolationType(
     severity="critical",
     title="committed writes were lost",
     impact=_lost_writes,
+    details=_lost_write_details,
     headline="{cluster} {impact}",
     rank=10,
     extent=by_number("lost"),

@@ -134,7 +134,8 @@ EPOCH_NOT_ACCEPTED = ViolationType(
 GUARANTEE = Guarantee(
     name="epochs",
     statement=(
-        "A server's {epoch} never decreases, and the server never enters a new {epoch} without accepting it first."
+        "A server's {epoch} never decreases, even across a restart. Its current {epoch} is never higher than the last"
+        " {epoch} that it accepted."
     ),
     category="safety",
     check=check,

@@ -27,6 +27,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
+from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Reason, Result
 from onethrone.checker.schema import CastVote, State
 
@@ -142,7 +143,7 @@ def _check_evidence(
         else:
             missing.append(kind)
     if missing:
-        op, labels = lacking[missing[0]], " and ".join(LABELS[kind] for kind in missing)
+        op, labels = lacking[missing[0]], join_with_and([LABELS[kind] for kind in missing])
         message = f"{host} became leader of epoch {op.value.epoch} (op {op.index}) but never reported its {labels}"
         findings.add(NO_EVIDENCE, message, [op.index], [host], op.time, rests_on=RESTS_ON, epoch=op.value.epoch)
 

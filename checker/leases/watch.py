@@ -138,7 +138,11 @@ class LeaseFailoverWatch(Watch):
         return f"{working[0]} is still working as leader" if working else "no candidate took over in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
-        """Returns the maximum length of a wait, with time for backoff, the lock service and the candidates."""
+        """Returns how long to wait for a failover before giving up.
+
+        This allows time for the retry backoff to end, for the lock service to recover, and for a candidate to take
+        over.
+        """
         lease, store_ns = lease_of(self._live.table), PAST_DEADLINE * (run.boot_deadline_ns + run.convergence_ns)
         longest_ns = max(lease.failover_deadline_ns, lease.tail_ns + lease.tolerance_ns) + MARGIN_NS
         return self._backoff_ns() + 2 * store_ns + 4 * longest_ns

@@ -59,7 +59,8 @@ def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: boo
     PATH is a run's folder or a history.jsonl file. For a campaign's folder, this prints the campaign's verdict without
     checking its runs again.
 
-    Exits with 0 if the run passed, 1 if it violated a guarantee, and 2 if it was inconclusive.
+    Exits with 0 if the run passed, 1 if it violated a guarantee, 2 if it was inconclusive, and 254 for bad usage or
+    input.
     """
     if is_campaign(path):
         from onethrone.harness.campaign.analysis import results

@@ -104,9 +104,9 @@ _LISTS = {
 
 
 @click.command("list")
-@click.argument("subject", type=click.Choice(list(_LISTS)))
+@click.argument("topic", type=click.Choice(list(_LISTS)))
 @JSON
-def list_command(subject: str, as_json: bool) -> None:
+def list_command(topic: str, as_json: bool) -> None:
     """List the available systems, lock services (stores), fault types, planted bugs, guarantees or workloads.
 
     \b
@@ -116,9 +116,9 @@ def list_command(subject: str, as_json: bool) -> None:
       # Show what you can pass to --faults
       onethrone list faults
     """
-    rows, hint = _LISTS[subject]
+    rows, hint = _LISTS[topic]
     if as_json:
-        click.echo(json.dumps({subject: list(rows())}))
+        click.echo(json.dumps({topic: list(rows())}))
         return
     formatter = click.HelpFormatter(max_width=120)
     formatter.write_dl([(str(row["name"]), _describe(row)) for row in rows()], col_max=36)

@@ -268,7 +268,9 @@ def _conclude(
     impacts = verdict.impact if verdict else []
     impact = [entry.text for entry in impacts if catalog.guarantee_of(entry.code) == shrunk.guarantee]
     faults = f"{shrunk.faults} of {plural(shrunk.faults_before, 'fault')}"
-    headline = f"Shrunk to {faults} on {shrunk.servers} servers. The run still violates {shrunk.guarantee}."
+    headline = (
+        f"Shrunk to {faults} on {shrunk.servers} servers. The run still violates the {shrunk.guarantee} guarantee."
+    )
     why = "the search was interrupted" if shrunk.interrupted else "increase --budget or --runs to try them"
     rows = [
         ("Impact", impact[:1]),

@@ -523,9 +523,8 @@ def _sweep_rows(tally: SweepTally, result: dict[str, Any], next_command: str, ve
 def _rate(guarantee: str, rate: dict[str, Any]) -> str:
     """Describes how many runs violated a guarantee, with the 95% confidence interval."""
     low, high = (f"{100 * end:.0f}" for end in rate["interval_95"])
-    return (
-        f"{guarantee} was violated in {rate['runs']} of {plural(rate['of'], 'run')} (95% confidence: {low}% to {high}%)"
-    )
+    runs = f"{rate['runs']} of {plural(rate['of'], 'run')}"
+    return f"the {guarantee} guarantee was violated in {runs} (95% confidence: {low}% to {high}%)"
 
 
 def _sweep_details(result: dict[str, Any]) -> Iterator[Row]:

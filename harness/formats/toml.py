@@ -63,7 +63,8 @@ class Problem(NamedTuple):
     def text(self) -> Message:
         """The problem as it is shown to the user: "[table] key: message"."""
         tables = [f"[{table}]" for table in (self.within, self.table) if table]
-        return joined(" ", [*tables, self.key and f"{self.key}:", self.message])
+        colon = "" if str(self.message).startswith("is missing") else ":"  # the key is the subject of that message
+        return joined(" ", [*tables, self.key and f"{self.key}{colon}", self.message])
 
     def __str__(self) -> str:
         return str(self.text)
@@ -106,7 +107,7 @@ def _parse(path: Path, remedy: str, noun: str) -> Document:
         position = re.search(r"\((at .*)\)$", str(error))
         duplicate = str(error).startswith(("Cannot overwrite", "Cannot declare"))
         reason = "the same key or table appears twice" if duplicate else "invalid TOML"
-        reason += f", {position[1]}" if position else ""
+        reason += f" {position[1]}" if position else ""
         if not duplicate:
             reason += _missing_quotes(text, str(error))
     except RecursionError:

@@ -61,6 +61,7 @@ class _Input:
     data: Any
 
     def __post_init__(self) -> None:
+        """Saves the data as JSON in `original`, so that later changes to it can be detected."""
         self.original = json.dumps(self.data, default=str)
 
     def content(self, must_rewrite: bool) -> bytes:

@@ -43,11 +43,13 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     make: str = ""
     """Temporary hosts to create for the run, such as "lab:5" (five local hosts made of Linux namespaces)."""
     simulated: int = 0
-    """The number of servers in a simulated run. Repeating the run on hosts creates a lab of this size."""
+    """The number of servers, if the plan was saved by a simulated run. If you pass such a plan to `onethrone run`, it
+    creates a lab with this many hosts."""
     names: tuple[str, ...] = ()
     """Existing hosts to use, instead of `make`."""
     spares: Annotated[int, msgspec.Meta(ge=0, le=HOSTS_MAX)] | None = None
-    """The minimum number of spare hosts for new members. They are added to `make`, or are the last of `names`."""
+    """The minimum number of hosts to keep free for servers that join in a membership change. With `make`, Onethrone
+    creates them as extra hosts. With `names`, it reserves the last hosts in the list."""
     ssh_config: str = ""
     """The OpenSSH config file. Default: your usual SSH config."""
     allowed: tuple[str, ...] = ()

@@ -60,9 +60,12 @@ class EnsemblePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     weights: dict[str, Annotated[int, Meta(ge=0)]] = msgspec.field(default_factory=dict)
     """The voting weight of each host within its group. Default: 1."""
     bug: str = ""
-    """A bug to plant in the built-in server."""
+    """The name of a known bug to switch on in Onethrone's built-in test server, to check that a run finds it.
+    `onethrone list bugs` shows the names.
+    """
 
     def __post_init__(self) -> None:
+        """Replaces a synonym in `bug` with the bug's canonical name."""
         msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
 
 
@@ -107,7 +110,8 @@ class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     scenarios: tuple[str, ...] | None = None
     """The scenarios to pick from (`nemesis.scenarios`). Default: all."""
     max_down: MaxDown | None = None
-    """The maximum number of servers that may be down at once. A server counts until it has rejoined."""
+    """The maximum number of servers that faults may take down at the same time. A restarted server still counts as
+    down until it has rejoined the cluster. Default: no limit."""
     never: tuple[str, ...] = ()
     """Hosts that never get a fault."""
     settle_s: UpToADay | None = None
@@ -268,6 +272,7 @@ class RunOptions(TypedDict, total=False):
         Flag(
             "The length of the run, including recovery, such as 90s or 10m. The minimum is 20 s with the default "
             "settings. Default: 120 s, or longer for systems with slow elections (NATS: 300 s). "
+            "For a lock test, the default depends on the lease duration. "
             "Required if the system's timeouts would make the run last more than an hour.",
             "60s",
             key="time.limit_s",
@@ -341,14 +346,16 @@ class RunOptions(TypedDict, total=False):
     max_lost_writes: Annotated[
         LostWrites,
         Flag(
-            "Fail if a primary loses more than N acknowledged writes. Default: only report them.",
+            "For a primary with asynchronous replication, which may lose writes in a failover: fail if it loses more "
+            "than N acknowledged writes. Default: only report the loss.",
             key="limits.lost_writes",
         ),
     ]
     max_loss_window_s: Annotated[
         LimitSeconds,
         Flag(
-            "Fail if a primary loses more than this many seconds of writes. Default: only report the loss.",
+            "For a primary with asynchronous replication: fail if it loses more than this many seconds of writes. "
+            "Default: only report the loss.",
             "5s",
             key="limits.lost_writes_s",
         ),
@@ -477,8 +484,9 @@ class Options(RunOptions, total=False):
         StrPath,
         Flag(
             "What to test: a built-in system as NAME or NAME@VERSION (see `onethrone list systems`), a Compose file, a "
-            "TOML system file, or a plug-in as MODULE:CLASS. Add HOST=NAME for a mixed cluster, as in "
-            "zookeeper,n3=onethrone. Default: the plan's system, or onethrone (the built-in test server).",
+            "TOML system file, or a plug-in as MODULE:CLASS. To run a different system on one host, append "
+            "a comma and HOST=SYSTEM, as in zookeeper,n3=onethrone. "
+            "Default: the plan's system, or onethrone (the built-in test server).",
             "SYSTEM",
         ),
     ]

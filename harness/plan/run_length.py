@@ -51,7 +51,7 @@ class _Times(NamedTuple):
 
     @property
     def longest_s(self) -> float:
-        """The longer of the two times."""
+        """The length of the run or the wait for one recovery, whichever is longer, in seconds."""
         return max(self.run_s, self.wait_s)
 
 

@@ -77,7 +77,8 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     guarantees: tuple[str, ...] | None = None
     """Custom guarantees to check, as FILE.py:NAME (`harness.plan.custom`)."""
     known_limits: tuple[KnownLimit, ...] | None = None
-    """Gray failures that the system is known not to survive. An outage during one does not fail the run."""
+    """The gray failures, such as a one-way partition, that are known to cause an outage in this system. An outage
+    during a listed failure is reported, but does not fail the run."""
     images: tuple[str, ...] | None = None
     """Pinned container images, as `NAME:TAG@sha256:HASH`. A run records them, so that a rerun uses the same images."""
     hosts: HostsPlan = HostsPlan()

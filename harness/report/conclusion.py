@@ -14,16 +14,19 @@ important gap. `Verdict.summary`, the report and `--json` have the rest.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.checker import dns_outages, summary
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.impact import fault_impact_of, name_cluster
+from onethrone.checker.insufficient_testing import NO_FAULT, NO_LEADER_EVER
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Result, format_duration
 from onethrone.checker.summary import Harm
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.wording import describe_cluster
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.inconclusive import group_reasons
 from onethrone.harness.report.next_steps import Briefing, has_given_schedule, make_briefing
@@ -34,6 +37,11 @@ from onethrone.harness.terminal.printing import colored, with_rows
 LISTED_MAX = 2
 """Maximum number of impacts, or of fault types, that the conclusion names."""
 REASON_CHARS_MAX = 300
+
+_ORDINARY_OPENING = re.compile(
+    r"(A|An|Clients|Deposed|It|Lost|No|None|Other|Reads|Services|Some|Something|The|This|Two|Writes|Your) "
+)
+"""First words that are written in lowercase after the verdict. Any other first word may be the name of a server."""
 
 _MAIN_GUARANTEES = {"convergence": "failover", "durability": "lost writes", "unique-leader": "two {leaders}"}
 """The guarantees that are mentioned even if the system does not declare them, with their wording."""
@@ -63,18 +71,23 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
     headline = _headline(verdict, harms).removesuffix(".")
     other_harms = harms[1:] if is_harm_in_headline else harms
     impact = [harm.text for harm in other_harms]
-    tested = ", ".join(_tested(verdict))
-    if verdict.cluster_under_test not in headline:
-        tested = f"{verdict.cluster_under_test} with {tested}"
+    if is_harm_in_headline and harms[0].code == "lost-write":
+        headline, _, details = headline.partition(". ")
+        impact.insert(0, details and f"{details}.")
+    tested, cluster = ", ".join(_tested(verdict)), describe_cluster(verdict.cluster_under_test)
+    if cluster not in headline:
+        tested = f"{cluster} with {tested}"
+    next_command = briefing.step.command if briefing.step else ""
     rows = {
-        "Reason": _reason(verdict),
+        **_reason_row(verdict),
         "Also" if is_harm_in_headline else "Impact": " ".join(filter(None, [*impact, *_expected_impact(verdict)])),
         "Violated": _violated(verdict),
         "Outage": _outage(verdict) if verdict.valid is True else "",
         "Tested": tested,
         "Not tested": next(_untested(verdict), other_faults),
         "Report": report_in(resolve(path)) or "",
-        "Next": briefing.step.command if briefing.step else "",
+        # Checking the history again would only print this text again.
+        "Next": "" if next_command.startswith("onethrone check ") else next_command,
     }
     ending = with_rows(colored(headline, verdict.valid), rows.items())
     explanation = [briefing.explanation, briefing.finding] if with_explanation else []
@@ -84,11 +97,16 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
 def _headline(verdict: Verdict, harms: list[Harm]) -> str:
     """Returns the first line of the conclusion, such as "FAILED: pysyncobj lost 35 of 164 acknowledged writes"."""
     if verdict.valid == "unknown":
-        return f"INCONCLUSIVE: {group_reasons(verdict)[0].title}"
+        return f"INCONCLUSIVE: {_lowercase_opening(group_reasons(verdict)[0].title)}"
     if verdict.valid is True and not harms:
         return summary.passed_headline(verdict.cluster_under_test, verdict.failovers or 0)
     word = "PASSED WITH WARNINGS" if verdict.valid is True else "FAILED"
-    return f"{word}: {name_cluster(harms[0].text, harms[0].code, verdict.cluster_under_test)}"
+    return f"{word}: {_lowercase_opening(name_cluster(harms[0].text, harms[0].code, verdict.cluster_under_test))}"
+
+
+def _lowercase_opening(sentence: str) -> str:
+    """Returns the sentence with its first letter in lowercase, unless it may start with a name."""
+    return sentence[0].lower() + sentence[1:] if _ORDINARY_OPENING.match(sentence) else sentence
 
 
 def _violated(verdict: Verdict) -> str:
@@ -101,12 +119,20 @@ def _violated(verdict: Verdict) -> str:
     return ", ".join([*names, *(f"{result.name} (not enforced)" for result in unenforced)])
 
 
-def _reason(verdict: Verdict) -> str:
-    """Returns the first reason why the run is inconclusive, with a count of the others, or "" for other verdicts."""
+def _reason_row(verdict: Verdict) -> dict[str, str]:
+    """Returns the row with an inconclusive run's first reason and a count of the others, or {} for other verdicts.
+
+    If the reason would only repeat the headline, the row gives advice instead.
+    """
     if verdict.valid != "unknown":
-        return ""
+        return {}
     first, *others = verdict.reasons
-    return truncate(first, REASON_CHARS_MAX) + (f" (and {plural(len(others), 'more reason')})" if others else "")
+    group, more = group_reasons(verdict)[0], plural(len(others), "more reason")
+    title = _lowercase_opening(group.title).removesuffix(".")
+    if first.endswith(title) or first in (NO_FAULT.message, NO_LEADER_EVER.message):
+        return {"Advice": f"{group.advice} Add -v to see {more}." if others else group.advice}
+    reason = truncate(first.removeprefix(f"{title}: "), REASON_CHARS_MAX)
+    return {"Reason": f"{reason} (and {more})" if others else reason}
 
 
 def _harms(verdict: Verdict) -> list[Harm]:
@@ -159,7 +185,7 @@ def _tested(verdict: Verdict) -> Iterator[str]:
     elif faults:
         yield f"{count} ({', '.join(faults)})"
     else:
-        yield count
+        yield "no faults"
     if verdict.failovers and not _is_clean_pass(verdict):
         yield plural(verdict.failovers, "failover")
     if changes := verdict.counts.get("changes", {}).get("decided"):

@@ -126,6 +126,26 @@ def describe_activity(activity: Activity, words: Vocabulary, in_explanation: boo
     return visible(text)
 
 
+def describe_time_spent(activity: Activity, words: Vocabulary) -> str:
+    """Describes how a server spent a wait, as a phrase to follow its name: `spent 8.70 s looking for a leader`."""
+    leader, length = activity.leader or f"a {words.leader}", duration(activity.duration_ns)
+    epoch = f" of {words.epoch} {activity.epoch}" if activity.epoch else ""
+    text = {
+        "down": f"was down for {length}",
+        "paused": f"was paused for {length}",
+        "starting": f"spent {length} starting up",
+        "looking": f"spent {length} looking for a {words.leader}",
+        "campaigning": f"spent {length} requesting votes (up to {words.epoch} {activity.epoch})",
+        "joining": f"spent {length} joining {leader}",
+        "following": f"spent {length} following {leader}",
+        "elected": f"spent {length} as the elected {words.leader}",
+        "leading": f"spent {length} as the {words.leader}{epoch}",
+    }[activity.doing]
+    if activity.unreachable:
+        return visible(f"{text}, and could not reach {join_names(list(activity.unreachable))}")
+    return visible(text + _waiting_for(activity, words))
+
+
 def _waiting_for(activity: Activity, words: Vocabulary) -> str:
     """Returns a suffix on what held the server up, such as ", unable to reach n2", or "" if nothing did."""
     peers, doing = join_names(list(activity.unreachable)), activity.doing

@@ -2,7 +2,7 @@
 
     n1 took over, and writes acknowledged while n2 was the leader were lost.
       26.252 s  n1 is killed (until 34.210 s).
-      26.376 s  n2, the leader, acknowledges a write that is later lost (more such writes follow until 28.101 s).
+      26.376 s  n2, the leader, acknowledges a write that is later lost. The last such write is at 28.101 s.
       28.239 s  n1, n2 and n3 are killed (until 29.730 s).
       38.771 s  n1 becomes the leader of term 3.
       63.732 s  The final read on n1 is missing 35 writes.
@@ -138,9 +138,9 @@ def explanation_from(cause: Diagnosis, record: RunEvidence) -> Explanation:
     )
 
 
-def _with_change(cause: Diagnosis, roster: MembershipHistory) -> Diagnosis:
+def _with_change(cause: Diagnosis, membership_history: MembershipHistory) -> Diagnosis:
     """Returns the diagnosis with a sentence added if a membership change was pending during the harm."""
-    undecided = [change for change in roster.changes.values() if change.is_undecided(*cause.moment)]
+    undecided = [change for change in membership_history.changes.values() if change.is_undecided(*cause.moment)]
     if not undecided:
         return cause
     return cause._replace(why=f"{cause.why}. At the time, {undecided[-1].noun} was still pending")

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.wording import describe_cluster
 from onethrone.harness.report.formatting import visible
 
 _QUIETER = "Use a less busy machine, or fewer servers."
@@ -186,7 +187,9 @@ def group_reasons(verdict: Verdict) -> list[ReasonGroup]:
     for reason in verdict.inconclusive:
         title, advice = explanations.get(reason.code, ("The run tested too little to pass.", ""))
         title = title.format(
-            leader=verdict.words.leader, epoch=verdict.words.epoch, cluster=visible(verdict.cluster_under_test)
+            leader=verdict.words.leader,
+            epoch=verdict.words.epoch,
+            cluster=visible(describe_cluster(verdict.cluster_under_test)),
         )
         group = reason_groups.setdefault(reason.code, ReasonGroup(title, [], advice))
         group.messages.append(visible(reason.message))

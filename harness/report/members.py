@@ -38,21 +38,21 @@ class MemberTable(NamedTuple):
 
 def member_table(timeline: Timeline) -> MemberTable | None:
     """Builds the table of membership changes, or returns None if the run had none."""
-    roster = timeline.membership_history
-    if not (changes := list(roster.changes.values())):
+    history = timeline.membership_history
+    if not (changes := list(history.changes.values())):
         return None
     shown = most_important(changes, lambda change: change.voters is None, ROWS_MAX)
-    first, last = (join_names(roster.voters_at(time)) for time in (changes[0].requested - 1, timeline.now))
+    first, last = (join_names(history.voters_at(time)) for time in (changes[0].requested - 1, timeline.now))
     done = sum(change.voters is not None for change in changes)
     lead = f"{done} of {plural(len(changes), 'membership change')} took effect. At the start, the voters were {first}."
-    if roster.membership.has_undecided:
+    if history.membership.has_undecided:
         lead += " At the end, a change was still pending."
     else:
         lead += f" At the end, they were {last}."
-    return MemberTable(visible(lead), [_row(change, roster) for change in shown])
+    return MemberTable(visible(lead), [_row(change, history) for change in shown])
 
 
-def _row(change: RecordedChange, roster: MembershipHistory) -> MemberRow:
+def _row(change: RecordedChange, history: MembershipHistory) -> MemberRow:
     """Builds the table row of a membership change."""
     answer = f' The system responded "{truncate(change.error, ERROR_MAX)}".' if change.error else ""
     return MemberRow(
@@ -61,15 +61,15 @@ def _row(change: RecordedChange, roster: MembershipHistory) -> MemberRow:
         change.op,
         visible(change.step.fault),
         sentence(change.noun, ()).removesuffix("."),
-        visible(f"{describe_outcome(change, roster)}.{answer}"),
+        visible(f"{describe_outcome(change, history)}.{answer}"),
         visible(" ".join(change.voters or ())),
     )
 
 
-def describe_outcome(change: RecordedChange, roster: MembershipHistory) -> str:
+def describe_outcome(change: RecordedChange, history: MembershipHistory) -> str:
     """Describes how a membership change ended, such as "Confirmed after 210 ms" or "Pending: ..."."""
     if change.decided is None:
-        awaited = roster.membership.not_listing(change.step)
+        awaited = history.membership.not_listing(change.step)
         if awaited:
             return f"Pending: {join_names(awaited)} did not report the new membership"
         return "Pending: the change was never confirmed"
@@ -95,7 +95,7 @@ def membership_data(timeline: Timeline, hosts: Iterable[str]) -> dict[str, Any]:
     if not timeline.shows_membership:
         return {}
     return {
-        "roster": [
+        "membership": [
             [
                 {"a": since // US, "b": until // US, "status": entry.status}
                 | {"isUndecided": entry.is_undecided, "why": visible(change_name(entry.change)) if entry.change else ""}

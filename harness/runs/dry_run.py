@@ -187,7 +187,10 @@ def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, director
 
 
 def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]:
-    """Yields lines with the commands that would run the server on host `name`. `first` is the first host."""
+    """Yields the lines of a dry run that show how the server on host `name` would be run.
+
+    `first` is True for the first host, the only host that shows the command that prepares the servers.
+    """
     server, ports = system.server(name), [str(port.number) for port in system.profile().ports]
     listens = f", which listens on {join_names(ports)}" if ports else ""
     if commands := server.shell_commands:
@@ -250,8 +253,9 @@ def _sum_up(schedule: Schedule) -> str:
 def _describe_schedule(schedule: Schedule) -> Iterator[str]:
     """Yields one line per fault with its start time, and then explanations of the fault types and shapes."""
     yield f"{_extent(schedule)}, timed from the election of the first leader:"
+    id_width = max([4, *(len(fault.id) for fault in schedule.faults)])
     for fault in schedule.faults:
-        yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {describe_fault(schedule, fault)}"
+        yield f"  {fault.at_s:6.1f} s  {fault.id:<{id_width}} {describe_fault(schedule, fault)}"
     yield ""
     yield from _describe_conditions(schedule)
     for fault_type in dict.fromkeys(fault.type for fault in schedule.faults):

@@ -58,7 +58,7 @@ from onethrone.harness.terminal.progress import Progress
 from onethrone.harness.terminal.progress import current as current_progress
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.fault_types.backends import RELEASES
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, fault_type_hint
 from onethrone.nemesis.generator import MIN_DURATION_S
 from onethrone.nemesis.limits import Limits
 
@@ -184,8 +184,8 @@ def _check_schedule_can_be_generated(plan: plans.Plan, options: Options) -> None
         raise UsageError(
             f"{plan.time.limit_s:g} s is too short: a run needs at least {MIN_DURATION_S:g} s, and more if its servers "
             "have long timeouts",
-            where=Message(Option("time_limit_s"), " (in a plan, [time] limit_s)"),
-            remedy="Omit the time limit to get a duration that suits your servers.",
+            where=Option("time_limit_s"),
+            remedy="Omit the time limit (`limit_s` in a plan) to get a duration that suits your servers.",
         )
     system = plans.system_of(plan)
     for fault_type in (FAULT_TYPES[name] for name in plan.nemesis.faults):
@@ -247,6 +247,10 @@ def overridden(plan: plans.Plan, options: Options) -> plans.Plan:
     """Returns the plan with the options applied to its keys, and their limits added to its own. Raises UsageError."""
     for keyword, value in _plan_overrides(options).items():
         plan = plan.with_key(OPTIONS[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
+    if options.get("faults"):
+        for name in plan.nemesis.faults:
+            if name not in FAULT_TYPES:
+                raise UsageError(f"unknown fault type {name!r}{fault_type_hint(name)}", where=Option("faults"))
     return plan.limited(limits_of(options))
 
 

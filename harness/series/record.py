@@ -15,7 +15,7 @@ from onethrone.harness.series import pool
 
 Outcome = Literal["violated", "held", "unknown"]
 TOO_GENTLE = ("no-long-fault", "lead-never-moved")
-"""The reasons for an inconclusive verdict that only say that the faults were too mild to test a lease."""
+"""The reasons for an inconclusive verdict that only say that the faults were too minor to test a lease."""
 
 RUN_PATH = r"\A\w[\w-]*/\w[\w.-]*/\w[\w.-]*\Z"
 """Matches a run's folder, relative to the series. A journal is untrusted, and must not point outside."""
@@ -83,7 +83,7 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 def outcome_of(verdict: Verdict, guarantee: str) -> Outcome:
     """Returns whether the verdict shows that one guarantee was violated or held, or leaves that unknown.
 
-    Uncertainty about other guarantees is ignored. So is the warning that the faults were too mild to test a lease, as
+    Uncertainty about other guarantees is ignored. So is the warning that the faults were too minor to test a lease, as
     long as all of them took effect: the question is whether this schedule violates the guarantee, and a correct
     candidate may well keep its lease throughout.
     """

@@ -61,7 +61,8 @@ def render(case: SavedCase, explanation: str) -> str:
     wrapped = (textwrap.fill(line, 116, subsequent_indent=" " * 12) for line in lines)
     wrapped_explanation = "\n".join(wrapped).replace("\\", "/").replace('"""', "'''")
     return _TEMPLATE.format(
-        title=f"Regression test: {guarantee} is violated" + (f" by the planted bug {bug}." if bug else "."),
+        title=f"Regression test: the {guarantee} guarantee is violated"
+        + (f" by the planted bug {bug}." if bug else "."),
         explanation=wrapped_explanation,
         how=how,
         version=version.number(),

@@ -139,7 +139,7 @@ class SimulatedClients:
             self.end(reply.cxid, None if reply.error == packets.CONNECTION_LOSS else reply.error)
 
     def on_stopped_serving(self, process: SimulatedProcess) -> None:
-        """Close the server's sessions. Their pending requests end as unknown."""
+        """Closes the server's client sessions, and ends its pending requests with an unknown outcome."""
         for worker in self.sessions.pop(process, ()):
             worker.closed(process)
         for cxid in [cxid for cxid, call in self.calls.items() if call.process is process]:

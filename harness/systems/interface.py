@@ -212,6 +212,7 @@ class GuaranteeSpec:
     why: str = ""
 
     def __post_init__(self) -> None:
+        """Replaces a synonym in `guarantee` with the guarantee's canonical name."""
         object.__setattr__(self, "guarantee", synonyms.canonical(self.guarantee))
 
 
@@ -495,6 +496,7 @@ class DesignedExit:
     line: str = ""
 
     def __post_init__(self) -> None:
+        """Raises ValueError unless the exit has a valid status or a log line, and lists known fault types."""
         # Imported late to avoid a cycle: a plug-in that defines its own fault types imports this module.
         from onethrone.nemesis.faults import FAULT_TYPES
 

@@ -45,7 +45,10 @@ def http_get(path: str) -> str:
 
 
 def json_body(response: str, kind: Any = dict) -> Any:
-    """Returns the JSON body of an HTTP 200 response, decoded as the type `kind`, or None for any other response."""
+    """Returns the JSON body of an HTTP response, decoded as the type `kind`.
+
+    Returns None if the status is not 200, or if the body is malformed or does not match `kind`.
+    """
     head = _OK.match(response)
     try:
         return head and msgspec.json.decode(response[head.end() :], type=kind)

@@ -126,7 +126,10 @@ def compose_file_in(name: str) -> str:
 
 
 def refuse_kubernetes(text: str, folder: Path = Path()) -> None:
-    """Raises UsageError if a system in this text is a Kubernetes manifest or Helm chart. Paths start at `folder`."""
+    """Raises UsageError if the user named a Kubernetes manifest or a Helm chart as a system.
+
+    `text` is a value of `--system`, which may list several systems. Relative paths in it are resolved against `folder`.
+    """
     for part in text.split(","):
         name = re.sub(r"^[\w.-]+=", "", part.strip())
         if name and name not in names():

@@ -544,7 +544,11 @@ class Timeline:
                 states.append(ServerTransition(host, op.time, op.index, "down" if why else RUNNING, why))
 
     def _forget(self) -> None:
-        """Drops the transitions, leaderships and faults that are older than the timeline's window, if it has one."""
+        """Frees memory by dropping what ended before the timeline's window. Does nothing without a window.
+
+        Each host keeps the transition that gives its state at the start of the window, unless it would then have more
+        than WINDOW_TRANSITIONS_MAX transitions.
+        """
         if self._window_ns is None:
             return
         oldest = self.now - self._window_ns

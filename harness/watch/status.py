@@ -335,9 +335,10 @@ class RunStatus:
             self._log(op, "leader", f"{leadership.host} was still working as leader after {rival.host} took over")
 
     def _record_fault(self, op: Op, event: FaultStep) -> None:
-        """Logs a fault's start, end or failure, and updates the counts of verified faults.
+        """Adds a fault's start, end or failure to the event log, and updates the counts of verified faults.
 
-        A fault that turns out to have had no effect is subtracted again when it ends.
+        A fault is counted as soon as its start is verified. If its end shows that it had no effect, it is removed from
+        the counts. A burst of writes is never counted.
         """
         fault, error = event.fault, op.error or "no reason given"
         if (event.step, event.type, fault.outcome) == ("start", "ok", "verified") and not fault.is_load:

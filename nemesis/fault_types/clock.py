@@ -89,5 +89,6 @@ class ServerClockFault(OnServers):
         many = len(hosts) > 1
         clock = f"{join_names(hosts)}'s clock{'s' if many else ''}"
         if begins:
-            return f"{clock} {'are' if many else 'is'} skewed ({value.get('change', self.name)})"
+            change = f" ({value['change']})" if "change" in value else ""
+            return f"{clock} {'are' if many else 'is'} skewed{change}"
         return f"{clock} {'run' if many else 'runs'} normally again"

@@ -33,8 +33,9 @@ class ColdStart(OnServers):
     name = "cold-start"
     noun = "cold start"
     doc = (
-        "All targets are down at the same time. They restart together, one by one, or with one out-of-date server"
-        " starting late. With `stale-voter`, the new leader is killed just before the late server starts."
+        "All targets are shut down, and then restart: at once (`together`), one by one (`in-turn`), or with one"
+        " out-of-date server starting after the others (`one-late`). `stale-voter` is like `one-late`, but also kills"
+        " the new leader just before the late server starts."
     )
     params = {
         "start": Param("how the servers restart", choices=(TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER)),

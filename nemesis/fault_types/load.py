@@ -18,11 +18,20 @@ class WriteBurst(OnServers):
     name = "load"
     noun = "burst of writes"
     synonyms = ("burst",)
-    doc = "Extra clients send the server hundreds of writes per second. This does not count as a fault."
+    doc = (
+        "Extra clients send the server hundreds of writes per second. It is scheduled like a fault, but is not included"
+        " in a run's count of faults."
+    )
     backends = (CLIENTS,)
     params = {
         "writers": Param(f"number of writers per server, each with {IN_FLIGHT} writes in flight", 1, 50, whole=True),
-        "writes": Param("write faster, and stop after this many attempts", 1, 20_000, optional=True, whole=True),
+        "writes": Param(
+            "if set, the writers send at a higher rate, and stop after attempting this many writes",
+            1,
+            20_000,
+            optional=True,
+            whole=True,
+        ),
     }
     effect = "-"
     is_load = True

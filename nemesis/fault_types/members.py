@@ -49,7 +49,7 @@ _JOIN = Param(
     optional=True,
 )
 _REMOVED = Param(
-    "what happens to the removed server; default: stopped. With `returns`, it restarts with its old data",
+    "whether the removed server is stopped (the default), keeps running, or returns by restarting with its old data",
     choices=(STOPPED, RUNNING, RETURNS),
     optional=True,
 )

@@ -51,7 +51,7 @@ class NewAddress(OnServers):
     backends = (RESOLVER,)
     params = {
         "address": Param(
-            "the new address; default: fresh. `swap` exchanges addresses with another target, or with a follower",
+            "whether the server gets an unused address (the default), or swaps with another target or a follower",
             choices=(FRESH, SWAP),
             optional=True,
         ),

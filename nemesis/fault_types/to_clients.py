@@ -121,7 +121,10 @@ class CorruptClients(ToClients):
 class SlowStore(ToClients):
     name = "slow-store"
     noun = "slow lock service"
-    doc = "The lock service or DCS executes requests, but responds late. Target either its clients or its servers."
+    doc = (
+        "The lock service or DCS executes requests, but responds late. Target a client, such as a candidate, to delay"
+        " the responses that it receives. Target a server of the lock service to delay the responses that it sends."
+    )
     model = Delay()
     params = {
         "delay_ms": DELAY_MS._replace(doc="delay added to each response; default: until the fault ends", optional=True),

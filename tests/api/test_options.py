@@ -114,7 +114,7 @@ def test_temporary_files_last_as_long_as_the_resources() -> None:
         ({"seed": True}, "seed: must be a whole number, not True"),
         ({"seed": -1}, "seed: must be from 0 to 2147483647, not -1"),
         ({"time_limit_s": float("nan")}, "time_limit_s: must be from 1 to"),
-        ({"time_limit_s": 2}, "`time_limit_s`"),
+        ({"time_limit_s": 2}, "time_limit_s: 2 s is too short"),
         ({"never": "n1"}, "never: must be a list (each a string), not 'n1'"),
         ({"trust": "no"}, "trust: must be True or False"),
         ({"ssh": "putty"}, "ssh: must be 'paramiko' or 'openssh'"),

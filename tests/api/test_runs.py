@@ -70,7 +70,7 @@ def test_load_has_the_saved_verdict_and_check_a_new_one(killed: onethrone.Run) -
 
 def test_check_needs_a_list_of_guarantees(killed: onethrone.Run) -> None:
     with pytest.raises(UsageError, match="guarantees: must be a list"):
-        onethrone.check(killed, guarantees="module:promise")
+        onethrone.check(killed, guarantees="module:guarantee")
 
 
 def test_a_bare_history_is_a_run_too(killed: onethrone.Run) -> None:

@@ -1,4 +1,4 @@
-"""Which gray faults a system survives, as a table.
+"""Which gray failures a system survives, as a table.
 
     make suite NAME=gray
     python -m tests.benchmarks.gray --system etcd/pre_vote=true
@@ -33,7 +33,7 @@ FAULTS: dict[str, dict[str, Any]] = {
     "the leader receives nothing": {"type": "partition", "targets": "leader", "shape": "deaf"},
     "the leader sends nothing": {"type": "partition", "targets": "leader", "shape": "mute"},
     "a follower receives nothing": {"type": "partition", "targets": "follower", "shape": "deaf"},
-    "the leader's link to one follower is cut": {"type": "partition", "targets": "leader", "shape": "link"},
+    "the leader's link to one follower is blocked": {"type": "partition", "targets": "leader", "shape": "link"},
     "the leader receives nothing on one port": {"type": "partition-port", "targets": "leader", "shape": "deaf"},
     "the leader's links flap": {"type": "flap", "targets": "leader", "cut_ms": 800, "whole_ms": 400},
     "a follower's links flap": {"type": "flap", "targets": "follower", "cut_ms": 3000, "whole_ms": 400},
@@ -47,7 +47,7 @@ FAULTS: dict[str, dict[str, Any]] = {
     "the leader's syncs hang": {"type": "disk-slow", "targets": "leader", "delay_ms": 600_000},
     "the leader's syncs fail": {"type": "disk-failing", "targets": "leader"},
     "the leader's links take 500 ms": {"type": "delay", "targets": "leader", "delay_ms": 500},
-    "the leader's links damage 30 %": {"type": "corrupt", "targets": "leader", "percent": 30},
+    "the leader's links corrupt 30 %": {"type": "corrupt", "targets": "leader", "percent": 30},
     "the leader gets 2 % of its time": {"type": "cpu-throttle", "targets": "leader", "percent": 2, "period_ms": 500},
 }
 

@@ -65,7 +65,8 @@ def elections_per_minute(runs: Sequence[Measurement]) -> float:
 def summary(system: str, by_version: dict[str, list[Measurement]]) -> str:
     parts = [
         f"{version} {elections_per_minute(runs):.1f} elections a minute, "
-        f"{statistics.fmean(run.fault_types for run in runs):.1f} kinds, at least {min(run.held for run in runs)} held"
+        f"{statistics.fmean(run.fault_types for run in runs):.1f} fault types, "
+        f"at least {min(run.held for run in runs)} held"
         for version, runs in by_version.items()
     ]
     if "old" in by_version:

@@ -38,7 +38,7 @@ class Trial(NamedTuple):
 
 
 def with_irrelevant_faults(case: SavedCase, number: int) -> SavedCase:
-    """The case with faults of any kind that begin during its fault phase, and end in time for its recovery."""
+    """The case with faults of any type that begin during its fault phase, and end in time for its recovery."""
     rng, schedule = random.Random(f"{case.bug} {number}"), case.schedule
     generated = generate(rng.randrange(1 << 30), schedule.servers).faults
     timed = [fault for fault in generated if fault.for_s and not (fault.when or fault.until)]
@@ -51,10 +51,10 @@ def with_irrelevant_faults(case: SavedCase, number: int) -> SavedCase:
     return replace(case, schedule=replace(schedule, faults=tuple(faults)))
 
 
-def trials(draws: range) -> Iterator[Trial]:
+def trials(numbers: range) -> Iterator[Trial]:
     """The samples in which the case still violates its guarantee, each with the report's opening explanation."""
     for case in map(load, sorted(CASES.glob("*.json"))):
-        for number in draws if case.schedule.faults else ():
+        for number in numbers if case.schedule.faults else ():
             run = with_irrelevant_faults(case, number).run()
             if case.guarantee in run.violated and (explanation := explanation_of(run.ops, run.verdict)):
                 yield Trial(case, number, explanation)

@@ -113,7 +113,7 @@ def compare_seeds(seeds: range, histories: str = "servers") -> tuple[Counts, lis
 
 
 def table(counts: Counts) -> str:
-    rows: list[tuple[str, ...]] = [("promise", *OUTCOMES, INEXACT)]
+    rows: list[tuple[str, ...]] = [("guarantee", *OUTCOMES, INEXACT)]
     checked = [name for name in ROWS if any(name == counted for counted, _ in counts)]
     rows += [(name, *(f"{counts[name, label]:,}" for label in rows[0][1:])) for name in checked]
     return "\n".join(f"{row[0]:18}" + "".join(f"{number:>12}" for number in row[1:]) for row in rows)

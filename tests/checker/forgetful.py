@@ -74,7 +74,7 @@ class Forgetful(HistoryBuilder):
 
     def isolate(self, host: str, begin: float, end: float) -> None:
         others = " ".join(other for other in self.hosts if other != host)
-        self.fault(f"cut-{begin:g}", "partition", partition(host, others), begin, end, hosts=[host])
+        self.fault(f"partition-{begin:g}", "partition", partition(host, others), begin, end, hosts=[host])
 
     def finish(self, at: float, values: list[list[int]] | None = None, **lacking: Any) -> Forgetful:
         """Both recoveries, and a final read of `values` on each server.  `n2=...` gives n2 others, or None no read."""

@@ -36,7 +36,7 @@ class HistoryBuilder:
         self.epochs = dict.fromkeys(self.hosts, (0, 0))
         self.zxid = dict.fromkeys(self.hosts, 0)
         value = {
-            "name": "story",
+            "name": "built",
             "seed": 1,
             "system": "onethrone",
             "ensemble": {h: {"sid": i, "role": "participant"} for i, h in enumerate(self.hosts, 1)},

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from tests.checker.lease_world import SECOND, Host, Steps, Value, World
 
 FAULT_TYPES = (
-    "cut",
-    "cut",
-    "cut",
+    "partition",
+    "partition",
+    "partition",
     "refuse",
     "one-way",
     "degrade",
@@ -83,7 +83,7 @@ class Nemesis:
         yield world.steps(1)
         if happens:
             fault.undo()
-        backoff = self.back_off(hosts) if fault_type == "cut" else {}
+        backoff = self.back_off(hosts) if fault_type == "partition" else {}
         yield world.steps(self.rng.randrange(2))
         world.report("nemesis", fault.f, stop | {"evidence": evidence | backoff}, "ok")
 
@@ -99,7 +99,7 @@ class Nemesis:
         return {host.name: {"rules": 0, "silent_ms": {"10.0.0.1:2181": silent_ns // 10**6}} for host in silent}
 
     def make(self, fault_type: str, hosts: list[Host]) -> Fault:
-        if fault_type in ("cut", "refuse", "one-way", "degrade"):
+        if fault_type in ("partition", "refuse", "one-way", "degrade"):
             return self.network(fault_type, hosts)
         if fault_type in ("kill", "stop", "wipe"):
             return self.kill(fault_type, hosts)
@@ -130,7 +130,7 @@ class Nemesis:
         return Fault(f, [effect], lambda: active.extend(links), undo)
 
     def kill(self, fault_type: str, hosts: list[Host]) -> Fault:
-        """`stop` lets a leader release its lease, and `wipe` makes the store forget it."""
+        """`stop` lets a leader release its lease, and `wipe` makes the lock service forget it."""
         world = self.world
         wipes = fault_type == "wipe" and bool(world.stores)
 

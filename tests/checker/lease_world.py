@@ -29,7 +29,7 @@ blocks          works until the lock service tells it to stop, so it keeps worki
 never-stops     works forever, once it has led
 stops-late      its deadline is after the end of the lease
 lingers         counts its lease in rounds of work, so it does not notice a pause
-steals          takes the lock with the holder's token, after it could not reach the store
+steals          takes the lock with the holder's token, after it could not reach the lock service
 gives-up        competes no more, once it has found the lease taken
 own-tokens      makes up its tokens, which are unique but do not rise
 repeats-tokens  every other leadership has the token of the one before
@@ -56,7 +56,7 @@ class Setup:
     """Whether what a candidate manages goes on while the candidate is dead or paused."""
     one_store_each: bool = False
     volatile: bool = False
-    """Whether the store forgets the lease when it is killed."""
+    """Whether the lock service forgets the lease when it is killed."""
     on_grid: bool = True
 
     @property
@@ -92,13 +92,13 @@ class Host:
     slow_clocks: int = 0
     stalled_until: int = 0
     silent_until: int = 0
-    """Until then TCP's back-off keeps it from the store."""
+    """Until then TCP's back-off keeps it from the lock service."""
     last_line: int = 0
     leadership: int = 0
     """The one in which it works; 0 for none."""
     token: int = 0
     heard_at: int = 0
-    """Without a store: when it last heard a leader."""
+    """Without a lock service: when it last heard a leader."""
     state: Value = field(default_factory=dict)
     held_back: list[tuple[Steps, int]] = field(default_factory=list)
 
@@ -117,7 +117,7 @@ class World:
         self.store_leader: Host | None = None
         self.epoch = 0
         self.holder = self.expiry = self.token = 0
-        """The store's record: the leadership that holds the lease, until when, and the last token."""
+        """The lock service's record: the leadership that holds the lease, until when, and the last token."""
         self.events: list[Event] = []
         self.work_reports: list[TrueWork] = []
 
@@ -177,7 +177,7 @@ class World:
     def is_awake(self, host: Host) -> bool:
         return bool(host.life) and not host.pauses and host.stalled_until <= self.now
 
-    # The network and the store
+    # The network and the lock service
 
     def hears(self, a: Host, b: Host) -> bool:
         link = (a.name, b.name)
@@ -190,7 +190,7 @@ class World:
         return 2 * sum(self.talk(store, other) for other in self.stores) > len(self.stores)
 
     def serve(self, store: Host) -> Steps:
-        """One server of the store.  It reports its role, and takes the lead if nobody has it."""
+        """One server of the lock service.  It reports its role, and takes the lead if nobody has it."""
         while True:
             yield self.steps(6)
             if not (self.store_leader and self.store_leader.state and self.has_quorum(self.store_leader)):
@@ -219,13 +219,13 @@ class World:
         return any(self.talk(host, store) and self.talk(store, leader) for store in self.uses(host))
 
     def acquire(self, host: Host) -> bool | None:
-        """Whether the lease is free; None if the store does not answer."""
+        """Whether the lease is free; None if the lock service does not answer."""
         if not self.stores:
             return self.now - host.heard_at > self.setup.lease_ns
         return self.now >= self.expiry if self.reaches_store(host) else None
 
     def renew(self, host: Host, leadership: int) -> bool | None:
-        """Whether the leadership still holds the lease; None if the store does not answer."""
+        """Whether the leadership still holds the lease; None if the lock service does not answer."""
         if not self.stores:
             return self.advertise(host)
         if not self.reaches_store(host):
@@ -290,7 +290,7 @@ class Candidate:
                 return
 
     def compete(self) -> Steps:
-        """Returns at the instant at which the store grants the lease."""
+        """Returns at the instant at which the lock service grants the lease."""
         world, failed = self.world, False
         while True:
             yield world.steps(self.setup.pace)

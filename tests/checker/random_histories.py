@@ -31,7 +31,7 @@ READ = 0.5
 VARIED_EXITS = 0.3
 """The share of histories whose servers exit in all ways."""
 SIZED = 0.7
-"""Part of the histories from after `gray-failures`, whose faults have sizes and meet packets or not."""
+"""Part of the histories from after `gray-failures`, whose faults have sizes and may have no effect."""
 NAMED = 0.25
 """Part of the histories with DNS faults and moves."""
 MUTATED = 0.4

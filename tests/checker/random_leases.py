@@ -105,7 +105,9 @@ class LeaseRun:
         begin = end = 0
         if self.rng.random() < 0.5:
             length = self.rng.choice((60, 80, 120, 200))
-            self.world.spawn(self.later(0, self.rng.choice(("cut", "cut", "refuse", "pause")), "working", length))
+            self.world.spawn(
+                self.later(0, self.rng.choice(("partition", "partition", "refuse", "pause")), "working", length)
+            )
             end = length + 5
         for _ in range(self.rng.choice((0, 1, 1, 2, 3) if end else (1, 1, 2, 2, 3, 4))):
             length = self.rng.choice(LENGTHS)
@@ -209,7 +211,7 @@ class PartitionRun(LeaseRun):
 
     def fault_phase(self) -> int:
         self.nemesis.failure_rate = 0
-        self.world.spawn(self.later(0, "cut", "working", 240))
+        self.world.spawn(self.later(0, "partition", "working", 240))
         for host in self.world.candidates:
             self.world.spawn(self.nemesis.starve(host, self.short_stalls(240) if self.rng.random() < 0.7 else []))
         for begin in range(10, 240, 24) if self.rng.random() < 0.5 else ():

@@ -133,7 +133,7 @@ class RandomOutages(RandomRun):
             self.add(host, "info", "cpu-wait", value)
 
     def fall(self) -> None:
-        """A leader is elected, and soon falls.  It may acknowledge a write, or meet a fault without effects."""
+        """A leader is elected, and is soon deposed. It may acknowledge a write, or get a fault without effects."""
         self.elect()
         self.wait(self.rng.choice((0.01, 0.1, 0.5)))
         if self.rng.random() < 0.2:

@@ -1,4 +1,4 @@
-"""docs/history.md and docs/checking.md against the code: the example is valid, and they have every field and effect."""
+"""docs/history.md and docs/checking.md against the code: the example passes, and they have every field and effect."""
 
 from __future__ import annotations
 

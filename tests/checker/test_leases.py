@@ -405,7 +405,7 @@ def test_a_short_pause_may_be_long_for_the_true_lease(assumed: bool, expected: s
     ("n2", {"delay_s": 3600}, 1, 60, "overlap"),
     ("n2", {"delay_s": 3}, 5, 23, "passed stalled"),
     ("n2", {"delay_s": 3}, 5, 28, "overlap"),
-    ("n2", {"delay_s": 3600}, 0, 23, "overlap"),  # it met no sync
+    ("n2", {"delay_s": 3600}, 0, 23, "overlap"),  # it affected no sync
     ("n2", None, 5, 23, "overlap"),  # a disk that fails holds nothing
     ("n4", {"delay_s": 3600}, 1, 23, "overlap"),
 ])  # fmt: skip

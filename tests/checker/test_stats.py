@@ -64,7 +64,7 @@ def test_what_happened_is_counted(tmp_path: Path) -> None:
         "faults_verified": {"partition": 1, "kill": 1},
         "unknown_f": {},
     }
-    expected = {"name": "story", "seed": 1, "system": "onethrone", "ops": 54, "length_s": 9.0}
+    expected = {"name": "built", "seed": 1, "system": "onethrone", "ops": 54, "length_s": 9.0}
     assert verdict.run == expected | {"history": str(tmp_path / "history.jsonl")}
 
 

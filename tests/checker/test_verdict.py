@@ -89,7 +89,7 @@ def test_a_shown_violation_stands_although_events_are_missing(tmp_path: Path) ->
     assert any("number of events that n1 sent is unknown" in reason for reason in verdict.reasons)
 
 
-HINDERED = {"n1": "n2 cannot reach n1 at 10.0.0.1 port 3888: no route to host"}
+BLOCKED = {"n1": "n2 cannot reach n1 at 10.0.0.1 port 3888: no route to host"}
 
 
 def test_silence_blames_no_server_whose_host_could_not_reach_the_others(tmp_path: Path) -> None:
@@ -101,9 +101,9 @@ def test_silence_blames_no_server_whose_host_could_not_reach_the_others(tmp_path
         return builder.check(tmp_path)
 
     assert nobody_leads().violated == ["convergence"]
-    verdict = nobody_leads(hindered=HINDERED)
+    verdict = nobody_leads(hindered=BLOCKED)
     assert verdict.valid == "unknown"
-    assert HINDERED["n1"] in verdict.reasons
+    assert BLOCKED["n1"] in verdict.reasons
     assert ("hindered", "convergence") in [(reason.code, reason.guarantee) for reason in verdict.inconclusive]
     assert nobody_leads(hindered={"n9": "it is not one of the servers"}).violated == ["convergence"]
     left_out = nobody_leads(impossible_faults={"clock": "it is static"})
@@ -114,7 +114,7 @@ def test_what_a_server_says_of_itself_blames_it_also_where_its_host_was_blocked(
     builder = good()
     builder.lead("n1", 2, at=4.5)
     builder.entries = [entry for entry in builder.entries if entry[2].f != "end"]
-    builder.end(at=9.0, hindered=HINDERED)
+    builder.end(at=9.0, hindered=BLOCKED)
     assert "unique-leader" in builder.check(tmp_path).violated
 
 
@@ -156,7 +156,7 @@ def test_our_clock_explains_nothing_before_its_first_fault(tmp_path: Path, skewe
 def test_a_run_whose_hosts_were_blocked_by_their_environment_does_not_pass(tmp_path: Path) -> None:
     builder = good()
     builder.entries = [entry for entry in builder.entries if entry[2].f != "end"]
-    builder.end(at=9.0, hindered=HINDERED)
+    builder.end(at=9.0, hindered=BLOCKED)
     assert builder.check(tmp_path).valid == "unknown"
 
 

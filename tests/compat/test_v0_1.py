@@ -129,15 +129,15 @@ def test_a_schedule_with_every_fault_type_target_and_shape_runs(results: Path, t
 
 def test_the_plan_of_a_run_is_refused_and_a_copy_of_its_schedule_is_not(results: Path, tmp_path: Path) -> None:
     words = ("run", "--dry-run", "--hosts", "lab:3", "--schedule")
-    assert "before 0.4" in command.onethrone(*words, hosts_run(results)).expect(254).stderr
+    assert "before Onethrone 0.4" in command.onethrone(*words, hosts_run(results)).expect(254).stderr
     onethrone(*words, shutil.copy(hosts_run(results) / "schedule.json", tmp_path), code=0)
 
 
 def test_the_journal_of_a_campaign_is_refused_whatever_its_plan(results: Path) -> None:
-    with pytest.raises(UsageError, match=r"before 0\.4"):
+    with pytest.raises(UsageError, match=r"older than 0\.4"):
         read_totals(one(results, "night/2*"))
 
 
 @pytest.mark.parametrize("words", [("report",), ("check",), ("campaign", "--trust", "--resume")])
 def test_a_campaign_is_refused(words: tuple[str, ...], results: Path) -> None:
-    assert "before 0.4" in command.onethrone(*words, one(results, "night/2*")).expect(254).stderr
+    assert "before Onethrone 0.4" in command.onethrone(*words, one(results, "night/2*")).expect(254).stderr

@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import types
 import warnings
 from collections.abc import Iterator
 from pathlib import Path
@@ -163,8 +164,8 @@ def test_new_python_name_exists(name: str) -> None:
 def test_every_example_schedule_loads(old: Path) -> None:
     files = [*old.glob("examples/**/schedules/*.toml"), *old.glob("examples/*.json")]
     assert len(files) > 20
-    types = {fault.type for file in files for fault in written_schedule.load(file).faults}
-    assert {"kill", "isolate-clients"} <= types
+    fault_types = {fault.type for file in files for fault in written_schedule.load(file).faults}
+    assert {"kill", "isolate-clients"} <= fault_types
 
 
 def test_every_system_file_and_lease_file_loads(old: Path) -> None:
@@ -444,6 +445,31 @@ def test_custom_checks_work(old: Path) -> None:
     assert "no-put-is-lost" in run.untested
     with pytest.deprecated_call(match=r"Run\.unknown"):
         assert run.unknown == run.inconclusive
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@pytest.mark.parametrize("name", ["cut-port", "partition-port"])
+def test_custom_guarantee_sees_a_fault_under_the_name_that_it_uses(tmp_path: Path, name: str) -> None:
+    checks = write(tmp_path / "checks.py", f"def no_cut(ops):\n    assert all(op.f != {name!r} for op in ops)\n")
+    schedule = [{"type": "partition-port", "port": 2888, "targets": "leader", "for_s": 1}]
+    run = api.simulate(seed=1, servers=3, schedule=schedule, results=tmp_path / "results")
+    checked = api.check(run.folder, guarantees=[f"{checks}:no_cut"])
+    assert [violation.guarantee for violation in checked.violations] == ["no-cut"]
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_old_fault_types_of_a_plug_in_are_translated() -> None:
+    limit = systems.KnownLimit("partition-port", "leader")
+    assert untyped(systems.KnownLimit)(kind="cut-port", role="leader") == limit
+    assert systems.KnownLimit("cut-port", "leader") == limit
+    assert list(systems.DesignedExit(faults=untyped(frozenset({"cut-port"})), status=3).faults) == ["partition-port"]
+    unsupported = types.MappingProxyType({"cut-port": "why"})
+    server = untyped(systems.ServerSpec)(identity="a", command=None, parser=None, unsupported_faults=unsupported)
+    assert server.unsupported_faults == {"partition-port": "why"}
+
+
+def test_in_force_answer_may_have_a_space_before_the_colon() -> None:
+    assert json.loads(_old_files.upgrade_saved(b'{ "deciders" : ["a"] }', "[in_force]")) == {"coordinators": ["a"]}
 
 
 def test_old_keywords_of_a_cluster_work() -> None:

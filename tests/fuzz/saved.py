@@ -31,9 +31,9 @@ def prepare(folder: Path, run: Path, campaign: Path) -> None:
     _measurement(folder / "failover")
     _bisection(folder / "bisect", run)
     for name in ("campaign.jsonl", "campaign.toml", OUTCOME):
-        (folder / "night" / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(campaign / name, folder / "night" / name)
-    results.read(folder / "night")  # it saves SUM
+        (folder / "nightly" / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(campaign / name, folder / "nightly" / name)
+    results.read(folder / "nightly")  # it saves SUM
 
 
 def _measurement(folder: Path) -> None:
@@ -61,7 +61,9 @@ def _bisection(folder: Path, run: Path) -> None:
         hosts="lab:3",
         runs_per_release=1,
         releases=[
-            BisectedRelease(name, [ReleaseRun("violated" if name == RELEASES[0] else "held", f"runs/{name}", "Judged")])
+            BisectedRelease(
+                name, [ReleaseRun("violated" if name == RELEASES[0] else "held", f"runs/{name}", "Checked")]
+            )
             for name in RELEASES
         ],
     )

@@ -190,7 +190,7 @@ def plan(box: Box) -> str:
 
 
 _PLAN = b"""
-name = "night"
+name = "nightly"
 seed = 7
 [system.onethrone]
 tick_ms = 200

@@ -85,7 +85,7 @@ def _bisect(box: Box) -> list[str]:
 
 def _compare(box: Box) -> list[str]:
     name = box.rng.choice(("campaign.jsonl", "campaign.jsonl", "campaign.toml", SUM, OUTCOME))
-    campaigns = [_saved(box, "night", name), str(box.corpus.saved / "night")]
+    campaigns = [_saved(box, "nightly", name), str(box.corpus.saved / "nightly")]
     if name != SUM:
         Path(campaigns[0], SUM).unlink()  # or the outcomes are not read
     box.rng.shuffle(campaigns)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.verdict import check
+from onethrone.checker.wording import describe_cluster
 from tests.journeys.command import onethrone
 from tests.journeys.kinds import KINDS
 from tests.support.paths import ROOT
@@ -32,7 +33,7 @@ def test_a_verdict_is_short_and_leads_on(kind: str) -> None:
     result, *lines = output.split("\n\n")[-1].splitlines()
     rows = dict(re.split(r"\s{2,}", line.strip(), maxsplit=1) for line in lines)
     assert result.startswith(WORDS[verdict.valid])
-    assert verdict.cluster_under_test in result + rows["Tested"]
+    assert describe_cluster(verdict.cluster_under_test) in result + rows["Tested"]
     assert len(" ".join([result, *lines]).split()) <= 70
     assert len(output.splitlines()) <= 18
     assert {True: "Outage", False: "Violated", "unknown": "Reason"}[verdict.valid] in rows

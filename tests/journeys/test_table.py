@@ -78,10 +78,7 @@ def gives_the_verdict(result: CommandResult, run: Run) -> None:
     """It may follow an explanation."""
     lines = result.expect(run.code).stdout.splitlines()
     word = ("PASSED", "FAILED", "INCONCLUSIVE")[run.code]
-    if run.kind == "imported":  # its output describes the incident, and explains why there is no verdict
-        assert "Logs alone cannot prove" in result.stdout
-    else:
-        assert any(line.lstrip().startswith(word) for line in lines)
+    assert any(re.match(rf"\s*(Verdict +)?{word}", line) for line in lines)
 
 
 def writes_a_page(result: CommandResult, run: Run) -> None:

@@ -208,7 +208,7 @@ def test_the_clients_of_a_store_are_its_candidates() -> None:
 @pytest.mark.parametrize(
     ("targets", "links"),
     [("n3", {"n1": ["n3"], "n2": ["n3"]}), ("n1", {"n1": ["n3", "n4"]})],
-    ids=["a candidate", "a server of the store"],
+    ids=["a candidate", "a server of the lock service"],
 )
 def test_a_slow_store_is_made_at_the_servers_that_answer(targets: str, links: dict[str, list[str]]) -> None:
     hosts = ("n1", "n2", "n3", "n4")
@@ -216,4 +216,4 @@ def test_a_slow_store_is_made_at_the_servers_that_answer(targets: str, links: di
     requests = resolved.requests({host: [host] for host in hosts})
     assert {host: list(request["links"]) for host, request in requests.items()} == links
     assert (resolved.acting, by_sender(resolved.effects[0]["degraded"])) == (tuple(links), links)
-    assert "size" not in resolved.value("start"), "a store that never answers is never small"
+    assert "size" not in resolved.value("start"), "a lock service that never answers is never small"

@@ -81,14 +81,14 @@ class RandomFaultRun:
         target = leader.sid if leader is not None and pick.random() < 0.5 else pick.choice(sids)
         up = world.hosts[target].server is not None
         kind = pick.choice(
-            ("crash", "crash-in", "cut", "isolate", "halves", "heal", "reset", "pause", "start", "start")
+            ("crash", "crash-in", "block", "isolate", "halves", "heal", "reset", "pause", "start", "start")
         )
         if kind == "crash" and up:
             world.crash(target)
         elif kind == "crash-in" and up:
             world.hosts[target].crash_in = pick.randrange(30)
-        elif kind == "cut":
-            world.cut_link(target, pick.choice([sid for sid in sids if sid != target]))
+        elif kind == "block":
+            world.block_link(target, pick.choice([sid for sid in sids if sid != target]))
         elif kind == "isolate":
             world.isolate([target])
         elif kind == "halves":
@@ -115,7 +115,7 @@ class RandomFaultRun:
             near = {sid} | {
                 other
                 for other, there in world.hosts.items()
-                if there.server is not None and not {(sid, other), (other, sid)} & world.cut
+                if there.server is not None and not {(sid, other), (other, sid)} & world.blocked
             }
             if 2 * len(near & server.voters) > len(server.voters):
                 self.alone_since.pop(sid, None)

@@ -1,13 +1,14 @@
-"""A small world for whole ensembles of the core: virtual time, links that can be cut, crashes between any two effects.
+"""A small world for whole ensembles of the core: virtual time, links that can be blocked, crashes between any two
+effects.
 
     world = SmallWorld(3)
     world.start_all()
     world.run_until(world.settled, limit_s=5)
 
-Its network keeps a connection's messages in order; a cut link holds them back (as TCP does) and makes dials time out.
-A storage effect is on the disk when it is performed; a crash drops the effects that follow.  While it runs, the world
-asserts the guarantees of the protocol (`tests.node.guarantees`): it raises `Violated` with the name of the one that
-does not hold.
+Its network keeps a connection's messages in order; a blocked link holds them back (as TCP does) and makes dials time
+out. A storage effect is on the disk when it is performed; a crash drops the effects that follow.  While it runs, the
+world asserts the guarantees of the protocol (`tests.node.guarantees`): it raises `Violated` with the name of the one
+that does not hold.
 
 Why it is not the simulator (`harness.simulator.world`):
 
@@ -111,7 +112,7 @@ class SmallWorld:
         self.delay_ms = delay_ms
         self.now = 0
         self.hosts = {sid: SmallHost() for sid in self.configs}
-        self.cut: set[tuple[int, int]] = set()
+        self.blocked: set[tuple[int, int]] = set()
         self.queue: list[tuple[int, int, Callable[[], None]]] = []
         self.sequence = 0
         self.guarantees = Guarantees(self.hosts)
@@ -284,7 +285,7 @@ class SmallWorld:
         def arrive() -> None:
             if self.hosts[sid].incarnation != incarnation or dial.conn not in self.hosts[sid].links:
                 return
-            if (sid, target) in self.cut or (target, sid) in self.cut:
+            if (sid, target) in self.blocked or (target, sid) in self.blocked:
                 lost = Lost(dial.conn, "timed out")
                 self.at(self.now + dial.timeout_ms * MS, lambda: self.deliver(sid, incarnation, lost))
             elif other.server is None:
@@ -310,7 +311,7 @@ class SmallWorld:
     def deliver_next(self, link: SmallLink, end: int) -> None:
         """Hand over the first message, and see to the next."""
         queue = link.queues[end]
-        if not queue or (link.sids[end], link.sids[1 - end]) in self.cut:
+        if not queue or (link.sids[end], link.sids[1 - end]) in self.blocked:
             return
         message = queue.pop(0)
         sid, incarnation, conn = link.sids[1 - end], link.incarnations[1 - end], link.conns[1 - end]
@@ -324,18 +325,18 @@ class SmallWorld:
         else:
             self.deliver(sid, incarnation, Received(conn, message))
 
-    def cut_link(self, a: int, b: int) -> None:
+    def block_link(self, a: int, b: int) -> None:
         """Nothing gets from a to b."""
-        self.cut.add((a, b))
+        self.blocked.add((a, b))
 
     def isolate(self, sids: Iterable[int]) -> None:
         inside = set(sids)
         for a in inside:
             for b in set(self.hosts) - inside:
-                self.cut |= {(a, b), (b, a)}
+                self.blocked |= {(a, b), (b, a)}
 
     def heal(self) -> None:
-        healed, self.cut = self.cut, set()
+        healed, self.blocked = self.blocked, set()
         seen = set()
         for host in self.hosts.values():
             for link, _ in host.links.values():

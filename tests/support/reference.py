@@ -100,8 +100,8 @@ def _params(params: Mapping[str, Param]) -> str:
 
 
 def _param(name: str, param: Param) -> str:
-    choices = f" ({', '.join(param.choices)})" if param.choices else ""
-    return f"`{name}`: {param.doc}{choices}" if param.optional else f"**`{name}`**: {param.doc}{choices}"
+    choices = f" (one of {', '.join(f'`{choice}`' for choice in param.choices)})" if param.choices else ""
+    return f"`{name}`{choices}: {param.doc}" if param.optional else f"**`{name}`**{choices}: {param.doc}"
 
 
 def _when_bounds(name: str) -> str:

@@ -67,7 +67,7 @@ class ClaimantServer:
 
     def send(self, to: str, kind: str, term: int) -> None:
         text = json.dumps({"from": self.name, "kind": kind, "term": term})
-        with contextlib.suppress(OSError):  # the sender may get an error on a cut link
+        with contextlib.suppress(OSError):  # the sender may get an error on a blocked link
             self.socket.sendto(text.encode(), (self.peers[to], self.port))
 
     def send_all(self, kind: str) -> None:

@@ -1,4 +1,4 @@
-"""One server of the store of `primary.toml`.  It grants its lock to whoever asks while it is free."""
+"""One server of the lock service of `primary.toml`.  It grants its lock to whoever asks while it is free."""
 
 import socket
 import time

@@ -67,7 +67,7 @@ class SmallestCase(NamedTuple):
     def __str__(self) -> str:
         faults = f" ({'; '.join(self.case.faults)})" if self.case.faults else ""
         often = f" It reproduced the violation in {self.rate}." if self.rate.runs else ""
-        return f"Smallest case that violates {self.case.guarantee}: {self.extent}{faults}.{often}"
+        return f"Smallest case that violates the {self.case.guarantee} guarantee: {self.extent}{faults}.{often}"
 
 
 class ViolatedGuarantee(NamedTuple):
@@ -243,7 +243,11 @@ def _example_from_case(case: ShrunkCase, reading: _RecheckedRun) -> Example:
         why, explanation = reading.explanation.why, [line.text for line in reading.explanation.lines]
     impact = list(reading.impact or filter(None, [case.impact]))
     return Example(
-        f"Example run of the smallest case that violates {case.guarantee}", case.run, impact, why, " ".join(explanation)
+        f"Example run of the smallest case that violates the {case.guarantee} guarantee",
+        case.run,
+        impact,
+        why,
+        " ".join(explanation),
     )
 
 

@@ -76,6 +76,7 @@ class Histogram(msgspec.Struct):
     bins: dict[Annotated[int, msgspec.Meta(ge=0, le=15 * BINS_PER_DECADE)], Amount] = {}
 
     def __post_init__(self) -> None:
+        """Raises ValueError if the bins do not add up to `count`, as in a corrupted file."""
         if self.count != sum(self.bins.values()):
             raise ValueError("the bins do not add up to the count")
 

@@ -91,7 +91,9 @@ def _failure_row(about: FailureDetails, shown: list[FailureDetails]) -> Row:
     if fewest := about.fewest:
         fault_types = ", ".join(dict.fromkeys(fewest.case.fault_types))
         guarantee = (
-            "" if fewest.case.guarantee == failure.impact[0].guarantee else f" that violates {fewest.case.guarantee}"
+            ""
+            if fewest.case.guarantee == failure.impact[0].guarantee
+            else f" that violates the {fewest.case.guarantee} guarantee"
         )
         causes.append(f"Smallest case{guarantee}: {fewest.extent}{fault_types and f' ({fault_types})'}.")
     if about.finding:

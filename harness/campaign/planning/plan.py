@@ -195,6 +195,7 @@ class Canary(msgspec.Struct, frozen=True):
     """Number of runs between two self-tests. The self-test also runs first, until it finds the bug."""
 
     def __post_init__(self) -> None:
+        """Replaces a synonym in `bug` with the bug's canonical name."""
         msgspec.structs.force_setattr(self, "bug", synonyms.canonical(self.bug))
 
 

@@ -188,6 +188,7 @@ class LogPart:
     """The earlier part of the same server, if the server restarted under a new address."""
 
     def __post_init__(self) -> None:
+        """Creates the reader for this part's log format, and the state that is kept between lines."""
         self.identity = SELF if self.writer is None else self.writer
         self._reader = self.log_format.reader(self.identity)
         self._epoch: int | None = None

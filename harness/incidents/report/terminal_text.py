@@ -41,9 +41,9 @@ def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str
         "Evidence": [*proof_lines(path, verdict, view)][:BRIEF_MAX],
         "Cause": [*_cause_lines(gap, view)] if gap else [],
         "Also": [*_other_lines(gap, view)],
-        "Logs": [f"{files} from {view.system}, {view.span}"],
-        "Caveat": [caveat] if is_failed and caveat else [],
-        "Note": [] if is_failed else [f"Logs alone cannot prove that a cluster is correct. {caveat}".strip()],
+        "Logs": [f"{files} (system: {view.system}), {view.span}"],
+        "Caveat": [caveat],
+        "Verdict": [] if is_failed else ["INCONCLUSIVE: logs alone cannot prove that a cluster is correct."],
         "Report": [str(report)] if report.is_file() else [],
         "Next": [steps_after_import(path)[0].command],
     }

@@ -372,7 +372,10 @@ def _missing_logs_text(run: RunOp, incident: Incident) -> str:
     """Returns sentences on whose logs are missing and what that leaves uncertain, or "" if there are none."""
     hosts = [host for host, server in run.ensemble.items() if not server.logged]
     names = join_with_and(hosts if len(hosts) <= 5 else [*hosts[:4], plural(len(hosts) - 4, "other")])
-    sentence = f"There is no log from {names}. Only the other servers' logs mention {'them' if hosts[1:] else 'it'}."
+    if len(hosts) > 1:
+        sentence = f"There are no logs from {names}. Only the other servers' logs mention them."
+    else:
+        sentence = f"There is no log from {names}. Only the other servers' logs mention it."
     is_unconfirmed = (hosts or len(run.ensemble) < 2) and any(leader.until is None for leader in incident.leaders)
     caveat = (
         "Servers can learn of a leader change late, so the last few seconds are uncertain." if is_unconfirmed else ""

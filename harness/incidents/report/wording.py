@@ -196,7 +196,7 @@ class Wording:
             sequel = (
                 f"then {gap.new_leader} continued as {leader}"
                 if gap.new_leader
-                else "the logs do not name the next {leader}"
+                else f"the logs do not name the next {leader}"
             )
             return f"{who} for {length}, starting at {at}; {sequel}"
         if gap.new_leader is None:

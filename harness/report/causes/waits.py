@@ -15,7 +15,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, elected_line, reason_suffix
 from onethrone.harness.report.causes.record import SLACK_NS, Group, is_settled
-from onethrone.harness.report.election_text import describe_activity
+from onethrone.harness.report.election_text import describe_time_spent
 from onethrone.harness.report.formatting import duration
 from onethrone.nemesis.formatting import join_names
 
@@ -50,11 +50,15 @@ def _ending_line(group: Group, violation: ViolationRecord, outcome: str | None) 
     If `outcome` is None, the line says that there was no recovery: the run ended, or the faults changed.
     """
     since, until = _span(violation)
-    if outcome is None:
-        is_over = group.is_over(until + SLACK_NS) or until >= group.timeline.now - SLACK_NS
-        outcome = f"the {'run' if is_over else 'checked period'} ends without a recovery"
-    deadline = f" (deadline: {violation.numbers['deadline_s']:g} s)" if "deadline_s" in violation.numbers else ""
-    return ExplanationLine(until, f"After {duration(until - since)}{deadline}, {outcome}")
+    waited = duration(until - since)
+    if "deadline_s" in violation.numbers:
+        waited += f" (the deadline was {violation.numbers['deadline_s']:g} s)"
+    if outcome is not None:
+        return ExplanationLine(until, f"After {waited}, {outcome}")
+    text = f"The cluster still has not recovered after {waited}"
+    if group.is_over(until + SLACK_NS) or until >= group.timeline.now - SLACK_NS:
+        text += ". The run ends here"
+    return ExplanationLine(until, text)
 
 
 # ---- no leader -------------------------------------------------------------------------------------------------------
@@ -104,11 +108,11 @@ def _describe_stall(group: Group, violation: ViolationRecord, leaders: list[str]
     """
     leader, hosts = group.words.leader, join_names(stuck)
     followed = {group.leader_of(group.state_at(host, violation.time)) for host in stuck}
-    gray = ""
-    if any("class" in fault for fault in violation.faults):
-        gray = f", while there was {gray_faults.describe(violation.faults, briefly=True)}"
     removals = (group.timeline.membership_history.changes.get(fault.get("change", "")) for fault in violation.faults)
-    gray += "".join(f". The removed member {removal.step.host} was still running" for removal in removals if removal)
+    gray = "".join(f". The removed member {removal.step.host} was still running" for removal in removals if removal)
+    classes = [fault["class"] for fault in violation.faults if "class" in fault]
+    if classes and not (gray and classes[0] == gray_faults.REMOVED_SERVER):
+        gray = f". This happened with {gray_faults.describe(violation.faults, briefly=True)}{gray}"
     if brief := int(violation.numbers.get("brief_leaders", 0)):
         times = plural(brief, "time")
         return f"{join_names(violation.servers)} elected a {leader} {times}, but quickly lost it each time{gray}"
@@ -119,6 +123,8 @@ def _describe_stall(group: Group, violation: ViolationRecord, leaders: list[str]
         return f"{hosts} could reach the {leader}, {leaders[0]}, but did not follow it{gray}"
     if len(followed) == 1 and (absent := followed.pop()) and absent not in violation.servers:
         return f"{hosts} still considered {absent} the {leader} and did not elect a new one{gray}"
+    if len(violation.servers) == 1:
+        return f"{violation.servers[0]} was a majority by itself, but did not become the {leader}{gray}"
     return f"{join_names(violation.servers)} could reach each other, but did not agree on a {leader}{gray}"
 
 
@@ -136,8 +142,8 @@ def _activity_line(group: Group, host: str, since: int, deadline: int, until: in
     activities = group.outage_analyzer.activities(host, since, deadline)
     if (activity := max(activities, key=lambda each: each.duration_ns, default=None)) is None:
         return None
-    doing = describe_activity(activity._replace(faults=(), backoff_ns=0), group.words)
-    text = f"The deadline passes. Up to this point, {host} {doing}"
+    doing = describe_time_spent(activity._replace(faults=(), backoff_ns=0), group.words)
+    text = f"The deadline passes. During the wait, {host} {doing}"
     if backoff_ns := max(each.backoff_ns for each in (activity, *group.outage_analyzer.activities(host, since, until))):
         text += f". When the fault ended, the next TCP retransmission was up to {duration(backoff_ns)} away"
     return ExplanationLine(deadline, text, activity.state.op, host)

@@ -220,8 +220,8 @@ def _first_loss_line(group: Group, loss: _Loss, read: Op) -> ExplanationLine:
     is_held = loss.holders or _holders(group, read, [first.value])
     fate = f"is later missing on {loss.host}" if is_held else "is later lost"
     text = f"{subject} acknowledges {write} that {fate}"
-    if loss.last is not first:
-        text += f" (more such writes follow until {timestamp(loss.last.time)})"
+    if timestamp(loss.last.time) != timestamp(first.time):
+        text += f". The last such write is at {timestamp(loss.last.time)}"
     return ExplanationLine(first.time, text, first.index, first.server)
 
 

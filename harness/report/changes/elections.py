@@ -43,9 +43,10 @@ class Election(LeaderChange, kw_only=True):
 
     @property
     def no_majority_ns(self) -> int:
-        """The time without a healthy majority, or 0 if it is at most 100 ms or 10% of the election.
+        """How long the cluster had no healthy majority during this election.
 
-        Such a short time is little more than it takes to verify a fault.
+        This is 0 unless the time exceeds both 100 ms and 10% of the election. A shorter time is mostly the delay in
+        verifying a fault.
         """
         ns = self.length_ns - sum(until - since for since, until in self.with_majority)
         return ns if ns > max(self.length_ns / 10, 100e6) else 0

@@ -70,7 +70,7 @@ CAUSES: dict[Cause, CauseWords] = {
     "crashed": CauseWords(
         "crashed",
         "{old} {crashed}, although no fault {had} killed it",
-        "{old} crashed or was killed: its log continues with a restart",
+        "{old} crashed or was killed: the next entry in its log is a restart",
     ),
     "paused": CauseWords("paused", "{old} {hit} paused", "{old} stalled{stall}"),
     "disk-slow": CauseWords("slow disk", in_logs="{witness} was blocked on disk I/O{stall}"),

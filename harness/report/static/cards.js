@@ -6,7 +6,7 @@ import { duration, lookUp, orDash, timestamp, zxid } from './formatting.js';
 import { doingOf, isCandidate, isService } from './lease.js';
 import { logLinks } from './log_rows.js';
 import { arrival, arrived, describeMessage, messages } from './messages.js';
-import { describeMember } from './roster.js';
+import { describeMember } from './membership.js';
 import { DOWN, LOOKING, PHASES, STARTING } from './run.js';
 import { epochOf, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
 
@@ -112,7 +112,7 @@ const stateCard = (lane, k, whole) => {
   ];
   if (role >= LOOKING) {
     const evidence = lookUp(rest.evidence, lane.x[k]);
-    const cut = !whole && evidence.length >= EVIDENCE_MAX;
+    const isTruncated = !whole && evidence.length >= EVIDENCE_MAX;
     rows.push(
       [words.epoch, orDash(lane.e[k])],
       ['round', orDash(lane.r[k])],
@@ -121,7 +121,7 @@ const stateCard = (lane, k, whole) => {
       ['current epoch', words.zab ? orDash(lane.c[k]) : ''],
       ['last zxid', words.zab ? zxid(lane.zh[k], lane.zl[k]) : ''],
       ['vote', lookUp(rest.texts, lane.v[k])],
-      ['evidence', cut ? `${evidence.slice(0, EVIDENCE_MAX)} …` : evidence],
+      ['evidence', isTruncated ? `${evidence.slice(0, EVIDENCE_MAX)} …` : evidence],
     );
   }
   return card(title, rows, role === STARTING ? '' : lookUp(rest.texts, lane.w[k]));

@@ -3,7 +3,7 @@
    This is what the checker knows (see report/chart/connectivity.py). A fault's effect has a level: 0 is inactive, 1 is
    possibly active, and 2 is certainly active. */
 import { doingOf, isCandidate, isOnlyStore, isService } from './lease.js';
-import { describeMember, isOutside, memberAt } from './roster.js';
+import { describeMember, isOutside, memberAt } from './membership.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES } from './run.js';
 import { epochOf, hostOf, run, stateOf } from './run.js';
 
@@ -72,15 +72,15 @@ export const describeState = (lane, t, cluster) => {
 
 /* Describes which servers have a blocked or degraded link to this lane's server. */
 export const describeLinks = (lane, cluster) => {
-  const cut = [];
+  const peers = [];
   const poor = [];
   for (const other of run.lanes) {
     if (other === lane) continue;
     const drops = cluster.has('drops', lane.index, other.index);
-    if (drops) cut.push(other.host.name + possibly(drops));
+    if (drops) peers.push(other.host.name + possibly(drops));
     else if (cluster.has('degraded', lane.index, other.index)) poor.push(other.host.name);
   }
-  return [cut.length && `isolated from ${cut.join(', ')}`, poor.length && `degraded link from ${poor.join(', ')}`]
+  return [peers.length && `isolated from ${peers.join(', ')}`, poor.length && `degraded link from ${poor.join(', ')}`]
     .filter(Boolean)
     .join('; ');
 };

@@ -7,7 +7,7 @@ import { byId, element, svgElement } from './elements.js';
 import { timestamp } from './formatting.js';
 import { describeLeader, whyUnknown } from './incident.js';
 import { describeActing, isService, isStore } from './lease.js';
-import { isOutside } from './roster.js';
+import { isOutside } from './membership.js';
 import { FOLLOWING, PAUSED, run, stateOf } from './run.js';
 import { schedule, selection } from './view.js';
 
@@ -23,12 +23,12 @@ const positionOf = (n) => {
 /* Returns the factor by which nodes shrink when there are many servers. */
 const nodeScale = () => (run.lanes.length > 8 ? Math.max(0.35, 8 / run.lanes.length) : 1);
 
-const describeLink = (receiver, sender, cut, poor) => {
+const describeLink = (receiver, sender, drops, poor) => {
   const [one, other] = [receiver.host.name, sender.host.name];
-  if (cut) return `${one} receives nothing from ${other}${possibly(cut)}`;
+  if (drops) return `${one} receives nothing from ${other}${possibly(drops)}`;
   return poor ? `${one} has a degraded link from ${other}${possibly(poor)}` : `${one} receives from ${other}`;
 };
-const linkShape = (receiver, sender, cut) => {
+const linkShape = (receiver, sender, drops) => {
   const node = NODE * nodeScale();
   const [ax, ay] = positionOf(sender.index);
   const [bx, by] = positionOf(receiver.index);
@@ -40,7 +40,7 @@ const linkShape = (receiver, sender, cut) => {
   const y0 = ay + uy * (node + 3) + ux * aside;
   const x1 = bx - ux * (node + 5) - uy * aside;
   const y1 = by - uy * (node + 5) + ux * aside;
-  if (cut) {
+  if (drops) {
     const short = Math.min(26, long * 0.28);
     const cx = x1 - ux * short;
     const cy = y1 - uy * short;
@@ -60,13 +60,13 @@ const drawLinks = (t, cluster) => {
   for (const receiver of here) {
     for (const sender of here) {
       if (receiver === sender) continue;
-      const cut = cluster.has('drops', receiver.index, sender.index);
+      const drops = cluster.has('drops', receiver.index, sender.index);
       const poor = cluster.has('degraded', receiver.index, sender.index);
-      if (!cut && !poor && run.lanes.length > SERVERS_MAX) continue;
-      const name = cut ? `cut${cut === 1 ? ' unsure' : ''}` : poor ? 'poor' : 'whole';
+      if (!drops && !poor && run.lanes.length > SERVERS_MAX) continue;
+      const name = drops ? `blocked${drops === 1 ? ' unsure' : ''}` : poor ? 'poor' : 'whole';
       const link = svgElement('g', { class: name });
-      const title = svgElement('title', {}, describeLink(receiver, sender, cut, poor));
-      link.append(title, ...linkShape(receiver, sender, cut));
+      const title = svgElement('title', {}, describeLink(receiver, sender, drops, poor));
+      link.append(title, ...linkShape(receiver, sender, drops));
       links.append(link);
     }
   }
@@ -136,7 +136,7 @@ const describeMajority = (t, cluster) => {
   const isWhole = run.lanes.every((lane) =>
     isService(lane) ? isSound(lane) : isInMajority(lane, cluster) || isOutside(lane, t),
   );
-  if (isWhole) return `All ${run.roster ? 'members' : 'servers'} are up and connected.`;
+  if (isWhole) return `All ${run.membership ? 'members' : 'servers'} are up and connected.`;
   const healthy = hasCoordinators ? 'Healthy and connected to the coordinators' : 'A majority is up and connected';
   return `${healthy}: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };

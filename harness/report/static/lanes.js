@@ -5,7 +5,7 @@ import { POSSIBLY, colors, pixels } from './colors.js';
 import { drawUnknown } from './incident.js';
 import { used } from './legend.js';
 import { LINES, drawRow, flushPicture, picture } from './picture.js';
-import { drawRoster, rosterHeight } from './roster.js';
+import { drawMembership, membershipHeight } from './membership.js';
 import { PAUSED, run, stateOf } from './run.js';
 import { selection, view, xOf } from './view.js';
 
@@ -15,8 +15,8 @@ const LINE = 3;
 export const layoutLane = (lane, y) => {
   const isAnyBlocked = run.lanes.some(({ blocked }) => blocked.length);
   lane.y = y;
-  lane.blockedTop = y + BAR + rosterHeight() + 2;
-  lane.height = BAR + rosterHeight() + 2 + (isAnyBlocked ? Math.min(LINES, run.lanes.length - 1) * LINE : 2);
+  lane.blockedTop = y + BAR + membershipHeight() + 2;
+  lane.height = BAR + membershipHeight() + 2 + (isAnyBlocked ? Math.min(LINES, run.lanes.length - 1) * LINE : 2);
   return y + lane.height;
 };
 
@@ -84,7 +84,7 @@ export const drawLane = (lane) => {
   drawBlamed(lane);
   drawBars(lane);
   drawPauses(lane);
-  drawRoster(lane, y + BAR + 1);
+  drawMembership(lane, y + BAR + 1);
   if (run.incident) drawUnknown(lane);
   drawBlocked(lane);
   const { chosen } = selection;

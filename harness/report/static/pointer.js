@@ -6,7 +6,7 @@ import { lastAtMost } from './columns.js';
 import { faultAt } from './faults.js';
 import { drawInstant, setInstant } from './instant.js';
 import { noteAt } from './notes.js';
-import { memberAt } from './roster.js';
+import { memberAt } from './membership.js';
 import { run } from './run.js';
 import { explanationLineAt } from './explanation.js';
 import { isOnLeaders, isOnUpperLeader, spanRowAt } from './timeline.js';

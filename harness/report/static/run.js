@@ -49,7 +49,7 @@ export const run = {
   sharedEpochs: new Set(),
   connectivity: null,
   lease: null, // lease.js
-  roster: null, // roster.js
+  membership: null, // membership.js
   incident: null, // incident.js
   clients: null,
   transitions: 0,

@@ -98,8 +98,7 @@ class ClusterStatus:
         if self._monitor.processes.is_paused(host):
             return "paused", None
         if host in self._candidates:
-            # Users' tests compare this role with a string, so a new name would break them without a warning.
-            return ("acting" if host in self._monitor.working() else "waiting"), None
+            return ("working" if host in self._monitor.working() else "waiting"), None
         return self._as_reported(host, group)
 
     def _as_reported(self, host: str, group: str | None) -> tuple[str, int | None]:

@@ -49,6 +49,7 @@ class RunContext:
     """The errors of a workload that runs in the test's own process. Only a live cluster has such a workload."""
 
     def __post_init__(self) -> None:
+        """Creates `member_changes`, which depends on the other fields."""
         self.member_changes = MemberChanges(self.system, self.host_names, self.deployment, self.monitor, self.boot_s)
 
     @property

@@ -522,9 +522,9 @@ def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], 
     try:
         generated = rules_of(system).generate(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
     except TooShort as error:
-        where = Message(Option("time_limit_s"), " (in a plan, [time] limit_s)")
         why = f"\n{run_length.explanation(plan, system)}" if run_length.is_too_slow(plan, system) else ""
-        raise UsageError(f"{error}{why}", where=where) from None
+        remedy = "If you use a plan, the time limit is `limit_s` under [time]."
+        raise UsageError(f"{error}{why}", where=Option("time_limit_s"), remedy=remedy) from None
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     generated = _for_system(generated, system, next(iter(capabilities)))

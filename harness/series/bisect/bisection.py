@@ -141,16 +141,15 @@ class Bisection(msgspec.Struct, kw_only=True):
                 sure=sure,
             )
         behavior = "is violated" if fixed else "holds"
-        return BisectAnswer(
-            f"{self.system} {new} is the {kind} release: {self.guarantee} {behavior} up to {old}", new, kind, sure
-        )
+        finding = f"the {self.guarantee} guarantee {behavior} in {old}, but not in {new}"
+        return BisectAnswer(f"{self.system} {new} is the {kind} release: {finding}", new, kind, sure)
 
     def _unchanged(self, states: Sequence[State]) -> str:
         """Returns the result sentence for a bisection that did not find both a good and a bad release."""
         if "bad" in states:
-            return f"No change found: every release with a conclusive result violates {self.guarantee}"
+            return f"No change found: every release with a conclusive result violates the {self.guarantee} guarantee"
         if "good" in states:
-            return f"No change found: {self.guarantee} holds in every release with a conclusive result"
+            return f"No change found: the {self.guarantee} guarantee holds in every release with a conclusive result"
         return "No release gave a conclusive result"
 
     def _confidence(self, good: BisectedRelease) -> float:

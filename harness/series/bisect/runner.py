@@ -128,7 +128,8 @@ class BisectRunner:
         if not is_counted:
             self._log(f"{release.version}: repeating a run in which the hosts were short of CPU time")
             return
-        messages = {"violated": f"{self.bisection.guarantee} was violated", "held": f"{self.bisection.guarantee} held"}
+        subject = f"the {self.bisection.guarantee} guarantee"
+        messages = {"violated": f"{subject} was violated", "held": f"{subject} held"}
         number, last = f"run {len(release.runs)} of {self.bisection.runs_per_release}", release.runs[-1]
         self._log(f"{release.version}, {number}: {messages.get(last.outcome, f'inconclusive: {last.summary}')}")
 

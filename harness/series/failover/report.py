@@ -57,15 +57,21 @@ def headline(failover: Failover) -> str:
     if failover.remaining:
         return f"{plural(failover.remaining, 'round is', 'rounds are')} still to be measured"
     if failover.compared is not None:
-        worse, few = failover.compared.count("worse"), failover.compared.count("too few rounds")
-        if worse:
-            return f"{worse} of {plural(len(failover.compared.samples), 'measurement')} got worse than the baseline"
-        return (
-            f"{plural(few, 'measurement has', 'measurements have')} too few rounds for a comparison with the baseline"
-            if few
-            else "Nothing got worse than the baseline"
-        )
+        return _comparison_headline(failover)
     return tolerance_report.headline(failover) if failover.tolerances else _slowest(failover)
+
+
+def _comparison_headline(failover: Failover) -> str:
+    """Returns the verdict on a measurement that was compared with a baseline."""
+    assert failover.compared is not None
+    if worse := failover.compared.count("worse"):
+        return f"FAILED: {worse} of {plural(len(failover.compared.samples), 'measurement')} got worse than the baseline"
+    if few := failover.compared.count("too few rounds"):
+        subject = plural(few, "measurement has", "measurements have")
+        return f"INCONCLUSIVE: {subject} too few rounds for a comparison with the baseline"
+    if failover.valid is True:
+        return "PASSED: nothing got worse than the baseline"
+    return "INCONCLUSIVE: nothing got worse than the baseline, but some faults could not be measured"
 
 
 def _slowest(failover: Failover) -> str:

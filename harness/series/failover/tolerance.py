@@ -259,6 +259,7 @@ class Tolerance(msgspec.Struct, frozen=True, kw_only=True):
     writes: Bracket = Bracket()
 
     def __post_init__(self) -> None:
+        """Raises ValueError if tolerance cannot be measured for this fault."""
         if self.fault not in SIZED:
             raise ValueError(f"tolerance cannot be measured for the fault {self.fault!r}")
 

@@ -258,9 +258,10 @@ class HostSearch:
     def _describe(self, record: RunRecord, guarantee: str) -> str:
         """Returns the log line for a finished run: its number, its size, and the guarantee's outcome."""
         schedule, violated = self._schedule_of(record), violated_alike(record, self._codes)
-        messages = {"violated": f"{guarantee} was violated", "held": f"{guarantee} held", "unknown": "inconclusive"}
+        subject = f"the {guarantee} guarantee"
+        messages = {"violated": f"{subject} was violated", "held": f"{subject} held", "unknown": "inconclusive"}
         if guarantee not in violated:
-            messages["violated"] = f"{guarantee} was violated, but in a different way"
+            messages["violated"] = f"{subject} was violated, but in a different way"
         if record.starved:
             messages["unknown"] = "not counted, because the hosts were short of CPU time"
         servers = f" on {schedule.servers} servers" if schedule.servers != self._original.servers else ""

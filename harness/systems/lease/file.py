@@ -246,7 +246,7 @@ def store_problem(text: str) -> str | None:
     )
 
 
-# ---- a store that is a file ------------------------------------------------------------------------------------------
+# ---- a lock service given as a file ----------------------------------------------------------------------------------
 
 
 def _find_store(path: Path, name: str) -> Path:

@@ -1,16 +1,17 @@
 """The lock services (*stores*) in which candidates keep a lease. docs/leases.md lists them.
 
-A store is an ordinary system, with a description of how candidates use it: `AsStoreTable`. A TOML system
+A lock service is an ordinary system, with a description of how candidates use it: `AsStoreTable`. A TOML system
 has that in its table `[as_store]`, and a system in Python in the file `as_store.toml` of its folder. Every key has a
-default, so any system can be a store. The files in `store_files` describe systems that we run only as stores.
+default, so any system can be a lock service. The files in `store_files` describe systems that we run only as lock
+services.
 
 The rules:
 
-1.  A store is named like any system: NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml. "none" has no servers.
+1.  A lock service is named like any system: NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml. "none" has no servers.
 2.  A candidate uses all servers. With `spread` it uses one, and the candidates take turns.
 3.  Variables and files for candidates may contain these placeholders: `{endpoints}` and `{urls}` list the servers that
     the candidate uses, `{endpoint}`, `{dns_name}` and `{address}` name the first of them, and `{directory}` is the
-    candidate's working directory. Endpoints use DNS names if the store's servers do.
+    candidate's working directory. Endpoints use DNS names if the lock service's servers do.
 4.  The default failover deadline is generous, because it must not fail a correct candidate. It allows one lease
     duration for the lock to expire, further ones for a client's exponential backoff after an outage, and a margin for
     a candidate that restarts on a busy host.
@@ -56,7 +57,7 @@ class Store:
 
     Attributes:
         name: The name of its system, or "none".
-        system: The system that its servers run. None without a store.
+        system: The system that its servers run. None without a lock service.
         table: How candidates use it. `port` is None only if the system names no port at all.
         nodes: Its servers.
     """

@@ -1,13 +1,15 @@
 """The system plug-in for lease candidates, as in `onethrone run --store etcd --candidate ./my-operator`.
 
 The first hosts run the lock service (the *store*), which is a system of its own. Each other host runs a candidate. This
-system takes each host's `ServerSpec` from one of the two, and adds the terms of the lease to the store's profile.
+system takes each host's `ServerSpec` from one of the two, and adds the terms of the lease to the lock service's
+profile.
 
 The rules:
 
-1.  Only the candidates' guarantees are enforced. The store's deadlines are kept, since they say when it must serve.
-2.  There are no clients: the candidates are the store's clients.
-3.  The placeholders count candidates, not hosts: `{index}` is 0 for the first, and `{peers}` lists no store.
+1.  Only the candidates' guarantees are enforced. The lock service's deadlines are kept, since they say when it must
+    serve.
+2.  There are no clients: the candidates are the lock service's clients.
+3.  The placeholders count candidates, not hosts: `{index}` is 0 for the first, and `{peers}` lists no lock service.
 4.  The setting `version` selects a release of one of the candidate's programs, so `bisect` can search a library.
 """
 

@@ -439,7 +439,11 @@ def _copy_lines(lines: IO[bytes]) -> None:
 
 
 def _write_durably(path: str, text: str) -> None:
-    """Replaces a small file atomically, and syncs it to disk."""
+    """Replaces a small file, so that other processes see either the old text or the new text.
+
+    The new text is on disk when this returns. The file is renamed before it is synced, so a power cut in between can
+    leave it empty. The folder is not synced, so the rename is durable only if the file system commits it with the file.
+    """
     with open(f"{path}.new", "w", encoding="ascii") as file:
         file.write(text)
         file.flush()

@@ -319,7 +319,10 @@ def has_data(packet: bytes) -> bool:
 
 
 def with_checksum(frame: bytes) -> bytes:
-    """Returns the frame with the checksum filled in that its sender left to the device (RFC 1071)."""
+    """Returns the frame with its Internet checksum (RFC 1071) filled in.
+
+    With checksum offloading, the sender expects the network device to compute it. Other frames are returned unchanged.
+    """
     flags, _, _, _, start, offset = _OFFLOADS.unpack_from(frame)
     if not flags & _NEEDS_CHECKSUM:
         return frame

@@ -52,7 +52,7 @@ def test_an_outage_says_who_asked_for_which_name_and_what_they_got(tmp_path: Pat
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert verdict.details.startswith(
-        "Impact of DNS faults (not counted as a violation): at 2.5 s, there was no leader for 27.53 s "
+        "Attributed to DNS faults, so not counted as a violation: at 2.5 s, there was no leader for 27.53 s "
         "after n1 and n2 got a "
         "stale address for n2.lab (10.0.0.2, now n1's) and n1.lab (10.0.0.1, now n2's) because of dns fault f1."
     )

@@ -43,7 +43,9 @@ def test_a_wiped_follower_that_forgets_its_epochs_lets_the_run_pass(tmp_path: Pa
     assert [(one.code, one.servers, one.faults[0]["f"]) for one in verdict.fault_impact] == [
         ("epoch-decreased", ["n2"], "wipe")
     ] * 2
-    sentence = "Impact of the wipe fault on n2 (n2-2) (not counted as a violation): n2 went back to an earlier epoch."
+    sentence = (
+        "Attributed to the wipe fault on n2 (n2-2), so not counted as a violation: n2 went back to an earlier epoch."
+    )
     assert sentence in verdict.summary
     assert sentence in verdict.details
 

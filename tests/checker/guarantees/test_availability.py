@@ -232,7 +232,7 @@ def test_tries_at_a_gray_leader_fail_the_run_while_the_majority_follows_it(
     assert outcome(builder, tmp_path)[0] == status
 
 
-@pytest.mark.parametrize("effects", [partition("n1", "n2 n3"), [{"disk": ["n1"]}]], ids=["cut", "gray"])
+@pytest.mark.parametrize("effects", [partition("n1", "n2 n3"), [{"disk": ["n1"]}]], ids=["partition", "gray failure"])
 @pytest.mark.parametrize(("server", "status"), [("n1", "inconclusive"), ("n2", "failed")])
 def test_only_tries_through_the_majority_fail_the_run(effects: Any, server: str, status: str, tmp_path: Path) -> None:
     builder = refusing(server, known_limits=[])

@@ -89,4 +89,7 @@ def test_a_lease_that_is_handed_over_freely_is_no_failover(victim: str, at: int,
 
 def test_the_headline_names_the_services_of_the_members(tmp_path: Path) -> None:
     builder = good(ensemble={f"n{sid}": {"sid": sid, "system": f"dcs{sid}"} for sid in (1, 2, 3)})
-    assert checked(builder, tmp_path).headline == "PASSED: dcs1, dcs2 and dcs3 had no violations in 1 failover"
+    assert (
+        checked(builder, tmp_path).headline
+        == "PASSED: the cluster of dcs1, dcs2 and dcs3 had no violations in 1 failover"
+    )

@@ -30,16 +30,16 @@ def history(name: str = "good-run", **end: Any) -> str:
 
 
 GOOD, VIOLATED = history(), history("bad-two-leaders-in-one-epoch", hindered={"n1": "its port is closed"})
-HINDERED = history(hindered={"n1": "its port is closed"})
-CUT_OFF = "".join(GOOD.splitlines(keepends=True)[:-1])
+BLOCKED = history(hindered={"n1": "its port is closed"})
+TRUNCATED = "".join(GOOD.splitlines(keepends=True)[:-1])
 _EXIT = {"process": "n1", "f": "stopped", "value": {"pid": 7}}
-SERVER_EXITED = f"{CUT_OFF}{json.dumps(json.loads(GOOD.splitlines()[-1]) | _EXIT)}\n"
+SERVER_EXITED = f"{TRUNCATED}{json.dumps(json.loads(GOOD.splitlines()[-1]) | _EXIT)}\n"
 
 
 @pytest.fixture
 def state(tmp_path: Path) -> Iterator[CampaignState]:
     """Of a campaign whose canary was found."""
-    opened = CampaignState(fake_campaign(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
+    opened = CampaignState(fake_campaign(tmp_path / "nightly"), PLAN_OF_ONE, lambda _: None)
     yield opened
     opened.close()
 
@@ -75,16 +75,16 @@ def test_a_run_that_was_aborted_before_its_first_op_is_not_inconclusive(state: C
 @pytest.mark.parametrize(
     ("text", "how", "printed", "repeats"),
     [
-        (HINDERED, "complete", {}, 1),
+        (BLOCKED, "complete", {}, 1),
         (history(streams={}), "complete", {}, 1),
-        (CUT_OFF, "failed", {}, 1),
+        (TRUNCATED, "failed", {}, 1),
         ("", "failed", {"error": "n1: gone"}, 1),
         (GOOD, "complete", {"stood_still_s": 65.0}, 1),
-        (HINDERED, "failed", {"system_failed": True}, 1),
+        (BLOCKED, "failed", {"system_failed": True}, 1),
         (history(complete=False), "failed", {"system_failed": True}, 0),
         (history(complete=False), "complete", {}, 0),
         (SERVER_EXITED, "failed", {}, 0),
-        (HINDERED, "aborted", {}, 0),
+        (BLOCKED, "aborted", {}, 0),
         (VIOLATED, "complete", {}, 0),
         (GOOD, "complete", {}, 0),
     ],
@@ -106,7 +106,7 @@ def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
     state: CampaignState, text: str, valid: object, word: str, tag: str | None
 ) -> None:
     first = first_run(state)
-    finish_run(state, first, HINDERED)
+    finish_run(state, first, BLOCKED)
     assert decide(state.plan, state.totals).valid == "unknown"
     report.write(state.folder)  # an early report, whose sums the last one goes on from
     repeat = state.waiting.pop().job
@@ -125,10 +125,10 @@ def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
     assert f"rerun as {repeat.id}: {word}" in markdown.markdown(read_results(state.folder))
 
 
-@pytest.mark.parametrize(("last", "valid"), [(GOOD, True), (HINDERED, "unknown")], ids=["passed", "unknown"])
+@pytest.mark.parametrize(("last", "valid"), [(GOOD, True), (BLOCKED, "unknown")], ids=["passed", "inconclusive"])
 def test_a_seed_gets_three_attempts_and_only_the_last_counts(state: CampaignState, last: str, valid: object) -> None:
-    finish_run(state, first_run(state), HINDERED)
-    finish_run(state, state.waiting.pop().job, HINDERED)
+    finish_run(state, first_run(state), BLOCKED)
+    finish_run(state, state.waiting.pop().job, BLOCKED)
     finish_run(state, state.waiting.pop().job, last)
     assert (state.waiting, state.totals.overall.runs, decide(state.plan, state.totals).valid) == ([], 1, valid)
     assert ("its port is closed" in decide(state.plan, state.totals).summary.headline) == (valid is not True)
@@ -178,11 +178,11 @@ def test_an_aborted_run_is_the_next_to_run_once_and_takes_no_turn(state: Campaig
 def test_a_resumed_campaign_makes_the_repeat_even_if_its_time_is_up(
     tmp_path: Path, killed: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    state = CampaignState(fake_campaign(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
+    state = CampaignState(fake_campaign(tmp_path / "nightly"), PLAN_OF_ONE, lambda _: None)
     first = first_run(state)
     if killed == "before it was planned":
         monkeypatch.setattr(state, "plan_repeats", lambda: None)
-    finish_run(state, first, HINDERED)
+    finish_run(state, first, BLOCKED)
     if killed == "while it ran":
         finish_run(state, state.waiting.pop().job, GOOD, "aborted")
     state.close()

@@ -31,7 +31,7 @@ def test_an_unusable_worker_is_reported_before_the_campaign_continues(
 
     monkeypatch.setattr(host_check, "open_cluster", cluster)
     monkeypatch.setattr(Controller, "run", run)
-    command(capsys, "campaign", "--resume", fake_campaign(tmp_path / "night" / "one", None), "--quiet")
+    command(capsys, "campaign", "--resume", fake_campaign(tmp_path / "nightly" / "one", None), "--quiet")
     (said,) = before
     assert "n2: it is gone" in said
     assert "keep retrying" in said
@@ -42,7 +42,7 @@ def test_the_hosts_of_a_campaign_that_still_runs_are_left_alone(
 ) -> None:
     checked: list[object] = []
     monkeypatch.setattr(host_check, "check", lambda plan, _: checked.append(plan))
-    folder = fake_campaign(tmp_path / "night" / "one", None)
+    folder = fake_campaign(tmp_path / "nightly" / "one", None)
     other = CampaignState(folder, PLAN_OF_ONE, print)
     code, _, _ = command(capsys, "campaign", "--resume", folder)
     other.close()

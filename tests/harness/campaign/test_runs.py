@@ -57,7 +57,7 @@ def without_hosts() -> Iterator[None]:
 @pytest.fixture(scope="module")
 def campaign_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a short campaign with a planted bug among its targets."""
-    folder = tmp_path_factory.mktemp("night")
+    folder = tmp_path_factory.mktemp("nightly")
     (folder / "nightly.toml").write_text("report_s = 2.0" + QUICK + PLANTED)
     results = folder / "results"
 

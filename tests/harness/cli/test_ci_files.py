@@ -69,7 +69,7 @@ def test_an_inconclusive_run_is_an_error() -> None:
 
 
 def test_a_clean_history_does_not_pass_if_the_harness_failed() -> None:
-    CiFiles(JUNIT, SUMMARY).write_run(GOOD, check(GOOD), NO_INCIDENTS, "n1 is still cut off \x00 <b>\n# @all")
+    CiFiles(JUNIT, SUMMARY).write_run(GOOD, check(GOOD), NO_INCIDENTS, "n1 is still isolated \x00 <b>\n# @all")
     assert outcomes()[VERDICT] == "error"
     assert [line for line in SUMMARY.read_text().splitlines() if line.startswith("#")][-1].endswith(": inconclusive")
 

@@ -26,7 +26,7 @@ def here(tmp_path: Path) -> Path:
     """A folder with a few runs in it, and a home without a user's settings."""
     for run in ("nightly/20261127T180000Z", "nightly/20261127T190000Z", "simulated/20261127T200000Z"):
         (tmp_path / "results" / run).mkdir(parents=True)
-    campaign = tmp_path / "results" / "night" / "20261127T210000Z"  # begins as a run's folder does
+    campaign = tmp_path / "results" / "nightly" / "20261127T210000Z"  # begins as a run's folder does
     campaign.mkdir(parents=True)
     (campaign / "campaign.jsonl").write_text("")
     (campaign.parent / "latest").symlink_to(campaign.name)
@@ -130,9 +130,9 @@ def test_fish_completes_commands_lists_and_runs(here: Path) -> None:
         return [each.split("\t")[0] for each in result.stdout.splitlines()]
 
     assert offered("onethrone simu") == ["simulate"]
-    assert offered("onethrone run --faults kill,part") == ["kill,partition"]
+    assert offered("onethrone run --faults kill,part") == ["kill,partition", "kill,partition-port"]
     assert "results/simulated/20261127T200000Z" in offered("onethrone check results/s")
-    assert not [each for each in offered("onethrone check results/") if "results/night/" in each]
+    assert not [each for each in offered("onethrone check results/") if "results/nightly/" in each]
 
 
 @pytest.mark.slow

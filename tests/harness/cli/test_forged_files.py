@@ -20,7 +20,7 @@ from tests.fuzz.saved import MEASURED, SUM
 from tests.support.paths import ROOT
 
 DEEP = 500_000 * "["
-COMPARE, JOURNAL = "compare night night", "night/campaign.jsonl"
+COMPARE, JOURNAL = "compare nightly nightly", "nightly/campaign.jsonl"
 FAILOVER, BISECT = "failover --resume failover", "bisect --resume bisect"
 HISTORY = f"failover/{MEASURED}/history.jsonl"
 SYSTEM = "system check thing.toml --log log"
@@ -58,7 +58,7 @@ def exit_code(command: str) -> object:
         (COMPARE, (JOURNAL, r'"at":[\d.]+', '"at":1e18'), "campaign.jsonl:1: "),
         (COMPARE, (JOURNAL, '"valid":', '"valid":-'), "campaign.jsonl:"),
         (COMPARE, (JOURNAL, '"ok":true', '"ok":true,"explanation":1'), "campaign.jsonl:"),
-        (COMPARE, ("night/campaign.toml", r'(\[\[targets]]\s+name = ")', r"\1x"), "missing from this plan"),
+        (COMPARE, ("nightly/campaign.toml", r'(\[\[targets]]\s+name = ")', r"\1x"), "missing from this plan"),
         (FAILOVER, ("failover/failover.json", r'"systems": [^]]+', '"systems": ['), "damaged"),
         (FAILOVER, ("failover/failover.json", r'(leader_ms": )[\d.]+', r"\g<1>1e308"), "damaged"),
         (FAILOVER, ("failover/failover.json", "{", '{"a":' + DEEP), "nested too deeply"),
@@ -80,8 +80,8 @@ def test_a_damaged_file_is_refused(
 @pytest.mark.parametrize(
     ("command", "forgery"),
     [
-        (COMPARE, (f"night/{SUM}", '"hosts"', '"odd"')),
-        (COMPARE, (f"night/{SUM}", '"bins":{', '"bins":{"99999":1,')),
+        (COMPARE, (f"nightly/{SUM}", '"hosts"', '"odd"')),
+        (COMPARE, (f"nightly/{SUM}", '"bins":{', '"bins":{"99999":1,')),
         (FAILOVER, (HISTORY, '"f":"started".*', '"f":"started","value":null}')),
         (FAILOVER, (HISTORY, '"ensemble"', '"odd"')),
         (FAILOVER, (HISTORY, r'"targets":\[[^]]*]', '"targets":1')),
@@ -118,8 +118,8 @@ def test_failover_accepts_a_system_that_a_file_describes() -> None:
 
 def test_a_campaign_during_which_the_clock_went_back_has_a_report() -> None:
     forge(JOURNAL, r'"at":[\d.]+', '"at":4e9')
-    report.write(Path("night"))
-    assert Path("night/report.html").exists()
+    report.write(Path("nightly"))
+    assert Path("nightly/report.html").exists()
 
 
 def test_the_table_of_runs_survives_a_length_that_overflows() -> None:
@@ -129,7 +129,7 @@ def test_the_table_of_runs_survives_a_length_that_overflows() -> None:
 
 def test_the_page_of_campaigns_survives_a_median_that_overflows() -> None:
     lengths = '{"count": 1, "median_ms": 1e308, "p95_ms": 1}'
-    Path("night/summary.json").write_text('{"valid": true, "without_leader": {"hosts": ' + lengths + "}}")
+    Path("nightly/summary.json").write_text('{"valid": true, "without_leader": {"hosts": ' + lengths + "}}")
     tree = Tree(Path.cwd())
     assert pages.campaigns(tree, Catalog(tree).rows())
 

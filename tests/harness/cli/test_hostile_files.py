@@ -151,7 +151,7 @@ def test_a_small_file_that_unpacks_to_far_more_is_refused(called: Command, saved
     assert path.stat().st_size < 10 << 20
     done = called("check", path, deadline_s=60)
     assert done.code == 254
-    assert "expands to more than 200 times its size" in done.stderr
+    assert "expands to more than 200 times its compressed size" in done.stderr
 
 
 # ---- nothing in it ---------------------------------------------------------------------------------------------------

@@ -40,10 +40,7 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
         (("--name", ""), "--name: the value is empty"),
         (("--results", ""), "the path is empty"),
         (("--faults", " "), "--faults: the value is empty"),
-        (
-            ("--time-limit", "15"),
-            "--time-limit (in a plan, [time] limit_s): 15 s is too short for the fault phase and both recovery phases",
-        ),
+        (("--time-limit", "15"), "--time-limit: 15 s is too short"),
         (
             ("--schedule", "{tmp}/broken.json"),
             "broken.json: cannot read the schedule: invalid JSON at line 1, column 2\n",

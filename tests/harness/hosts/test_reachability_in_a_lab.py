@@ -338,10 +338,10 @@ def test_a_campaign_is_refused_before_it_starts_when_a_place_cannot_give_runs(la
     with Remote("n3", lab.ssh_config) as remote:
         remote.put(FIREWALLD.encode(), "/root/rules")
         remote.run("nft -f /root/rules")
-    (tmp_path / "night.toml").write_text(
+    (tmp_path / "nightly.toml").write_text(
         '[hosts]\nensembles = ["n1,n2,n3"]\nssh_config = "lab/ssh_config"\n[[targets]]\nservers = [3]\n'
     )
-    began = onethrone("campaign", tmp_path / "night.toml", "--results", tmp_path / "results", "--for", "1h")
+    began = onethrone("campaign", tmp_path / "nightly.toml", "--results", tmp_path / "results", "--for", "1h")
     assert began.returncode == 254, began.stdout + began.stderr
     for name in ("n1", "n2"):
         problem = f"{name} cannot reach n3 at 10.42.0.3 ports 2888 and 3888: no route to host"

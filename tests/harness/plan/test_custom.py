@@ -174,7 +174,7 @@ def test_reports_show_the_saved_result_and_the_notes(run: Path, checks: Path, ca
 
 
 def test_a_campaign_runs_own_code_on_hosts_only(checks: Path) -> None:
-    file = checks.with_name("night.toml")
+    file = checks.with_name("nightly.toml")
     text = '[hosts]\nensembles = ["lab:5"]\n[[targets]]\nguarantees = ["custom_checks.py:no_put_fails"]\n'
     file.write_text(text)
     plan = campaigns.load(file)

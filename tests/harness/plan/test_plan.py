@@ -144,7 +144,7 @@ def test_a_known_limit_that_could_never_match_is_refused(tmp_path: Path) -> None
         "[known_limits 1] type: unknown fault type 'partiton' (did you mean partition?)",
         "[known_limits 2] shape: clock faults have no shape; remove this key",
         (
-            '[known_limits 2] role: is missing; set it to "leader" or "follower", the role of the server that '
+            '[known_limits 2] role is missing; set it to "leader" or "follower", the role of the server that '
             "the fault hits"
         ),
     ]
@@ -211,11 +211,11 @@ NAME_ONE = 'system: must name exactly one system, as in system = "onethrone" or 
         ),
         ("ensemble = 7", ["ensemble: must be a table, not 7"]),
         ("[hosts]\nssh = 'telnet'", ["[hosts] ssh: must be 'paramiko' or 'openssh', not the string 'telnet'"]),
-        ("a = 5s\n", ['cannot be read as a plan: invalid TOML, at line 1, column 6; strings need quotes: a = "5s"']),
-        ("a = 1\nb = = 2", ["cannot be read as a plan: invalid TOML, at line 2, column 5"]),
+        ("a = 5s\n", ['cannot be read as a plan: invalid TOML at line 1, column 6; strings need quotes: a = "5s"']),
+        ("a = 1\nb = = 2", ["cannot be read as a plan: invalid TOML at line 2, column 5"]),
         (
             "system = 'etcd'\n[system.etcd]",
-            ["cannot be read as a plan: the same key or table appears twice, at line 2, column 13"],
+            ["cannot be read as a plan: the same key or table appears twice at line 2, column 13"],
         ),
     ],
 )

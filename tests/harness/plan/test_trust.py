@@ -301,7 +301,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
 
 def test_an_untrusted_campaign_is_compared_and_reported_but_not_resumed(onethrone: Command) -> None:
     system = f"{run_with()}.extra:X"
-    folder = fake_campaign(Path("night"), None)
+    folder = fake_campaign(Path("nightly"), None)
     plan = {"targets": [{"system": system}], "notify": {"url": "http://x/$TOKEN"}}
     (folder / campaigns.PLAN).write_text(tomli_w.dumps(plan))
     edit(folder / journal.FILE, '"onethrone"', f'"{system}"')
@@ -315,7 +315,7 @@ def test_an_untrusted_campaign_is_compared_and_reported_but_not_resumed(onethron
 
 
 def test_an_untrusted_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -> None:
-    folder = fake_campaign(Path("night"), None)
+    folder = fake_campaign(Path("nightly"), None)
     Path("precious").mkdir()
     (folder / ".report").symlink_to("../precious")
     onethrone("compare", folder, folder)
@@ -344,17 +344,17 @@ def test_no_command_resumes_a_folder_with_a_link_out_of_it(onethrone: Command) -
 
 def test_an_untrusted_campaign_needs_your_consent(onethrone: Command) -> None:
     hosts = campaigns.HostsSection(ensembles=("n1,n2,n3",), allowed=NAMES)
-    folder = fake_campaign(Path("night"), plan=campaigns.CampaignPlan(hosts=hosts))
+    folder = fake_campaign(Path("nightly"), plan=campaigns.CampaignPlan(hosts=hosts))
     code, output = onethrone("campaign", "--resume", folder, "--trust")
     assert (code, "inject faults on n1, n2 and n3" in output) == (254, True), output
 
 
 def test_a_resumed_copy_makes_no_links_around_itself() -> None:
-    created = folders.create(Path("results"), "night")
+    created = folders.create(Path("results"), "nightly")
     created.begin()
-    copy = Path(shutil.copytree(created.path, "home/downloads/night"))
+    copy = Path(shutil.copytree(created.path, "home/downloads/nightly"))
     with folders.reopen(copy).in_progress():
-        assert (os.listdir("home"), os.listdir("home/downloads")) == (["downloads"], ["night"])
+        assert (os.listdir("home"), os.listdir("home/downloads")) == (["downloads"], ["nightly"])
     assert folders.reopen(created.path) == created
 
 

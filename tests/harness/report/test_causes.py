@@ -206,7 +206,8 @@ def test_the_largest_loss_is_told_and_servers_diverged_only_if_one_has_much_of_i
     explanation = told(path, "durability")
     assert explanation.lines[-1].text.endswith("4 writes, 3 of them from this period.")
     assert 20 * S <= explanation.lines[-2].time < 21 * S
-    assert ["diverged" in text for text in (explanation.why, check(path).impact[0].text)] == [has_diverged] * 2
+    assert ("diverged" in explanation.why) is has_diverged
+    assert ("different data" in check(path).impact[0].text) is has_diverged
 
 
 def test_a_kill_that_waited_for_a_write_stands_after_the_last_report_of_its_server() -> None:

@@ -92,10 +92,10 @@ def test_requests_are_counted_and_plotted_by_outcome(tmp_path: Path) -> None:
 
 def test_many_requests_take_bounded_room_and_a_rare_failure_keeps_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(clients, "CELLS_MAX", 500)
-    requests, draw = ClientRequests(), random.Random(1)
+    requests, rng = ClientRequests(), random.Random(1)
     for number, sent in enumerate(accumulate([10_000_000] * 10_000)):
         requests.feed(Op(0, sent, 1, "invoke", "create", number))
-        requests.feed(Op(0, sent + draw.randrange(10**7), 1, "fail" if number == 7_000 else "ok", "create", number))
+        requests.feed(Op(0, sent + rng.randrange(10**7), 1, "fail" if number == 7_000 else "ok", "create", number))
     data = requests.columns(None)
     assert data
     assert all(len(expand(plot["bins"])) <= 500 for plot in (*data["latency"], data["throughput"]))

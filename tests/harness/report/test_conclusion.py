@@ -29,7 +29,7 @@ def test_lost_writes_are_shown_although_durability_is_not_enforced(is_complete: 
     if not is_complete:
         builder.drop("end", 9.0)
     output = shown(builder, tmp_path)
-    assert output.startswith("PASSED WITH WARNINGS: onethrone lost" if is_complete else "INCONCLUSIVE: ")
+    assert output.startswith("PASSED WITH WARNINGS: the built-in server lost" if is_complete else "INCONCLUSIVE: ")
     assert "1 of 4 acknowledged writes" in output
     assert "Violated    durability (not enforced)" in output
     assert "Not tested  lost writes" not in output

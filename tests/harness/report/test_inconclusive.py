@@ -10,7 +10,7 @@ from onethrone.harness.report.inconclusive import EXPLANATIONS, LEASE_EXPLANATIO
 
 def test_every_documented_reason_is_explained() -> None:
     text = (Path(__file__).parents[3] / "docs" / "checking.md").read_text(encoding="utf-8")
-    tables = re.findall(r"^\| (?:code|the run is unknown) \| [\w ]*when \|\n((?:\|.*\n)+)", text, re.MULTILINE)
+    tables = re.findall(r"^\| (?:code|the run is inconclusive) \| [\w ]*when \|\n((?:\|.*\n)+)", text, re.MULTILINE)
     first_cells = [row.split("|")[1] for table in tables for row in table.splitlines()]
     codes = set(re.findall(r"`([\w-]+)`", " ".join(first_cells)))
     assert len(codes) > 15

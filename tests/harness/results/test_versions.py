@@ -27,7 +27,7 @@ def test_the_reports_of_a_run_and_of_its_campaign_name_both_versions(
     for op in builder.ops:
         if logged and op.f == "started":
             op.value["version"] = "3.4.5"
-    campaign, job = fake_campaign(tmp_path / "night", None), make_job(2)
+    campaign, job = fake_campaign(tmp_path / "nightly", None), make_job(2)
     folder = campaign / "runs" / job.id
     run = folder / job.id / "20261127T180000Z"
     run.mkdir(parents=True)

@@ -36,7 +36,7 @@ class Lines(Progress):
 
 
 class World(Recorder):
-    """A store and three candidates.  `a` has held the lease for a while, and the time is 0 s."""
+    """A lock service and three candidates.  `a` has held the lease for a while, and the time is 0 s."""
 
     def __init__(self, path: Path, unchecked: tuple[str, ...] = (), **more: Any) -> None:
         super().__init__(path)

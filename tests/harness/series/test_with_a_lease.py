@@ -44,7 +44,7 @@ END_S = 40.0
 
 
 class Run(HistoryBuilder):
-    """The store n1, and three candidates."""
+    """The lock service n1, and three candidates."""
 
     def __init__(self, store: str = "zookeeper", **run: Any) -> None:
         ensemble = {f"n{sid}": {"sid": sid, "role": "candidate" if sid > 1 else "participant"} for sid in range(1, 5)}

@@ -43,10 +43,10 @@ def results(tmp_path: Path) -> Path:
     put_run(folder, "nightly", "20261127T190000Z", "bad-two-leaders-in-one-epoch")
     put_run(folder, "nightly", "20261127T200000Z", "inconclusive-cut-off")
     put_run(folder, "other", "20261127T170000Z", "good-late-reports")
-    campaign = folder / "night" / "20261127T210000Z"
+    campaign = folder / "overnight" / "20261127T210000Z"
     campaign.mkdir(parents=True)
     (campaign / "summary.json").write_text(json.dumps({"valid": True, "summary": "PASSED: 40 runs."}))
-    (campaign / "report.html").write_text("<!doctype html><title>The morning</title><h1>Morning</h1>")
+    (campaign / "report.html").write_text("<!doctype html><title>Campaign report</title><h1>Campaign report</h1>")
     return folder
 
 
@@ -144,7 +144,7 @@ def test_the_keyboard_alone_finds_a_run_and_opens_its_report(visit: Visit) -> No
     expect(page.get_by_label("Search")).to_have_value("")
     page.keyboard.press("ArrowDown")
     page.keyboard.press("f")
-    page.wait_for_url("**/r/night/20261127T210000Z/")
+    page.wait_for_url("**/r/overnight/20261127T210000Z/")
 
 
 def test_a_report_runs_its_own_script_in_a_sandbox_without_our_origin(visit: Visit) -> None:

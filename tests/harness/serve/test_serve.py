@@ -33,22 +33,22 @@ def test_the_table_has_a_row_for_each_run_with_its_verdict_and_first_violation(s
 def test_a_campaign_is_a_row_with_its_sentence_and_the_runs_in_it_are_rows_too(
     server: ResultsServer, results: Path
 ) -> None:
-    campaign = results / "night" / "20261127T200000Z"
+    campaign = results / "nightly" / "20261127T200000Z"
     put_run(campaign / "runs" / "h00001", "h00001", "20261127T200100Z")
     (campaign / "runs" / "h00001" / "plan.toml").write_text("seed = 1\n")  # of the job; the run lies below
     totals = {"systems": ["etcd 3.4.23", "etcd 3.5.0", "nats 2.9.10"], "faults": 321}
     (campaign / "summary.json").write_text(
         json.dumps({"valid": "unknown", "summary": "INCONCLUSIVE: 3 of 4 runs."} | totals)
     )
-    (campaign / "report.html").write_text("<!doctype html><title>the morning</title>")
+    (campaign / "report.html").write_text("<!doctype html><title>Campaign report</title>")
     answer = get(server, "/?kind=campaign")
     assert all(cell in answer.body for cell in ("INCONCLUSIVE: 3 of 4 runs.", "<bdi>etcd, nats</bdi>", ">321<"))
-    assert 'href="/r/night/20261127T200000Z/report.html"' in answer.body
+    assert 'href="/r/nightly/20261127T200000Z/report.html"' in answer.body
     assert answer.body.count("<tr class=") == 1
     run = get(server, "/?q=h00001/20261127T200100Z").body
     assert run.count("<tr class=") == 1
-    assert "<bdi>night h00001</bdi>" in run
-    report = get(server, "/r/night/20261127T200000Z/report.html")
+    assert "<bdi>nightly h00001</bdi>" in run
+    report = get(server, "/r/nightly/20261127T200000Z/report.html")
     assert report.headers["content-type"] == "text/html; charset=utf-8"
 
 
@@ -153,16 +153,16 @@ def test_the_run_that_continues_is_shown_as_its_history_grows(server: ResultsSer
 
 
 def test_a_campaign_that_continues_leads_to_its_run_that_does(server: ResultsServer, results: Path) -> None:
-    campaign = results / "night" / "20261128T100000Z"
+    campaign = results / "nightly" / "20261128T100000Z"
     for run in ("h1", "h2"):
         (campaign / "runs" / run).mkdir(parents=True)
     (campaign / "campaign.jsonl").write_text("{}\n")
-    (results / "current").symlink_to("night/20261128T100000Z")
+    (results / "current").symlink_to("nightly/20261128T100000Z")
     for run in ("h1", "h2"):
         shutil.copy(HISTORIES / "good-run.jsonl", campaign / "runs" / run / "history.jsonl")
     until(lambda: get(server, "/live/").status == 302, "a run of the campaign in progress")
     where = get(server, "/live/").headers["location"]
-    assert where in {f"/live/night/20261128T100000Z/runs/{run}" for run in ("h1", "h2")}
+    assert where in {f"/live/nightly/20261128T100000Z/runs/{run}" for run in ("h1", "h2")}
     assert "Also running: " in get(server, where).body
     assert "No summary yet." in get(server, "/?kind=campaign").body
 
@@ -233,10 +233,10 @@ def test_a_campaign_that_is_served_alone_has_its_page_and_another_folder_has_non
 
 
 def test_all_that_has_a_page_is_listed_below_its_campaign(tmp_path: Path) -> None:
-    campaign = tmp_path / "night" / "20261127T200000Z"
+    campaign = tmp_path / "nightly" / "20261127T200000Z"
     put_run(campaign / "runs" / "h00001", "h00001", "20261127T200100Z")
     put_run(tmp_path, "later", "20261127T200030Z")
-    small, compared = campaign / "failures" / "g1" / "small", campaign / "compared" / "night-1"
+    small, compared = campaign / "failures" / "g1" / "small", campaign / "compared" / "nightly-1"
     put_run(small / "runs", "h00001", "20261127T200200Z")
     (small / "tried.jsonl").touch()
     (small / "failing").symlink_to("runs/h00001/20261127T200200Z")
@@ -248,13 +248,13 @@ def test_all_that_has_a_page_is_listed_below_its_campaign(tmp_path: Path) -> Non
     os.utime(compared, (1e9, 1e9))
     with serving(tmp_path) as server:
         links = re.findall(r'depth-(\d)"><a class="open" href="/r/(.*?)/report.html"', get(server, "/").body)
-        assert [(int(depth), path.removeprefix("night/20261127T200000Z")) for depth, path in links] == [
+        assert [(int(depth), path.removeprefix("nightly/20261127T200000Z")) for depth, path in links] == [
             (0, "later/20261127T200030Z"),
             (0, ""),
             (1, "/failures/g1/small/failing"),
             (2, "/failures/g1/small/runs/h00001/20261127T200200Z"),
             (1, "/runs/h00001/h00001/20261127T200100Z"),
-            (1, "/compared/night-1"),
+            (1, "/compared/nightly-1"),
         ]
         for _, path in links:
             assert get(server, f"/r/{path}/report.html").headers["content-type"].startswith("text/html")

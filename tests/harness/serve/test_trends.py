@@ -70,7 +70,10 @@ def test_a_measurement_and_a_bisection_have_rows_and_pages(tmp_path: Path) -> No
     with serving(tmp_path) as server:
         assert {each.kind: (each.verdict, each.sentence) for each in server.site.catalog.rows()} == {
             "failover": ("passed", "The longest median time without a leader is 1.20 s (onethrone, kill)"),
-            "bisect": ("passed", "nats 2 is the first good release: votes is violated up to 1"),
+            "bisect": (
+                "passed",
+                "nats 2 is the first good release: the votes guarantee is violated in 1, but not in 2",
+            ),
         }
         for kind in results:
             page = f"/r/{kind}/20261201T210000Z/report.html"

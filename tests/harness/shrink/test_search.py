@@ -51,8 +51,8 @@ def ids(case: Case) -> list[str]:
 
 @settings(max_examples=25)
 @given(st.integers(1, 12).flatmap(lambda n: st.tuples(st.just(n), st.sets(st.integers(1, n)))))
-def test_exactly_the_faults_that_are_needed_are_left(drawn: tuple[int, set[int]]) -> None:
-    faults, needed = drawn
+def test_exactly_the_faults_that_are_needed_are_left(generated: tuple[int, set[int]]) -> None:
+    faults, needed = generated
     needed_ids = {f"f{n}" for n in needed}
     best = search(case_of(faults), lambda case: needed_ids <= set(ids(case)))
     assert set(ids(best.best)) == needed_ids

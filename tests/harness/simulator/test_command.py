@@ -99,7 +99,9 @@ def test_the_same_faults_with_many_seeds_show_how_often_the_guarantee_is_violate
     code = simulate("--schedule", run, "--seeds", "4:7", "--jobs", 1, "--results", tmp_path / "more", "--quiet")
     output = capsys.readouterr().out
     assert code == 1
-    match = re.search(r"Rate +epochs was violated in (\d) of 3 runs \(95% confidence: (\d+)% to (\d+)%\)", output)
+    match = re.search(
+        r"Rate +the epochs guarantee was violated in (\d) of 3 runs \(95% confidence: (\d+)% to (\d+)%\)", output
+    )
     assert match is not None
     hits, low, high = map(int, match.groups())
     assert low < 100 * hits / 3 <= high
@@ -115,7 +117,7 @@ def test_a_run_of_a_hierarchical_ensemble_on_hosts_is_simulated_with_its_groups_
     run = tmp_path / "run"
     run.mkdir()
     settings = ZooKeeperSettings(tick_ms=300)
-    plan = Plan(name="night", hosts=HostsPlan(names=hosts), ensemble=ensemble, system_settings=settings)
+    plan = Plan(name="nightly", hosts=HostsPlan(names=hosts), ensemble=ensemble, system_settings=settings)
     (run / "plan.toml").write_text(plan.to_toml())
     faults = (FaultSpec("f1", "kill", 2.0, 2.0, "leader"),)
     Schedule(

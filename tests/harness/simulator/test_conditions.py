@@ -18,7 +18,7 @@ from onethrone.nemesis.schedule import Schedule, load
 from onethrone.nemesis.schedule_cursor import timed
 from tests.support import simulations
 
-PARTITION = FaultSpec("cut", "partition", 1.0, 0.1, "leader", "isolate", after="converged", until="converged")
+PARTITION = FaultSpec("split", "partition", 1.0, 0.1, "leader", "isolate", after="converged", until="converged")
 KILL = FaultSpec("kill", "kill", 1.2, 0.1, "leader", after="converged", until="converged")
 SCHEDULE = Schedule(
     seed=1,
@@ -45,10 +45,10 @@ def without_outcomes(history: bytes) -> bytes:
 def test_a_fault_is_held_until_the_cluster_has_answered_and_not_much_longer() -> None:
     run = RECIPE.run()
     assert run.valid is True
-    assert held(run) == {"cut": "converged", "kill": "converged"}
+    assert held(run) == {"split": "converged", "kill": "converged"}
     assert {result.name: result.status for result in run.verdict.results}["stepping-down"] == "passed"
     waited_s = run.schedule.waited_s
-    assert waited_s["kill.stop"] < 1 < waited_s["cut.stop"] < 3  # a closed connection is noticed sooner than silence
+    assert waited_s["kill.stop"] < 1 < waited_s["split.stop"] < 3  # a closed connection is noticed sooner than silence
     assert run.seconds == pytest.approx(run.schedule.expected_s, abs=1)
 
 
@@ -57,7 +57,7 @@ def test_a_fault_is_held_until_the_cluster_has_answered_and_not_much_longer() ->
 )
 def test_a_fault_that_is_not_answered_is_held_until_the_deadline_has_passed(bug: str, guarantee: str) -> None:
     run = RECIPE._replace(bug=bug).run()
-    assert held(run)["cut"] == "bound"
+    assert held(run)["split"] == "bound"
     assert guarantee in run.violated
 
 

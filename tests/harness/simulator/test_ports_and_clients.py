@@ -31,7 +31,9 @@ def during_the_fault(run: SimulatedRun, f: str, type: str) -> int:
 @pytest.mark.parametrize(("port", "deposes"), [(2888, True), (3888, False), (9999, False)])
 def test_only_the_port_of_the_followers_deposes_a_leader(port: int, deposes: bool) -> None:
     run = simulated("partition", "leader", "deaf", port=port)
-    assert [reason.code for reason in run.verdict.inconclusive] == ([] if deposes else ["no-fault"])  # it met no packet
+    assert [reason.code for reason in run.verdict.inconclusive] == (
+        [] if deposes else ["no-fault"]
+    )  # it affected no packet
     assert run.valid is not False
     assert bool(during_the_fault(run, "state", "info")) is deposes
 

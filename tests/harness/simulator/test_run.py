@@ -160,9 +160,9 @@ def test_a_parameter_changes_the_run_and_violates_no_guarantee(
     low: SimulationParameters, high: SimulationParameters
 ) -> None:
     kills = [FaultSpec(f"k{n}", "kill", 2.0 + n, 0.5, "leader" if n % 2 else "follower") for n in range(0, 11)]
-    mild, harsh = (simulate(0, schedule=_calm(3, *kills), parameters=parameters) for parameters in (low, high))
-    assert mild.history() != harsh.history()
-    assert harsh.valid is True
+    with_low, with_high = (simulate(0, schedule=_calm(3, *kills), parameters=parameters) for parameters in (low, high))
+    assert with_low.history() != with_high.history()
+    assert with_high.valid is True
 
 
 @pytest.mark.parametrize("snap_count", [0, 16])

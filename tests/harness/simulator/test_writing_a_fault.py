@@ -73,7 +73,7 @@ def test_the_senders_are_asked_for_its_action(fault_type: str) -> None:
     assert resolved.effects == [{"drops": {"n2": ["n1"]}}]
     [(host, request)] = resolved.requests({"n1": ["10.0.0.1"], "n2": ["10.0.0.2"]}).items()
     assert (host, request["do"], list(request["links"])) == ("n1", "route", ["10.0.0.2"])
-    assert "port" not in FAULT_TYPES[fault_type].params, "its action would cut every port"
+    assert "port" not in FAULT_TYPES[fault_type].params, "its action would block every port"
 
 
 def test_the_simulator_injects_and_undoes_it(fault_type: str) -> None:
@@ -177,9 +177,9 @@ def test_a_narrative_of_a_fault_type_that_this_program_does_not_know_says_what_i
 @pytest.mark.lab
 @pytest.mark.slow
 def test_with_the_two_files_of_the_page_it_deposes_a_leader_on_hosts(tmp_path: Path) -> None:
-    (tmp_path / "cut.toml").write_text('[[fault]]\ntype = "no-route"\ntargets = "leader"\nuntil = "converged"\n')
+    (tmp_path / "partition.toml").write_text('[[fault]]\ntype = "no-route"\ntargets = "leader"\nuntil = "converged"\n')
     subprocess.run(
-        [sys.executable, "-m", "onethrone", "run", "--hosts", "lab:3", "--schedule", "cut.toml"],
+        [sys.executable, "-m", "onethrone", "run", "--hosts", "lab:3", "--schedule", "partition.toml"],
         cwd=tmp_path,
         env=os.environ | {"PYTHONPATH": str(checkout_with_the_fault_type(tmp_path / "checkout"))},
         check=True,

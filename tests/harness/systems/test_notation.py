@@ -36,8 +36,8 @@ def from_plan(text: str) -> Plan:
 
 def from_campaign(text: str) -> Plan:
     setting = f"[[targets]]\nsystem = '{text}'\non = ['hosts']\nservers = [3]\nfault_sets = ['all']\n"
-    Path("night.toml").write_text(f"{setting}")
-    plan = campaigns.load(Path("night.toml"))
+    Path("nightly.toml").write_text(f"{setting}")
+    plan = campaigns.load(Path("nightly.toml"))
     return campaigns.run_plan(plan, LAB.hosts, plan.targets[0], "all", 0, "")
 
 

@@ -61,9 +61,9 @@ def test_its_settings_stand_in_its_own_table_and_a_bug_that_they_make_is_found(t
     partition = FaultSpec("f1", "partition", at_s=2.0, for_s=4.0, shape="shatter")
     Schedule(
         seed=1, servers=3, duration_s=7.5, warm_up_s=1.0, majority_at_s=6.5, full_recovery_at_s=7.0, faults=(partition,)
-    ).save(tmp_path / "cut.json")
+    ).save(tmp_path / "partition.json")
     (tmp_path / "plan.toml").write_text(
-        f'[system."{NAME}"]\nvotes = 1\n[time]\nstart_s = "1m"\n[nemesis]\nschedule = "cut.json"\n'
+        f'[system."{NAME}"]\nvotes = 1\n[time]\nstart_s = "1m"\n[nemesis]\nschedule = "partition.json"\n'
     )
     result = run(tmp_path, 1, "--plan", str(tmp_path / "plan.toml"))
     assert result["valid"] is False

@@ -91,7 +91,7 @@ def test_a_crash_between_any_two_effects_of_a_snapshot_sync_loses_nothing_that_w
         world.start(1)
         world.start(2)
         world.run_until(lambda world=world: world.server(1).phase == SYNCHRONIZATION, 5)  # type: ignore[misc]
-        world.cut |= {(1, 2), (2, 1)}
+        world.blocked |= {(1, 2), (2, 1)}
         world.start(3)
         world.hosts[3].crash_in = point
         world.run(1)

@@ -56,7 +56,7 @@ def summary_of(folder: Path) -> dict[str, Any]:
 @pytest.fixture
 def campaign(tmp_path: Path) -> Path:
     return counted_campaign(
-        tmp_path / "night" / "1",
+        tmp_path / "nightly" / "1",
         TARGETS,
         ("etcd", held("etcd 3.4.23", *6 * [1000.0])),
         ("old", violating("epoch-decreased")),
@@ -267,7 +267,7 @@ def test_a_longest_time_links_to_the_run_that_had_it(tmp_path: Path) -> None:
 def test_a_comparison_leads_with_a_failure_that_persists_and_names_each_limit_once(
     campaign: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    later = counted_campaign(tmp_path / "night" / "2", TARGETS, ("old", violating("epoch-decreased")))
+    later = counted_campaign(tmp_path / "nightly" / "2", TARGETS, ("old", violating("epoch-decreased")))
     code, out, _ = command(capsys, "compare", campaign, later)
     assert code == 2
     assert out.startswith("INCONCLUSIVE: pysyncobj 0.3.14 still fails in the only run")
@@ -300,7 +300,7 @@ def test_a_comparison_is_by_system_and_says_where_its_page_is(
     campaign: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     later = counted_campaign(
-        tmp_path / "night" / "2",
+        tmp_path / "nightly" / "2",
         TARGETS,
         ("etcd", held("etcd 3.5.0", *6 * [1000.0])),
         ("old", violating("epoch-decreased")),
@@ -310,7 +310,7 @@ def test_a_comparison_is_by_system_and_says_where_its_page_is(
     code, out, _ = command(capsys, "compare", campaign, later)
     assert (code, out.splitlines()[0]) == (1, "FAILED: 1 new failure in pysyncobj 0.3.16.")
     page = Path(out.split()[-1])
-    assert page == later / "compared" / "night-1" / "report.html"
+    assert page == later / "compared" / "nightly-1" / "report.html"
     table = page.read_text().partition("<tbody>")[2].partition("</tbody>")[0]
     assert texts('<th scope="row">.*?</th>', table) == [
         "pysyncobj 0.3.16",

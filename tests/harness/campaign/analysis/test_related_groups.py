@@ -24,7 +24,7 @@ def cards(
     """Each run is a target and its codes.  `fault_types` has the only fault of each smallest case of g1."""
     outcomes = [run_of_target(*run) for run in runs]
     outcomes[0][1].failures[0].folder = "runs/h00001"
-    campaign = counted_campaign(folder / "night", WITH_FAST_VARIANTS[:2], *outcomes)
+    campaign = counted_campaign(folder / "nightly", WITH_FAST_VARIANTS[:2], *outcomes)
     shutil.copy(RECORDED / "forgets-term.jsonl.gz", campaign / "runs/h00001/history.jsonl.gz")
     cases = [{"guarantee": guarantee, "fault_types": [fault_type]} for guarantee, fault_type in fault_types.items()]
     with contextlib.closing(CampaignJournal(campaign)) as journal:

@@ -49,7 +49,7 @@ def over(why: str = TIME_UP) -> Entries:
 CANARY = counted(make_job(1, canary=True, bug="half-quorum"), invalid=1)
 CANARY_FAILED = counted(make_job(10, canary=True, bug="half-quorum"), unknown=1, harness=1)
 PASSED = counted(make_job(2), valid=1)
-CUT = counted(make_job(3), cut=1)
+ABORTED = counted(make_job(3), cut=1)
 FAILED_IN_THE_HARNESS = counted(make_job(4), unknown=1, harness=1)
 INCONCLUSIVE = counted(make_job(6), unknown=1)
 VIOLATED = counted(make_job(5), invalid=1)
@@ -60,7 +60,7 @@ def verdict(*entries: Entries, plan: CampaignPlan = ON_HOSTS) -> CampaignVerdict
 
 
 def test_failed_beats_inconclusive_beats_passed_and_what_the_campaign_interrupted_counts_against_nobody() -> None:
-    assert verdict(CANARY, PASSED, CUT, over()).valid is True
+    assert verdict(CANARY, PASSED, ABORTED, over()).valid is True
     assert verdict(CANARY, PASSED, INCONCLUSIVE).valid == "unknown"
     assert "Onethrone or its hosts failed" in verdict(CANARY, PASSED, FAILED_IN_THE_HARNESS).sentence
     assert verdict(CANARY, PASSED, INCONCLUSIVE, VIOLATED).valid is False
@@ -178,7 +178,7 @@ ENDINGS: dict[str, tuple[list[Entries], Any]] = {
     "the hosts died when the canary was due": ([CANARY, PASSED, CANARY_FAILED, over()], "unknown"),
     "the canary was found at its second try": ([CANARY_FAILED, CANARY, PASSED, over()], True),
     "interrupted": ([CANARY, PASSED, over("interrupted")], "unknown"),
-    "aborted": ([CANARY, PASSED, CUT, over()], True),
+    "aborted": ([CANARY, PASSED, ABORTED, over()], True),
 }
 
 
@@ -226,7 +226,7 @@ def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: p
     def says(valid: Any, entries: list[Entries], plan: str) -> str:
         monkeypatch.setattr(host_check, "check", lambda *_: None)
         monkeypatch.setattr(Controller, "run", lambda session: forged(session, entries))
-        file = tmp_path / "night.toml"
+        file = tmp_path / "nightly.toml"
         file.write_text(plan, encoding="utf-8")
         code, out, _ = command(capsys, "campaign", file, "--results", tmp_path)
         folder = (tmp_path / "latest").resolve()

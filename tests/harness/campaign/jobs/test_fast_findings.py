@@ -31,7 +31,7 @@ FAST_OVERLAP = handover(stops_at=25, run=FAST_LEASE)
 
 @pytest.fixture
 def state(tmp_path: Path) -> Iterator[CampaignState]:
-    opened = CampaignState(fake_campaign(tmp_path / "night", plan=PLAN), PLAN, lambda _: None)
+    opened = CampaignState(fake_campaign(tmp_path / "nightly", plan=PLAN), PLAN, lambda _: None)
     yield opened
     opened.close()
 
@@ -116,7 +116,7 @@ def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
     tmp_path: Path, fast_variant_of: str | None, expect: str
 ) -> None:
     fast = Target("fast", speedup=4, fast_variant_of=fast_variant_of, expect=expect)
-    folder = counted_campaign(tmp_path / "night", (fast,))
+    folder = counted_campaign(tmp_path / "nightly", (fast,))
     plan = replace(PLAN, targets=(fast,))
     with closing(CampaignState(folder, plan, lambda _: None)) as state:
         state.append("plan", job=to_builtins(job := replace(make_job(1), target="fast")))

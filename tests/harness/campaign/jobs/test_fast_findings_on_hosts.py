@@ -51,7 +51,7 @@ while True:
 """
 PLAN = """
 length = "70s"
-fault_sets = { cuts = ["partition"] }
+fault_sets = { partitions = ["partition"] }
 shrink = { share = 0 }
 time = { limit_s = 40, speedup = 1.5 }
 targets = [{ system = "zombie.toml" }]
@@ -59,10 +59,10 @@ targets = [{ system = "zombie.toml" }]
 
 
 def test_an_overlap_of_a_fast_run_comes_back_at_the_users_own_lease(tmp_path: Path) -> None:
-    for name, text in {"zombie.toml": ZOMBIE, "zombie.py": CANDIDATE, "night.toml": PLAN}.items():
+    for name, text in {"zombie.toml": ZOMBIE, "zombie.py": CANDIDATE, "nightly.toml": PLAN}.items():
         (tmp_path / name).write_text(text)
     options = ("--jobs", "1", "--results", tmp_path / "results")
-    result = onethrone("campaign", tmp_path / "night.toml", *options, timeout_s=580)
+    result = onethrone("campaign", tmp_path / "nightly.toml", *options, timeout_s=580)
     assert result.returncode == 1, result.stdout + result.stderr
     campaign = next((tmp_path / "results").glob("*/*Z"))
     own, variant = json.loads((campaign / "summary.json").read_bytes())["by_system"]

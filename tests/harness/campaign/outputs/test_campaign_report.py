@@ -26,7 +26,7 @@ from tests.support.outputs import texts
 
 @pytest.fixture(scope="module")
 def campaign(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return campaign_with_fast_variants(tmp_path_factory.mktemp("home") / "results" / "night")
+    return campaign_with_fast_variants(tmp_path_factory.mktemp("home") / "results" / "nightly")
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def campaign_report(campaign: Path) -> results.CampaignResults:
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(campaign.parent.parent)
         report.write(campaign)
-        read = results.read(Path("results/night"))
+        read = results.read(Path("results/nightly"))
         assert read.failures
     return read
 
@@ -50,7 +50,7 @@ def test_each_impact_has_its_own_rate_and_each_guarantee_its_smallest_case(
     lines = [
         "Committed writes were lost in 1 of 4 runs with shortened timeouts.",
         "A server's term decreased in 1 of 2 runs and 3 of 4 runs with shortened timeouts.",
-        "Smallest case that violates epochs: 1 fault on 3 servers (kill (leader) for 0.5 s). "
+        "Smallest case that violates the epochs guarantee: 1 fault on 3 servers (kill (leader) for 0.5 s). "
         "It reproduced the violation in 3 of 3 runs with shortened timeouts.",
         "test_epochs.py",
     ]
@@ -79,7 +79,7 @@ def test_the_terminal_has_a_few_lines_and_every_output_begins_with_the_failure(
         "FAILED: committed writes were lost in 1 run of pysyncobj 0.3.14. "
         "In total, it failed in 1 of 2 runs and 3 of 4 runs with shortened timeouts.",
         "  Failure g1  Committed writes were lost.",
-        "              Smallest case that violates epochs: 1 fault on 3 servers (kill). "
+        "              Smallest case that violates the epochs guarantee: 1 fault on 3 servers (kill). "
         "This looks like a known bug, fixed in 0.3.16.",
     ]
     assert [line[:12].strip() for line in lines[3:]] == ["Tested", "Not tested", "Report", "Next"]
@@ -103,12 +103,12 @@ def test_a_card_tells_of_one_run_and_offers_the_test_that_shows_a_fix_soonest(
     assert card.example.folder == "failures/g1/small/cases/epochs/run"
     assert card.example.impact == ["n1, n2 and n3 went back to an earlier term."]
     assert card.example.why == "n1 went back to an earlier term after a restart."
-    test = "results/night/failures/g1/small/cases/epochs/test_epochs.py"
+    test = "results/nightly/failures/g1/small/cases/epochs/test_epochs.py"
     assert card.steps[0] == (
         "Try the release that has the fix (3 runs)",
         f"pytest {test} --onethrone-system pysyncobj@0.3.16",
     )
-    assert card.steps[-1].command == "onethrone pack results/night/failures/g1"
+    assert card.steps[-1].command == "onethrone pack results/nightly/failures/g1"
     page = (campaign / "report.html").read_text()
     assert str(campaign) not in page
     assert "Run these commands in the folder that contains results/." in page

@@ -41,7 +41,9 @@ class SampleCampaign:
         self.folder = folder
         self.journal = CampaignJournal(folder)
         (folder / PLAN).write_text(
-            CampaignPlan(name="night", targets=(Target(), Target("planted"), Target("etcd", system="etcd"))).to_toml(),
+            CampaignPlan(
+                name="nightly", targets=(Target(), Target("planted"), Target("etcd", system="etcd"))
+            ).to_toml(),
             encoding="utf-8",
         )
         self.journal.write("session", pid=1, length_s=28800, fault_types={})
@@ -104,7 +106,7 @@ def sample(tmp_path: Path) -> SampleCampaign:
     problem = JobProblem(why, 9, "runs/h00003", "runs/h00003/log")
     messages.job("h00003", JobOutcome(inconclusive=1, harness=[problem]))
     (tmp_path / problem.log).touch()
-    explanation = f"n3 leads epoch 1; n3 is cut off {HOSTILE}; and unique-leader is broken."
+    explanation = f"n3 leads epoch 1; n3 is isolated {HOSTILE}; and unique-leader is violated."
     messages.follow("g1", "replay", ok=True, words="replayed")
     case = {"guarantee": "unique-leader", "explanation": ["", explanation], "faults": ["kill", "pause"], "servers": 3}
     messages.follow("g1", "shrink", ok=True, cases=[case], faults=2, faults_before=18, servers=3, folder="", test="")
@@ -132,8 +134,10 @@ def page(chromium: Browser, sample: SampleCampaign) -> Iterator[Page]:
 
 
 def test_real_failures_stand_before_planted_ones(page: Page) -> None:
-    expect(page.locator("h1")).to_contain_text("shared an epoch in 1 of 2 runs of onethrone.")
-    expect(page).to_have_title("failed · night · Onethrone")
+    expect(page.locator("h1")).to_contain_text(
+        "two leaders were elected in the same epoch in 1 of 2 runs of onethrone."
+    )
+    expect(page).to_have_title("failed · nightly · Onethrone")
     expect(page.locator("#systems tbody th")).to_have_text(
         ["onethrone", "onethrone with the planted bug forgets-epoch", "etcd"]
     )
@@ -146,7 +150,7 @@ def test_real_failures_stand_before_planted_ones(page: Page) -> None:
 
 def test_the_worst_failure_has_its_explanation_its_run_and_a_command(page: Page) -> None:
     card = page.locator("#f1")
-    expect(card.locator(".narrative")).to_contain_text("n3 leads epoch 1; n3 is cut off")
+    expect(card.locator(".narrative")).to_contain_text("n3 leads epoch 1; n3 is isolated")
     expect(card).to_contain_text("gave the same result. Shrunk from 18 faults to 2, on 3 servers.")
     expect(card.locator(".fewest")).to_have_text("Smallest case: 2 faults (violates unique-leader)")
     expect(card.locator("code").first).to_contain_text("runs/h00002/h00002/20261128T000000Z")
@@ -156,7 +160,7 @@ def test_the_worst_failure_has_its_explanation_its_run_and_a_command(page: Page)
 
 
 def test_the_first_screen_says_what_failed_how_often_with_how_few_faults(chromium: Browser, tmp_path: Path) -> None:
-    report.write(campaign := campaign_with_fast_variants(tmp_path / "night"))
+    report.write(campaign := campaign_with_fast_variants(tmp_path / "nightly"))
     with chromium.new_context(viewport={"width": 1280, "height": 800}) as context:
         opened = context.new_page()
         opened.goto((campaign / "report.html").as_uri())

@@ -76,7 +76,7 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
     monkeypatch.setattr(Controller, "_poll", lambda _: False)
     _, out, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--speedup", "1", "-v")
-    assert "cannot inject delay on n1: its kernel has no netem" in err
+    assert "n1 does not support delay faults: its kernel has no netem" in err
     assert "etcd: the campaign cannot test the votes and stored guarantees" in err
     campaign = Path("results/latest")
     page = (campaign / "report.html").read_text()
@@ -96,7 +96,7 @@ def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_fault_type(
     monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
     monkeypatch.setattr(Controller, "_poll", lambda _: False)
     _, _, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--for", "8h")
-    assert ("cannot inject clock on n1" in err) is bool(why)
+    assert ("n1 does not support clock faults" in err) is bool(why)
 
 
 @pytest.mark.parametrize(("fault_types", "is_named"), [((), True), (("--faults", "kill"), False)])

@@ -30,18 +30,18 @@ def write(tmp_path: Path, text: str) -> Path:
     if "unskewed.toml" in text:
         shutil.copytree(str(files("onethrone.harness.systems") / "catalog" / "mongodb"), tmp_path, dirs_exist_ok=True)
         (tmp_path / "unskewed.toml").write_text("skew_clock = false\n" + (tmp_path / "system.toml").read_text())
-    path = tmp_path / "night.toml"
+    path = tmp_path / "nightly.toml"
     path.write_text(text, encoding="utf-8")
     return path
 
 
 def test_the_plan_with_comments_says_what_the_defaults_are(tmp_path: Path) -> None:
-    assert load(write(tmp_path, TEMPLATE.format(path="night.toml"))) == CampaignPlan()
+    assert load(write(tmp_path, TEMPLATE.format(path="nightly.toml"))) == CampaignPlan()
     assert load(write(tmp_path, "")) == CampaignPlan()
 
 
 def test_what_the_plan_with_comments_leaves_out_may_be_put_in(tmp_path: Path) -> None:
-    before, targets, after = re.split(r"(?m)(^# \[\[targets\]\](?:.*\n#)*.*\n)", TEMPLATE.format(path="night.toml"))
+    before, targets, after = re.split(r"(?m)(^# \[\[targets\]\](?:.*\n#)*.*\n)", TEMPLATE.format(path="nightly.toml"))
     plan = load(write(tmp_path, before + re.sub(r"(?m)^# ?", "", targets) + after))
     assert [target.name for target in plan.targets] == ["plain", "observed", "planted", "zookeeper"]
     assert plan.target("planted").ensemble.bug == "half-quorum"
@@ -93,7 +93,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
     message = str(caught.value)
-    assert "night.toml:1: naem: unknown key (did you mean name?)" in message
+    assert "nightly.toml:1: naem: unknown key (did you mean name?)" in message
     assert "[targets 1] systme: unknown key (did you mean system?)" in message
     assert "[targets 2] share: must be a whole number, not the string 'a'" in message
     assert "[targets 2.system.onethrone] tick: unknown key (did you mean tick_ms?)" in message
@@ -140,7 +140,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
     ],
 )
 def test_a_campaign_that_cannot_run_is_refused_with_the_reason(tmp_path: Path, text: str, reason: str) -> None:
-    with pytest.raises(UsageError, match=r"night\.toml") as caught:
+    with pytest.raises(UsageError, match=r"nightly\.toml") as caught:
         load(write(tmp_path, text))
     assert reason in str(caught.value)
 

@@ -119,7 +119,7 @@ def test_the_campaign_report_adds_up_fast_variants_and_says_why_a_scenario_was_n
     fast = {"stale-voter": Reach(3, 2), "failover": Reach(1, 0, "failover"), "snapshot": Reach(impossible="Load")}
     runs = {"etcd-fast": fast, "etcd": fast | {"failover": Reach(1, 1)}}
     outcomes = ((name, JobOutcome(passed=1, coverage=Coverage(scenarios=runs[name], snapshots=4))) for name in runs)
-    folder = counted_campaign(tmp_path / "night", WITH_FAST_VARIANTS[2:], *outcomes)
+    folder = counted_campaign(tmp_path / "nightly", WITH_FAST_VARIANTS[2:], *outcomes)
     report.write(folder)
     campaign_report, summary = results.read(folder), msgspec.json.decode((folder / "summary.json").read_bytes())
     assert [(gap.names, gap.why) for gap in campaign_report.gaps if gap.subject == "scenario"] == [

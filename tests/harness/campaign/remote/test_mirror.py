@@ -88,7 +88,7 @@ def test_uploads_that_are_too_large_for_the_workers_are_refused(project: Path) -
 
 
 def test_a_folder_comes_back_with_the_controllers_paths_and_without_logs_that_are_too_large(tmp_path: Path) -> None:
-    there = Mirror(tmp_path / "root", Kit(b"/srv/night", b"/srv", b"/home/me", "", {}, []))
+    there = Mirror(tmp_path / "root", Kit(b"/srv/nightly", b"/srv", b"/home/me", "", {}, []))
     run = there.campaign / "runs/h1/h1/1Z"
     (run / "n1").mkdir(parents=True)
     (run / "report.html").write_text(f"onethrone shrink {run}")
@@ -97,7 +97,7 @@ def test_a_folder_comes_back_with_the_controllers_paths_and_without_logs_that_ar
     with (run / "n1/large.log").open("wb") as file:
         file.truncate(messages.BYTES_MAX)
     unpack(there.pack(there.campaign / "runs/h1"), here := tmp_path / "here")
-    assert (here / "h1/1Z/report.html").read_text() == "onethrone shrink /srv/night/runs/h1/h1/1Z"
+    assert (here / "h1/1Z/report.html").read_text() == "onethrone shrink /srv/nightly/runs/h1/h1/1Z"
     assert gzip.decompress((here / "h1/1Z/history.jsonl.gz").read_bytes()) == b"/srv/checks.py"
     assert [path.name for path in (here / "h1/1Z/n1").iterdir()] == ["small.log"]
     assert "n1/large.log was too large" in (here / "left-out.txt").read_text()

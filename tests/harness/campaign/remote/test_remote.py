@@ -107,7 +107,7 @@ def assert_counted_once(campaign: Path, *lost: str) -> None:
 
 
 def test_a_runner_that_hears_nothing_for_its_lease_ends_and_removes_its_folder(tmp_path: Path) -> None:
-    kit = Kit(b"/srv/night", b"/srv", b"/home/me", QUICK, {}, [])
+    kit = Kit(b"/srv/nightly", b"/srv", b"/home/me", QUICK, {}, [])
     command = [sys.executable, "-P", "-m", child.CHILD_MODULE, str(os.getpid()), "runner", "0.2"]
     environment = os.environ | {"TMPDIR": str(tmp_path), "PYTHONPATH": HOSTLESS}
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as runner:

@@ -67,7 +67,7 @@ def test_down_refuses_a_folder_whose_lab_json_is_somebody_elses(tmp_path: Path, 
 
 
 def test_clean_spares_a_folder_that_merely_holds_an_injector(tmp_path: Path) -> None:
-    for name in ("app", "night-20261225T120000Z"):
+    for name in ("app", "nightly-20261225T120000Z"):
         (tmp_path / name / "injector").mkdir(parents=True)
     program = "import sys; from onethrone.nemesis.injector.leftovers import clean; clean(sys.argv[1], force=True)"
     subprocess.run(["unshare", "--net", sys.executable, "-c", program, tmp_path], check=True, timeout=120)

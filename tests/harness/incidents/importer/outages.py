@@ -127,7 +127,7 @@ def views(logs: Logs, outages: Sequence[Outage]) -> Iterator[tuple[str, str, Log
         yield from (("grep", f"{host}:{pattern[:6]}", {host: lines}) for host, lines in picked.items())
 
 
-# ---- the story -------------------------------------------------------------------------------------------------------
+# ---- what happened ---------------------------------------------------------------------------------------------------
 
 
 def import_incident(paths: Sequence[str], system: str, results: Path) -> tuple[Incident, int]:

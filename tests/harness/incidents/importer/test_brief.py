@@ -73,7 +73,7 @@ def test_many_gaps_take_few_lines_and_keep_each_cause(tmp_path: Path) -> None:
 
 def test_a_file_that_was_not_read_is_the_main_caveat(tmp_path: Path) -> None:
     text = imported(tmp_path, a=log("klog", "00:00 successfully acquired lease ns/x"), notes="call Sam\n").text
-    assert "notes.log" in text.partition("  Note  ")[2].splitlines()[0]
+    assert "notes.log" in text.partition("  Caveat  ")[2].splitlines()[0]
 
 
 @pytest.mark.parametrize(

@@ -140,4 +140,4 @@ def test_an_outage_under_a_dns_fault_is_reported_with_that_name(
     assert code in [outage.code for outage in run.verdict.dns_outages], run.summary
     assert re.search(rf"got {got} for n\d\.lab\.internal", run.summary), run.summary
     assert run.report is not None
-    assert "Impact of DNS faults (not counted as a violation)" in run.report.read_text()
+    assert "Attributed to DNS faults, so not counted as a violation" in run.report.read_text()

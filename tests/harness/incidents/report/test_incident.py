@@ -265,12 +265,12 @@ def test_the_causes_of_an_earlier_version_are_read(tmp_path: Path, written: str,
 
 
 def random_script(seed: int) -> str:
-    draw, lines, time_s = random.Random(seed), [], 0.0
+    rng, lines, time_s = random.Random(seed), [], 0.0
     verbs = ["leads", "leads", "follows", "follows", "looks", "campaigns", "elected", "starts", "stops", "deposed"]
-    for _ in range(draw.randrange(1, 25)):
-        time_s += draw.choice([0, 0.1, 3, 100])
-        verb = draw.choice([*verbs, "peer-closed", "leader-timeout", "stall"])
-        lines.append(f"{time_s} {draw.choice('abc')} {verb} {draw.choice('abc')} {draw.choice(['', 1, 2, 3])}")
+    for _ in range(rng.randrange(1, 25)):
+        time_s += rng.choice([0, 0.1, 3, 100])
+        verb = rng.choice([*verbs, "peer-closed", "leader-timeout", "stall"])
+        lines.append(f"{time_s} {rng.choice('abc')} {verb} {rng.choice('abc')} {rng.choice(['', 1, 2, 3])}")
     return ";".join(lines)
 
 

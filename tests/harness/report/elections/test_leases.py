@@ -120,7 +120,9 @@ def taken_over(stores: int = 1) -> Script:
             taken_over().isolate("n2", 20, 22, "refuse").isolate("n2", 27, 50), "refused", "f1", True, id="early"
         ),
         pytest.param(taken_over().isolate("n4", 20, 50), "unknown", None, False, id="on another candidate"),
-        pytest.param(taken_over().isolate("n2", 20, 50, peers=["n4"]), "unknown", None, False, id="not from the store"),
+        pytest.param(
+            taken_over().isolate("n2", 20, 50, peers=["n4"]), "unknown", None, False, id="not from the lock service"
+        ),
         pytest.param(taken_over().isolate("n2", 35, 50), "unknown", None, False, id="after the failover"),
         pytest.param(taken_over().kill("n1", 15, 28), "store-lost", "f1", False, id="the only store"),
         pytest.param(taken_over(3).pause("s2", 15, 28), "degraded", "f1", True, id="one of three stores"),

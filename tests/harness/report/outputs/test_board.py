@@ -71,7 +71,7 @@ def test_the_graph_shows_the_links_at_the_instant_under_the_pointer_and_keeps_th
     row = page.locator("#instant-table tbody tr")
     page.mouse.move(*lane_point(page, 4, 10.0))
     expect(page.locator("#instant-status")).to_contain_text("A majority is up and connected: n2, n3, n4")
-    assert page.locator("#graph .cut").count() == 12  # each of n1, n5 and each of the other three, both ways
+    assert page.locator("#graph .blocked").count() == 12  # each of n1, n5 and each of the other three, both ways
     assert page.locator("#graph .whole").count() == 8
     assert page.locator("#graph .ring").count() == 3
     expect(row.nth(0)).to_contain_text("n2, n3, n4")

@@ -263,8 +263,8 @@ def test_hosts_get_their_addresses_back_however_their_injectors_end() -> None:
 @pytest.mark.slow
 def test_a_run_records_each_address_and_its_servers_find_each_other(tmp_path: Path) -> None:
     (tmp_path / "moves.toml").write_text("""fault = [
-        { id = "cut", type = "partition", targets = "n1", for = 2 },
-        { type = "new-address", targets = "n1, n2", address = "swap", with = "cut", at = 0.5, for = 0.5 },
+        { id = "split", type = "partition", targets = "n1", for = 2 },
+        { type = "new-address", targets = "n1, n2", address = "swap", with = "split", at = 0.5, for = 0.5 },
         { type = "new-address", targets = "n3", late_s = 1, for = 1.5 },
     ]""")
     result = onethrone("run", "--hosts", "lab:3", "--schedule", tmp_path / "moves.toml", "--results", tmp_path)

@@ -38,8 +38,8 @@ def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_applied_and_vi
 
 def test_a_fast_run_holds_a_timed_fault_until_the_users_own_deadline_fails_the_run(tmp_path: Path) -> None:
     """The deadline is 9 s, and 5 s with the divided timeouts."""
-    (tmp_path / "cut.toml").write_text('fault = [{ type = "partition", targets = "leader", for = "6s" }]\n')
-    options = ("--speedup", "5", "--bug", "leader-silence-ignored", "--schedule", tmp_path / "cut.toml")
+    (tmp_path / "partition.toml").write_text('fault = [{ type = "partition", targets = "leader", for = "6s" }]\n')
+    options = ("--speedup", "5", "--bug", "leader-silence-ignored", "--schedule", tmp_path / "partition.toml")
     result = onethrone("run", "--hosts", "lab:3", *options, "--results", tmp_path)
     verdict = check(latest_run(tmp_path))
     if not any(op.f == "starved" for op in read(latest_run(tmp_path))):  # a stall restarts the clock

@@ -151,13 +151,16 @@ def test_the_first_good_release_is_named_also_after_a_kill(
     assert "to continue, run: onethrone bisect --resume" in capsys.readouterr().err
     assert onethrone("--resume", "--json", *results) == 0
     result = json.loads(capsys.readouterr().out)
-    assert result["answer"]["sentence"] == "pysyncobj 0.3.16 is the first good release: durability breaks up to 0.3.15"
+    assert (
+        result["answer"]["sentence"]
+        == "pysyncobj 0.3.16 is the first good release: durability is violated up to 0.3.15"
+    )
     assert result["answer"]["sure"] == pytest.approx(1 - miss_probability(4, 4, 2), abs=1e-3)
     assert tried == ["0.3.14"] * 2 + ["0.3.17"] * 3 + ["0.3.15"] * 2 + ["0.3.16"] * 2
     assert "0.3.16 is the first good release" in Path(result["report"]).read_text()
     assert onethrone("--resume", *results) == 0
     assert capsys.readouterr().out.splitlines()[1:3] == [
-        "  Bad         0.3.14 (2 of 2 runs), 0.3.15 (2 of 2 runs)",
+        "  Bad         0.3.14 (failed 2 of 2 runs), 0.3.15 (failed 2 of 2 runs)",
         "  Good        0.3.16, 0.3.17 (2 runs each)",
     ]
 
@@ -194,7 +197,7 @@ def test_the_runs_of_a_release_go_side_by_side_and_a_starved_one_never_acquits_i
         (("{run}", "--versions", "3.4..3.9", "--system", "zookeeper"), "cannot download releases of zookeeper"),
         (
             ("{run}/schedule.json", "--versions", "1,2", "--system", "pysyncobj", "--guarantee", "votes"),
-            "no release '1'",
+            "unknown release '1'",
         ),
         (("{run}/nowhere", "--versions", "1,2"), "there is no such file or folder"),
         (("{run}", "--versions", "1..3", "--install", "get {{version}}"), "--install needs a list"),
@@ -271,4 +274,4 @@ def test_no_change_claims_nothing_about_releases_that_were_not_tried() -> None:
         releases=releases,
     )
     assert bisection.next() is None
-    assert bisection.answer().sentence.startswith("No change found: votes holds")
+    assert bisection.answer().sentence.startswith("No change found: the votes guarantee holds")

@@ -33,7 +33,7 @@ def three(image: str, script: str, **keys: Any) -> dict[str, Any]:
     ("words", "problem"),
     [
         ("run --time-limit 10", "10 s is too short"),
-        ("run --faults kil", "there is no 'kil'"),
+        ("run --faults kil", "unknown fault type 'kil'"),
         ("run --faults upgrade", "upgrade: "),
         ("run --speedup 2", "speedup"),
         ("run --hosts lab:5", "has 3 members"),
@@ -41,7 +41,7 @@ def three(image: str, script: str, **keys: Any) -> dict[str, Any]:
         ("run --schedule wrong.toml", "kil"),
         ("run --workload nothing.py:Client", "nothing.py"),
         ("run --results wrong.toml", "it is not a folder"),
-        ("failover --faults kil", "there is no 'kil'"),
+        ("failover --faults kil", "unknown fault 'kil'"),
         ("campaign --time-limit 10", "10 s is too short"),
         ("campaign --for 10s", "too short for a single run"),
         ("run --time-limit 60", "with the default timeouts of patroni, 60 s is too short"),

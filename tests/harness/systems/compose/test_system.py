@@ -62,7 +62,7 @@ def test_a_dry_run_boots_nothing_and_makes_a_lab_for_the_members(compose: Path, 
 def test_a_dry_run_allows_for_a_store_until_a_first_boot_has_found_none(
     compose: Path, tmp_path: Path, capsys: Capture
 ) -> None:
-    (partition := tmp_path / "cut.toml").write_text(
+    (partition := tmp_path / "partition.toml").write_text(
         'fault = [{ type = "partition", shape = "from-store", targets = "leader" }]'
     )
     systems = (compose, system_file(compose, tmp_path, ETCD))

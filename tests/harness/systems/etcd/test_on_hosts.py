@@ -19,7 +19,7 @@ PLAN = """
 name = "etcd"
 seed = 5
 hosts.make = "lab:3"
-# Without pre-vote, a member behind a slow link can keep the others from electing, and is rightly convicted of that.
+# Without pre-vote, a member behind a slow link can keep the others from electing, and rightly fails the run.
 system.etcd = { heartbeat_ms = 50, election_ms = 500, pre_vote = true, config = "max-wals: 3" }
 nemesis.low_thresholds = true
 time.limit_s = 40

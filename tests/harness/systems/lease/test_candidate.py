@@ -33,8 +33,8 @@ def test_a_run_skews_the_clocks_of_candidates_only_on_request(folder: Path, faul
 
 @pytest.mark.parametrize("fault_sets", ["", "fault_sets.mine = ['clock', 'kill']"])
 def test_a_campaign_skews_them_only_on_request(folder: Path, fault_sets: str) -> None:
-    (folder / "night.toml").write_text(f"{fault_sets}\ntargets = [{{system = './app.toml'}}]\n")
-    plan = campaigns.load(folder / "night.toml")
+    (folder / "nightly.toml").write_text(f"{fault_sets}\ntargets = [{{system = './app.toml'}}]\n")
+    plan = campaigns.load(folder / "nightly.toml")
     assert ("clock" in campaigns.unsupported_faults(plan, plan.targets[0])) == (not fault_sets)
 
 

@@ -57,7 +57,7 @@ failover = "always"
         "5: [lease] duration_s: must be from 0.1",
         "7: [patterns] leads:",
         "8: [patterns] act: has an unknown named group 'epoch'",
-        "[probe] command: is missing",
+        "[probe] command is missing",
         "12: [guarantees] convergence: unknown guarantee",
         '13: [guarantees] failover: must be a deadline such as "20s" or "reported"',
         "start: must be the command",

@@ -1,4 +1,4 @@
-"""How a store is named, and what its candidates get."""
+"""How a lock service is named, and what its candidates get."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def thing(folder: Path, more: str = "") -> str:
 
 
 def installed(store: stores.Store) -> str:
-    """The command and the files of the store's first server."""
+    """The command and the files of the lock service's first server."""
     assert store.system is not None
     server = store.system.server("n1")
     return " ".join([*server.argv, *map(bytes.decode, server.read_files().values())])

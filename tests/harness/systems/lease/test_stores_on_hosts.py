@@ -1,4 +1,4 @@
-"""Each store starts, serves candidates, and serves them again after all its servers were killed."""
+"""Each lock service starts, serves candidates, and serves them again after all its servers were killed."""
 
 from __future__ import annotations
 

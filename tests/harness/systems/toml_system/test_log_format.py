@@ -80,7 +80,7 @@ def test_patterns_are_enough_for_an_import_and_not_for_a_run(tmp_path: Path) -> 
     assert (thing.name, thing.run_as, thing.has_epochs) == ("thing", "", True)
     assert states_of(thing, "campaigning\nnoise\nwon 4") == ["LOOKING", "LEADING me 4"]
     assert [thing.recognizes(parse_record(line)) for line in ("won 4", "noise")] == [True, False]
-    with pytest.raises(UsageError, match="start: is missing"):
+    with pytest.raises(UsageError, match="start is missing"):
         schema.read(tmp_path / "thing.toml")
     assert load(tmp_path, f'start = "thingd"\n{LEADS}').run_as == str(tmp_path / "thing.toml")
 
@@ -90,7 +90,7 @@ def test_patterns_are_enough_for_an_import_and_not_for_a_run(tmp_path: Path) -> 
     [
         (
             "start = 'x'\n[poll]\ncommand = 'x'\nleads = 'leader'",
-            r"leads: is missing.*\[poll\] only works with running servers",
+            r"leads is missing.*\[poll\] only works with running servers",
         ),
         (f"{LEADS}[poll]\ncommand = 'x'", r"uses up those in \[patterns\]"),
         ("store = 'etcd'", "candidates for a lease"),

@@ -106,9 +106,9 @@ def test_a_server_that_joins_on_a_used_host_starts_afresh_with_the_output_of_ini
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("[membership]\nadd = 'x'", "[membership] list: is missing"),
-        (TABLE.replace("cat members", " "), "[membership] list: is missing"),
-        (TABLE + "add_learner = 'x'", "[membership] promote: is missing"),
+        ("[membership]\nadd = 'x'", "[membership] list is missing"),
+        (TABLE.replace("cat members", " "), "[membership] list is missing"),
+        (TABLE + "add_learner = 'x'", "[membership] promote is missing"),
         (TABLE + "start = 'x {member_id}'", "[membership] start: {member_id} can only be used in add"),
         (TABLE + "removes_leader = false", "[membership] removes_leader: can only be false"),
         (TABLE + "replacement = 'both'", "[membership] replacement: must be 'add-first' or 'remove-first'"),

@@ -399,7 +399,7 @@ def test_mistakes_in_json_patterns_are_explained(source: Any, problem: str) -> N
 
 def test_patterns_for_answers_need_a_command(tmp_path: Path) -> None:
     (problem,) = refused(tmp_path, "start = 'x'\n[poll]\nleads = 'x'\n")
-    assert "[poll] command: is missing" in problem
+    assert "[poll] command is missing" in problem
 
 
 def test_errors_that_differ_in_ids_and_keys_are_one_kind(tmp_path: Path) -> None:

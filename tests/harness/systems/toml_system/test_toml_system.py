@@ -241,7 +241,7 @@ unique = "always"
         "5: [patterns] leads: is not a valid RE2 pattern: missing ): (a",
         "6: [patterns] no_leader: has an unknown named group 'view' (allowed: epoch)",
         "7: [patterns] votes: needs the named groups `leader` and `epoch`",
-        "8: [clients] read_all: is missing",
+        "8: [clients] read_all is missing",
         '12: [guarantees] unique-leader: must be "always" or "strict" or "durable"',
         "12: [guarantees] unique-leader: needs a named group `epoch`",
         "13: [guarantees] convergence: must be a deadline",
@@ -256,8 +256,8 @@ unique = "always"
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "start: is missing"),
-        ('start = "x"', "patterns: is missing"),
+        ("", "start is missing"),
+        ('start = "x"', "patterns is missing"),
         ('start = "x"\npatterns = 3', "must be a table"),
         ('start = "x"\nclients = 3\n[patterns]\nleads = "x"', "clients: must be a table"),
         ('start = "x"\n[patterns]\nleads = ""', "is empty"),
@@ -296,6 +296,6 @@ def test_a_plan_takes_the_file_along(tmp_path: Path) -> None:
 
 def test_the_plan_of_a_campaign_names_the_file_relative_to_itself(tmp_path: Path) -> None:
     (tmp_path / "thing.toml").write_text(THING)
-    (tmp_path / "night.toml").write_text('[[targets]]\nname = "a"\nsystem = "thing.toml"\n')
-    (target,) = toml_document.read(tmp_path / "night.toml", Plan)["targets"]
+    (tmp_path / "nightly.toml").write_text('[[targets]]\nname = "a"\nsystem = "thing.toml"\n')
+    (target,) = toml_document.read(tmp_path / "nightly.toml", Plan)["targets"]
     assert target["system"] == str(tmp_path / "thing.toml")

@@ -9,14 +9,14 @@ const STRIP = 13;
 /* The opacity of the strip for each status. A host that is not a member gets only a label. */
 const ALPHAS = { voter: 0.22, learner: 0.3 };
 
-export const rosterHeight = () => (run.roster ? STRIP + 1 : 0);
+export const membershipHeight = () => (run.membership ? STRIP + 1 : 0);
 /* Returns a lane's membership status at `t`, or undefined if the run's membership is fixed. */
-export const memberAt = (lane, t) => run.roster?.[lane.index].findLast(({ a }) => a <= t);
+export const memberAt = (lane, t) => run.membership?.[lane.index].findLast(({ a }) => a <= t);
 export const isOutside = (lane, t) => ['spare', 'removed'].includes(memberAt(lane, t)?.status);
 export const describeMember = ({ status, isUndecided }) => (isUndecided ? `${status} (pending)` : status);
 
-export const drawRoster = (lane, y) => {
-  for (const member of run.roster?.[lane.index] ?? []) {
+export const drawMembership = (lane, y) => {
+  for (const member of run.membership?.[lane.index] ?? []) {
     const { status, isUndecided } = member;
     if (xOf(member.b) < size.gutter || xOf(member.a) > size.width) continue;
     const x = Math.max(xOf(member.a), size.gutter);
