@@ -107,7 +107,8 @@ def upgrade_saved(text: bytes, file_name: str) -> bytes:
 
 def _has_key(text: bytes, key: str) -> bool:
     """Returns whether JSON text may have this key. Some libraries print a space before the colon."""
-    return re.search(rf'"{re.escape(key)}"\s*:'.encode(), text) is not None
+    quoted = f'"{key}"'.encode()
+    return quoted in text and re.search(re.escape(quoted) + rb"\s*:", text) is not None
 
 
 def with_new_names(text: str, names: Mapping[str, str]) -> str:

@@ -6,6 +6,7 @@ The cases are `tests/bugs/*.json`; `python -m tests.benchmarks.bug_cases --save 
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import msgspec
@@ -83,7 +84,7 @@ def test_simulate_looks_for_a_bug_until_it_is_found_and_saves_the_run(
     assert result.value.code == 1
     captured = capsys.readouterr()
     assert "FAILED" in captured.out
-    assert "s of a core" in captured.err
+    assert re.search(r"found the bug: seed \d+ with 3 servers \(\d+ runs?, [\d.]+ s\)", captured.err)
     assert (tmp_path / "latest" / "report.html").exists()
 
 

@@ -31,7 +31,7 @@ def test_one_host_whose_log_is_not_understood_stops_the_run_before_the_first_fau
     result = onethrone("run", "--plan", tmp_path / "plan.toml", "--results", tmp_path / "results", "--quiet")
     assert result.returncode == 254, result.stdout + result.stderr
     assert "n2: cannot parse the server's state from its output, for example: the Leader is now n1\n" in result.stderr
-    assert "set --start-timeout above 5 s. Otherwise, check the patterns in [patterns]." in result.stderr
+    assert "set --start-timeout to more than 5 s. Otherwise, check the patterns in [patterns]." in result.stderr
     run = tmp_path / "results" / "latest"
     assert not [op for op in read(run) if op.process == "nemesis"]
     assert check(run).valid == "unknown", "the servers are not blamed for having no leader"

@@ -296,7 +296,7 @@ STATIC = "networks: {default: {ipam: {config: [{subnet: 'fd00::/64'}]}}}\n"
         ("services: {a: {image: x, imag: y}}", "'imag' not allowed"),
         ("services: {a: {image: '${UNSET_IN_TESTS}'}}", "Set UNSET_IN_TESTS"),
         ("services: {a: {image: x, profiles: [p]}}", "set COMPOSE_PROFILES"),
-        ("services: {a: {image: x, scale: 2}, a-1: {image: x}}", "a replica of a has this name"),
+        ("services: {a: {image: x, scale: 2}, a-1: {image: x}}", "a replica of a already has this name"),
         pytest.param(DEEP + "services: {a: {image: x}}", "too deeply", id="deep", marks=pytest.mark.compose),
         pytest.param("services: {a: {image: x, env_file: /dev/zero}}", "too large", marks=pytest.mark.compose),
         ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ./absent}}", "the file does not exist"),

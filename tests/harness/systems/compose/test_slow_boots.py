@@ -78,7 +78,8 @@ def test_members_that_exit_end_the_boot_at_once_and_their_logs_are_kept(served: 
 @pytest.mark.containers
 def test_the_users_timeout_ends_a_first_boot_with_the_last_error(served: Registry) -> None:
     write(three(served.push(images.busybox()), "echo 'ERROR: NAME waits for its disk'; exec sleep 3600"))
-    with pytest.raises(UsageError, match=r"(?s)within 3 s.*logged: ERROR: db1 waits.*`start_timeout_s` above 3 s"):
+    expected = r"(?s)within 3 s.*logged: ERROR: db1 waits.*`start_timeout_s` to more than 3 s"
+    with pytest.raises(UsageError, match=expected):
         api.run("compose.yaml", start_timeout_s=3)
 
 

@@ -215,7 +215,7 @@ def test_pysyncobj_in_an_image_fails_and_is_shrunk_packed_and_run_again(
         timeout=1200,
         check=False,
     )
-    assert (done.returncode, "unique-leader is broken" in done.stdout) == (1, True), done.stdout + done.stderr
+    assert (done.returncode, "unique-leader was violated" in done.stdout) == (1, True), done.stdout + done.stderr
 
 
 @pytest.mark.compose
