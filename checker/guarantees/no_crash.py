@@ -207,7 +207,7 @@ def _may_be_shutdown(table: Table, op: Op) -> bool:
 
 
 def _cause(table: Table, op: Op, previous_at: int, is_rejoining: bool) -> Cause:
-    """Classifies an exit that we did not cause: as explained by a fault, by design, a crash, and so on.
+    """Classifies an exit that Onethrone did not cause, for example as "crash", "by_design" or "explained" (by a fault).
 
     `previous_at` is the time of the server's previous exit. The module's docstring lists the rules.
     """
@@ -342,7 +342,10 @@ def _healed_at(table: Table) -> int:
 
 
 def _check_last_boot(table: Table, findings: Findings, host: str) -> None:
-    """Adds a `cannot-start` violation if a server is still booting at the end, and its agent keeps logging an error."""
+    """Adds a `cannot-start` violation if a server that once served never finishes its last restart.
+
+    The boot must be overdue even after all faults were healed, and the server must keep logging an error.
+    """
     until = table.checked_until
     boot = next((boot for boot in convergence.boots(table, host) if until - 1 in boot), NEVER)
     has_served = table.when("joined", of=host).recorded.overlapping(-FOREVER, until)

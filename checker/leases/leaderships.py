@@ -69,7 +69,7 @@ class CandidateLeadership:
 
     @cached_property
     def lasted(self) -> int:
-        """The time until which the leadership certainly lasted."""
+        """The latest time at which the candidate was certainly still the leader."""
         return max(map(earliest, self.work_reports))
 
     @property

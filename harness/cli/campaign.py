@@ -592,7 +592,7 @@ def _folder_to_resume(path: Path | None, results: Path) -> Path:
     journals = [file for file in journals if not file.parent.is_symlink()]
     if not journals:
         raise UsageError(
-            f"{results}: there is no campaign to resume",
+            f"there is no campaign to resume in the folder {str(results)!r}",
             remedy="Pass the campaign's folder, or the --results folder that it used.",
         )
     return journals[-1].parent.resolve()

@@ -82,7 +82,7 @@ def _campaigns(folders: tuple[Path, ...], results: Path) -> tuple[Path, Path]:
         return folders[0], folders[1]
     later = previous.read(folders[0]) if folders else previous.latest(results)
     if later is None:
-        raise UsageError("found no finished campaign", where=str(results), remedy=_NAME_BOTH)
+        raise UsageError(f"found no finished campaign in the folder {str(results)!r}", remedy=_NAME_BOTH)
     if (earlier := previous.predecessor(later)) is None:
         problem = "found no earlier finished campaign of the same system"
         raise UsageError(problem, where=str(later.folder), remedy=_NAME_BOTH)

@@ -222,8 +222,8 @@ class RunOptions(TypedDict, total=False):
         int,
         Meta(ge=0, le=50),
         Flag(
-            "Reserve at least N hosts for new members in membership changes. Onethrone creates extra hosts, or takes "
-            "the last of your existing ones. Default: as many as the faults need.",
+            "Reserve at least N hosts for new members in membership changes. A lab gets extra hosts. With your own "
+            "hosts, the last N in --hosts are reserved. Default: as many as the faults need.",
             key="hosts.spares",
         ),
     ]
@@ -391,8 +391,9 @@ class RunOptions(TypedDict, total=False):
         float,
         Meta(ge=0.001, le=MAX_RATE_PER_S),
         Flag(
-            "Total client operations per second, half of them writes. Default: 20 writes, plus 15 reads per server. "
-            "For system files, custom workloads and clusters that are already running, the default is 10 in total.",
+            "Send N client operations per second in total, half of them writes. Without this option, etcd, "
+            "ZooKeeper, NATS and the built-in server get 20 writes per second, and each of their servers also gets "
+            "15 reads per second. Other systems, custom workloads and running clusters get 10 operations per second.",
             "N",
             key="workload.rate_per_s",
         ),
@@ -431,7 +432,8 @@ class RunOptions(TypedDict, total=False):
     pypi: Annotated[
         Sequence[str],
         Flag(
-            "Install this Python package for your program. `onethrone bisect` searches the releases of the first one.",
+            "Install this Python package for your program. If you list several, `onethrone bisect` tries the "
+            "releases of the first package.",
             "NAME[==VERSION]",
         ),
     ]

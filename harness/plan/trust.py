@@ -517,9 +517,9 @@ def _effect_of(program: Program) -> str | None:
 
 
 def _text(file: Path) -> str:
-    """Returns a file's text for the listing, or a "NOT SHOWN" notice if it is unreadable, binary or outside any run.
+    """Returns a file's text for the list of untrusted content, or a "NOT SHOWN" notice that says why it is left out.
 
-    A file outside a run may be one of the user's secrets.
+    A file outside a run's folder is never shown, because it may be one of the user's secrets.
     """
     content = _content(file) if _is_in_run(file) else b""
     if not content or b"\0" in content:
@@ -550,6 +550,6 @@ def _ssh_lines(config: Path) -> Iterator[str]:
 
 
 def _indented(text: str, spaces: int) -> list[str]:
-    """Splits text into indented lines. Continuation lines start with "|", so they cannot pass for our own output."""
+    """Wraps and indents text. Continuation lines start with "|", so they cannot pass for our own output."""
     parts = [line[at : at + _SHOWN_WIDTH] for line in text.split("\n") for at in range(0, len(line), _SHOWN_WIDTH)]
     return [f"{' ' * spaces}{'  | ' if number else ''}{part}" for number, part in enumerate(parts)]

@@ -264,7 +264,7 @@ class Deployment:
 
     @contextlib.contextmanager
     def access(self, host: str, deadline_s: float) -> Iterator[ServerAccess]:
-        """Yields the object through which `ServerSpec.membership` connects to, and runs commands on, the host."""
+        """Yields the handle that `ServerSpec.membership` uses to connect to the host and run commands there."""
 
         def run(argv: Sequence[str]) -> str:
             remote, argv = self._cluster.remotes[host], self.faults.moves.with_current_addresses(host, argv)

@@ -280,7 +280,8 @@ def _search_seeds(
 ) -> Case | None:
     """Tries seeds from 0 upward, and returns the first case that reproduces the violation.
 
-    Returns None if no seed does, or if the monotonic clock reaches `until`.
+    Returns None if none of the first `SEEDS_MAX` seeds does (fewer with a small run budget), or if the monotonic clock
+    reaches `until`.
     """
     assert source.schedule is not None
     faults = plural(len(source.schedule.faults), "fault causes", "faults cause")

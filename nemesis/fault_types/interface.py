@@ -604,6 +604,9 @@ class OnLinks(FaultType):
         return "" if "port" in params else self.simulation
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        """Returns one effect on the links in `grudge`: "drops" for a total loss, "degraded" for a single port, else
+        `effect`.
+        """
         loses_all = (self.size(params) or {}).get("loss") == 1
         if "port" in params:
             return [{"degraded": grudge}]

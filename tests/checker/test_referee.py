@@ -23,7 +23,7 @@ PLANTED = {
     "nothing is uncertain": ("servers", "loading.UNCERTAINTY_SOURCES", ()),
     "no host is starved": ("servers", "facts.starvation.periods", lambda _: []),
     "no server waits for a CPU": ("servers", "facts.cpu_waits.CpuDelay.explained_ns", lambda *_: 0),
-    "nothing is gray": ("servers", "facts.conditions.Majority.is_gray", False),
+    "nothing is gray": ("servers", "facts.conditions.HealthyMajority.is_gray", False),
     "no change is decided": ("members", "membership.Membership.decide", lambda *_: []),
     "a lease never expires": ("leases", "schema.LeaseTerms.duration_ns", 10**15),
 }

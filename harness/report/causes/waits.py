@@ -120,7 +120,10 @@ def _describe_stall(group: Group, violation: ViolationRecord, leaders: list[str]
         names = join_names(leaders)
         return f"{names} were {group.words.leaders} at the same time, although they could reach each other{gray}"
     if leaders:
-        return f"{hosts} could reach the {leader}, {leaders[0]}, but did not follow it{gray}"
+        sentence = f"{hosts} could reach the {leader}, {leaders[0]}, but did not follow it"
+        if leaders[0] in stuck:  # no single follower could be blamed
+            sentence = f"{leaders[0]} was the {leader} and was reachable, but the cluster did not converge on it"
+        return sentence + gray
     if len(followed) == 1 and (absent := followed.pop()) and absent not in violation.servers:
         return f"{hosts} still considered {absent} the {leader} and did not elect a new one{gray}"
     if len(violation.servers) == 1:
@@ -143,7 +146,7 @@ def _activity_line(group: Group, host: str, since: int, deadline: int, until: in
     if (activity := max(activities, key=lambda each: each.duration_ns, default=None)) is None:
         return None
     doing = describe_time_spent(activity._replace(faults=(), backoff_ns=0), group.words)
-    text = f"The deadline passes. During the wait, {host} {doing}"
+    text = f"The deadline passes. While the cluster was stuck, {host} {doing}"
     if backoff_ns := max(each.backoff_ns for each in (activity, *group.outage_analyzer.activities(host, since, until))):
         text += f". When the fault ended, the next TCP retransmission was up to {duration(backoff_ns)} away"
     return ExplanationLine(deadline, text, activity.state.op, host)

@@ -155,7 +155,8 @@ class FaultRouter:
     def _client_access(self, host: str) -> dict[str, Any]:
         """Returns what an injector needs to block a server's clients: the client ports and the server's user.
 
-        The other servers' addresses are listed as `spared`, because servers may use the same ports.
+        The addresses of all servers except lease candidates are listed as `spared`, because servers may use the same
+        ports.
         """
         profile, server = self._system.profile(), self._installation.servers[host]
         ports = {port.number for port in profile.ports if port.protocol == "tcp" and not port.peers}

@@ -107,7 +107,7 @@ def _offset_minutes(zone: str) -> int:
 
 
 def time_of_value(value: object) -> Timestamp | None:
-    """Returns the timestamp in a JSON string, a number, or an object like `{"$date": ...}`, or None."""
+    """Returns the timestamp in a decoded JSON value (a string, a number or `{"$date": ...}`), or None."""
     if isinstance(value, dict):
         seconds, nanoseconds = value.get("epochSecond"), value.get("nanoOfSecond")
         if isinstance(seconds, int) and isinstance(nanoseconds, int):

@@ -124,7 +124,7 @@ def built_in() -> dict[str, FileLogFormat]:
 
 @cache
 def of_servers() -> dict[str, FileLogFormat]:
-    """Returns log formats for the catalog systems whose servers' logs no `built_in` format describes, by name."""
+    """Maps each catalog system to its log format, unless a built-in format already covers its servers' logs."""
     files = {name: schema.read_for_import(path) for name, path in catalog.systems().items()}
     others = [name for name, file in files.items() if name not in built_in() or name in file.imports.decided_by]
     return {name: FileLogFormat(files[name], run_as=name) for name in others}

@@ -206,7 +206,7 @@ def test_a_lone_server_does_not_serve_and_says_so_and_its_clients_are_closed(thr
     assert three.ask(leader, "ruok") == "imok"
     with pytest.raises(OutcomeUnknown):
         client.get_data("/")
-    with pytest.raises(OperationFailed, match="no session"):
+    with pytest.raises(OperationFailed, match="could not open a session"):
         ZooKeeperClient.connect(three.connect(leader))
     three.start(*followers)
     three.wait_until_all_serve()
