@@ -327,7 +327,7 @@ class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
             wait = f"The application could not write for {format_duration(self.reconnect_wait_s)}"
             yield wait, ", although the primary accepted writes (check how the application finds the primary)"
         if self.acknowledged and not (self.lost or self.uncounted):
-            yield f"None of {plural(self.acknowledged, 'acknowledged write')} was lost", ""
+            yield f"No acknowledged write was lost ({self.acknowledged:,} checked)", ""
 
 
 def describe_loss(lost: int, acknowledged: int, diverged: bool, windows: int, window_s: float) -> tuple[str, str]:

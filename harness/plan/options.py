@@ -283,7 +283,7 @@ class RunOptions(TypedDict, total=False):
         Meta(ge=1, le=DAY_S),
         Flag(
             "How long servers may take to start and elect their first leader, or to restart after a fault. Default: "
-            "as long as their health checks allow, and at least 60 s.",
+            "60 s, or longer if their health checks allow a slower start.",
             "5m",
             key="time.start_timeout_s",
         ),

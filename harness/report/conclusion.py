@@ -130,7 +130,7 @@ def _reason_row(verdict: Verdict) -> dict[str, str]:
     group, more = group_reasons(verdict)[0], plural(len(others), "more reason")
     title = _lowercase_opening(group.title).removesuffix(".")
     if first.endswith(title) or first in (NO_FAULT.message, NO_LEADER_EVER.message):
-        return {"Advice": f"{group.advice} Add -v to see {more}." if others else group.advice}
+        return {"Advice": f"{group.advice} Add -v to see {more} for this verdict." if others else group.advice}
     reason = truncate(first.removeprefix(f"{title}: "), REASON_CHARS_MAX)
     return {"Reason": f"{reason} (and {more})" if others else reason}
 

@@ -373,9 +373,9 @@ def _missing_logs_text(run: RunOp, incident: Incident) -> str:
     hosts = [host for host, server in run.ensemble.items() if not server.logged]
     names = join_with_and(hosts if len(hosts) <= 5 else [*hosts[:4], plural(len(hosts) - 4, "other")])
     if len(hosts) > 1:
-        sentence = f"There are no logs from {names}. Only the other servers' logs mention them."
+        sentence = f"There are no logs from servers {names}. They appear only in other servers' logs."
     else:
-        sentence = f"There is no log from {names}. Only the other servers' logs mention it."
+        sentence = f"There is no log from server {names}. It appears only in other servers' logs."
     is_unconfirmed = (hosts or len(run.ensemble) < 2) and any(leader.until is None for leader in incident.leaders)
     caveat = (
         "Servers can learn of a leader change late, so the last few seconds are uncertain." if is_unconfirmed else ""

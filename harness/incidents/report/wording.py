@@ -316,7 +316,7 @@ class Wording:
         elif gap.cause == "silent" and not (gap.old_leader or clue.peer):
             yield f"{clue.host} timed out waiting for a {words.leader}."
         elif gap.cause == "unknown" and (clue.kind == "LEADING" or gap.began_unseen):
-            yield f"The logs do not show what happened to {gap.old_leader}."
+            yield f"The logs do not show what happened to server {gap.old_leader}."
         else:
             fields = {
                 "old": gap.old_leader or peer,

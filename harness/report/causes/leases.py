@@ -270,7 +270,7 @@ def failover_timeout(group: Group, violation: ViolationRecord, proof: list[Op]) 
     else:
         opening = _sentence_opening(timeline, faults)
     could = "could reach the lock service" if timeline.voters else "could have taken over"
-    could += f" for longer than the failover deadline of {violation.numbers.get('deadline_s', 0):g} s"
+    could += f". The failover deadline was {violation.numbers.get('deadline_s', 0):g} s"
     outage = duration(round(violation.numbers.get("outage_s", 0) * 1e9) or until - last.until)
     why = f"{opening}there was no leader for {outage}, although {join_names(violation.servers)} {could}"
     start = min([last.until, *(fault.since for fault in faults)])

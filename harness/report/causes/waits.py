@@ -148,7 +148,7 @@ def _activity_line(group: Group, host: str, since: int, deadline: int, until: in
     doing = describe_time_spent(activity._replace(faults=(), backoff_ns=0), group.words)
     text = f"The deadline passes. While the cluster was stuck, {host} {doing}"
     if backoff_ns := max(each.backoff_ns for each in (activity, *group.outage_analyzer.activities(host, since, until))):
-        text += f". When the fault ended, the next TCP retransmission was up to {duration(backoff_ns)} away"
+        text += f". TCP backoff may have stalled connections for up to {duration(backoff_ns)} after the fault ended"
     return ExplanationLine(deadline, text, activity.state.op, host)
 
 

@@ -155,8 +155,10 @@ def _sent_at(group: Group, op: Op) -> int:
 
 def _describe_lost_count(violation: ViolationRecord) -> str:
     """Returns the number of lost writes as a phrase, such as "35 writes"."""
-    lost, in_all = int(violation.numbers["lost"]), violation.numbers.get("lost_in_all")
-    return f"{lost:,} of the {in_all:,} writes lost on at least one server" if in_all else plural(lost, "write")
+    lost = int(violation.numbers["lost"])
+    if violation.numbers.get("lost_in_all", 0) > lost:
+        return f"{plural(lost, 'write')} (more are missing on other servers)"
+    return plural(lost, "write")
 
 
 def _leadership(group: Group, ok: Op) -> Leadership | None:

@@ -90,7 +90,7 @@ def test_a_replica_that_lacks_writes_has_lost_none_but_has_not_caught_up(tmp_pat
     builder.read(1, "n1", 40, found=True)
     verdict = builder.finish(n1=[[1, 9]], n2=KEPT).check(tmp_path)
     assert [reason.guarantee for reason in verdict.inconclusive] == ["catch-up"]
-    assert "None of 56 acknowledged writes was lost" in verdict.headline
+    assert "No acknowledged write was lost (56 checked)" in verdict.headline
 
 
 def test_writes_through_a_proxy_count_for_loss_and_prove_no_second_primary(tmp_path: Path) -> None:
