@@ -26,7 +26,7 @@ def here(tmp_path: Path) -> Path:
     """A folder with a few runs in it, and a home without a user's settings."""
     for run in ("nightly/20261127T180000Z", "nightly/20261127T190000Z", "simulated/20261127T200000Z"):
         (tmp_path / "results" / run).mkdir(parents=True)
-    campaign = tmp_path / "results" / "nightly" / "20261127T210000Z"  # begins as a run's folder does
+    campaign = tmp_path / "results" / "network-campaign" / "20261127T210000Z"  # begins as a run's folder does
     campaign.mkdir(parents=True)
     (campaign / "campaign.jsonl").write_text("")
     (campaign.parent / "latest").symlink_to(campaign.name)
@@ -132,7 +132,7 @@ def test_fish_completes_commands_lists_and_runs(here: Path) -> None:
     assert offered("onethrone simu") == ["simulate"]
     assert offered("onethrone run --faults kill,part") == ["kill,partition", "kill,partition-port"]
     assert "results/simulated/20261127T200000Z" in offered("onethrone check results/s")
-    assert not [each for each in offered("onethrone check results/") if "results/nightly/" in each]
+    assert not [each for each in offered("onethrone check results/") if "results/network-campaign/" in each]
 
 
 @pytest.mark.slow

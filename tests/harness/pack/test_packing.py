@@ -361,7 +361,7 @@ def test_the_test_in_a_pack_takes_the_same_supplies(monkeypatch: pytest.MonkeyPa
     write(Path(), *FILES)
     monkeypatch.setenv("ONETHRONE_SECRET_PASSWORD", "mine")
     printed = output(*(f"--onethrone-upload={path}" for path in PRIVATE[1::2]))
-    assert all(text in printed for text in ('password = "mine"', f"{Path.cwd()}/checks.py:holds", "runs the copy"))
+    assert all(text in printed for text in ('password = "mine"', f"{Path.cwd()}/checks.py:holds", "a saved copy"))
 
 
 def test_a_marker_is_never_used_as_a_value(monkeypatch: pytest.MonkeyPatch) -> None:

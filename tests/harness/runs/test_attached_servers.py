@@ -114,7 +114,7 @@ def test_a_server_that_is_started_anew_while_it_is_paused_is_paused_again(host: 
 
 def test_a_server_that_nobody_can_start_again_is_not_killed(host: Ensemble, server: int) -> None:
     host.ask("n1", "attach", server=definition(host, server, start=None))
-    assert "there is no command to start it" in host.refused("n1", "kill", fault="f1")
+    assert "there is no command to restart it" in host.refused("n1", "kill", fault="f1")
     assert host.state("n1", server) in RUNNING
 
 
