@@ -118,4 +118,4 @@ def test_the_example_of_systems_parses_a_log_through_python_m_onethrone(tmp_path
     command = [sys.executable, "-m", "onethrone", "system", "check", "thing:Thing", "--log", "server.log"]
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
     assert result.returncode == 0, result.stderr
-    assert "line 3: leads epoch 3" in result.stdout
+    assert "line 3: is leader in epoch 3" in result.stdout

@@ -369,7 +369,7 @@ class Sweep:
         if batch.deaths > 2 and middle:
             self._retries.extend(batch._replace(seeds=part) for part in (batch.seeds[:middle], batch.seeds[middle:]))
         elif batch.deaths > 2 + TRIES:
-            text = f"the worker process for this seed died {TRIES} times"
+            text = f"the worker process for this seed died {plural(TRIES, 'time')}"
             self.tally.add(batch, BatchResult((SeedResult(batch.seeds[0], "unknown", (), text, 0.0, 0, (text,)),), 0.0))
         else:
             self._retries.append(batch)

@@ -66,7 +66,7 @@ def test_a_command_keeps_its_verdict_and_warns(
         main([*command.replace("RUN", str(run)).split(), "--results", str(tmp_path)])
     out, err = capsys.readouterr()
     assert result.value.code == code, err
-    assert "broken" in out or "FAILED" in out
+    assert "The run still violates the " in out or "FAILED" in out
     assert any(line.startswith("onethrone: warning: ") and warning in line for line in err.splitlines()), err
     assert json.loads(next(tmp_path.glob("*/2*/results.json")).read_text())["valid"] is False
     assert target != REPORT or "report.html" not in out

@@ -120,7 +120,7 @@ def test_filter_and_search_narrow_the_table_as_one_types(visit: Visit) -> None:
     page.get_by_label("verdict").select_option("")
     expect(page.locator("#count")).to_contain_text("1 of 5")
     expect(page.locator("#runs td.prose")).to_contain_text("epoch 2 had two leaders")
-    assert "q=two" in page.url
+    assert "q=had+TWO+leaders" in page.url
 
 
 def test_the_keyboard_alone_finds_a_run_and_opens_its_report(visit: Visit) -> None:

@@ -74,7 +74,7 @@ def test_many_seeds_save_only_the_failing_ones_and_each_is_repeated_by_its_comma
 ) -> None:
     argv = ("--seeds", "0:2", *short_run(tmp_path), "--jobs", 1, "--results", tmp_path, "--quiet")
     assert simulate(*argv) == 0
-    assert capsys.readouterr().out.startswith("PASSED: 2 seeds")
+    assert capsys.readouterr().out.startswith("PASSED: no violations in 2 seeds")
     assert not list(tmp_path.rglob("history.jsonl"))
 
     code = simulate(*argv, "--bug", "forgets-epoch", "--json")

@@ -89,7 +89,7 @@ def test_a_seed_that_always_kills_its_worker_is_found_and_inconclusive_and_all_o
     assert counted == Counter(range(3))
     assert tally.counts == {True: 2, "unknown": 1}
     assert [result.seed for result in tally.failing] == [KILLER]
-    assert "worker died" in tally.failing[0].summary
+    assert tally.failing[0].summary == "the worker process for this seed died 1 time"
     assert tally.valid == "unknown"
 
 
@@ -218,7 +218,7 @@ def test_a_harness_that_does_not_find_the_canary_is_blind(monkeypatch: pytest.Mo
     assert tally.counts == {True: 2}
     assert tally.canary_runs > 0
     assert tally.valid == "unknown"
-    assert "blind" in tally.problems[0]
+    assert "the self-test did not find the planted bug" in tally.problems[0]
 
 
 @pytest.mark.parametrize(

@@ -290,7 +290,7 @@ def test_two_injectors_cannot_hold_one_host_and_a_second_of_the_same_folder_is_t
     assert again == {"ready": int(one.sh("n1", f"cat {DIRECTORY}/pid")), "already": True}
     other = one.remotes["n1"].run(f"{serve} /run/other", check=False)
     assert other.status == 255
-    assert b"another injector, of another folder, is running on this host" in other.stderr
+    assert b"another run's injector is active on this host" in other.stderr
 
 
 @pytest.mark.parametrize(

@@ -152,8 +152,8 @@ def test_the_first_good_release_is_named_also_after_a_kill(
     assert onethrone("--resume", "--json", *results) == 0
     result = json.loads(capsys.readouterr().out)
     assert (
-        result["answer"]["sentence"]
-        == "pysyncobj 0.3.16 is the first good release: durability is violated up to 0.3.15"
+        result["answer"]["sentence"] == "pysyncobj 0.3.16 is the first good release: "
+        "the durability guarantee is violated in 0.3.15, but not in 0.3.16"
     )
     assert result["answer"]["sure"] == pytest.approx(1 - miss_probability(4, 4, 2), abs=1e-3)
     assert tried == ["0.3.14"] * 2 + ["0.3.17"] * 3 + ["0.3.15"] * 2 + ["0.3.16"] * 2

@@ -137,7 +137,13 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
     )
     assert worker.container.build == f"docker compose -f {tmp_path}/mine/compose.yaml build"
     assert project.services["last"].depends_on == dict.fromkeys(("worker-1", "worker-2"), "service_healthy")
-    for words in ("compose.override.yaml", "UNSET_IN_TESTS", "debugger", "one network", "`mem_limit` of db and worker"):
+    for words in (
+        "compose.override.yaml",
+        "UNSET_IN_TESTS",
+        "debugger",
+        "one network",
+        "`mem_limit` is ignored for db and worker",
+    ):
         assert sum(words in note for note in project.notes) == 1, project.notes
     assert not project.secrets
     assert not (tmp_path / "mine/absent").exists()

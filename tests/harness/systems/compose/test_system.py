@@ -179,7 +179,7 @@ def test_a_system_of_the_catalog_follows_the_timeout(compose: Path, tmp_path: Pa
 
 @pytest.mark.parametrize(
     ("entry", "source"),
-    [("", "from the servers' timeouts"), ('guarantees.convergence = "9s"', "declared in the system file")],
+    [("", "derived from the servers' timeouts"), ('guarantees.convergence = "9s"', "declared in the system file")],
 )
 def test_a_deadline_is_the_users_only_if_they_declared_it(
     compose: Path, tmp_path: Path, entry: str, source: str

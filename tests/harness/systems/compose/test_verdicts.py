@@ -56,7 +56,7 @@ def test_etcd_is_recognized_and_passes(served: Registry) -> None:
     result = run(LOSE_LEADERS.replace('"leader"', '"etcd2"', 1) + '[[fault]]\ntype = "step-down"\ntargets = "leader"\n')
     assert_passed_unless_starved(result, RESULTS)
     assert "the cluster members are etcd1, etcd2 and etcd3" in result.stderr
-    assert "kill of etcd2" in result.stderr
+    assert "kill on etcd2" in result.stderr
     assert run_op()["bounds"]["convergence_s"] == 9.0, "from ETCD_ELECTION_TIMEOUT"
     assert acknowledged() > 0
     outputs = [result.stdout, result.stderr, (latest_run(RESULTS) / "results.json").read_text()]
