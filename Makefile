@@ -31,7 +31,7 @@ EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or 
 ON_REQUEST := attach or benchmark or catalog or compose or faults or incidents or leases or long_journey or members or vms
 
 test: $(TOOLS) host-packages ## Run lint, type checks, unit tests and end-to-end tests; needs no more packages than `make run`
-	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest MYPY_ARGS='-p onethrone' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest pytest-snapshots MYPY_ARGS='-p onethrone' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## Run `make test`, then the slow, real-system, browser and container tests, the docs build, and mypy on the tests
 	@$(MAKE) test-packages
@@ -134,7 +134,11 @@ pytest-lab: $(BYTECODE)
 	$(PYTEST) $(PARALLEL) -m 'lab and ($(MARKERS))'
 
 pytest-rest: $(BYTECODE)
-	nice -n 5 $(PYTEST) $(PARALLEL) -m 'not lab and ($(MARKERS))'
+	nice -n 5 $(PYTEST) $(PARALLEL) --ignore tests/snapshots -m 'not lab and ($(MARKERS))'
+
+# In a process of their own, because other tests leave state behind that changes the output, such as click's cached --help.
+pytest-snapshots: $(BYTECODE)
+	nice -n 5 $(PYTEST) tests/snapshots
 
 # Compiling the tests takes 15 s.  Without this step, every process does that at the same time.  They report any errors.
 $(BYTECODE): $(TOOLS)

@@ -15,6 +15,9 @@ from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Result, Valid, ViolationRecord
 from onethrone.checker.vocabulary import Vocabulary
 
+TOOL_NAME = "onethrone"
+"""A cluster with this name gets another one in sentences. Only wording depends on it, never a check."""
+
 NAMED_MAX = 3
 """Maximum number of servers, or of epochs, that a sentence names. Above that, it counts them."""
 
@@ -108,7 +111,7 @@ def describe_cluster(name: str) -> str:
     >>> describe_cluster("etcd"), describe_cluster("onethrone"), describe_cluster("db1 and db2")
     ('etcd', 'the built-in server', 'the cluster of db1 and db2')
     """
-    if name == "onethrone":
+    if name == TOOL_NAME:
         return "the built-in server"
     return f"the cluster of {name}" if " and " in name else name
 

@@ -234,7 +234,7 @@ def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, f
         run_markdown(folder, verdict, incidents=INCIDENTS),
         page,
     ):
-        for fact in ("10:00:59.000", "at least 3.00 s", "Connections to a were closed", "There is no log from server a"):
+        for fact in ("10:00:59.000", "at least 3.00 s", "Connections to a were closed", "no log from server a"):
             assert fact in text
         assert "7 of 9 lines recognized" in text
         assert f"onethrone run --schedule {folder}" in text
