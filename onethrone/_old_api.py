@@ -112,6 +112,7 @@ def add_aliases(module: dict[str, Any], *other_classes: type) -> None:
             module[name] = _accepting_old_keywords(module[name], name)
 
     def find_old_name(name: str) -> Any:
+        """Returns the object that an old name refers to, with a warning. Raises AttributeError for any other name."""
         new = _old_names.PYTHON_NAMES.get(name)
         if new not in module["__all__"]:
             raise AttributeError(f"module {module['__name__']!r} has no attribute {name!r}", name=name)
@@ -143,6 +144,7 @@ def _alias(owner: str, old: str, new: str) -> property:
     """Returns a property for the attribute `old` of class `owner` that warns and forwards to `new`."""
 
     def read(instance: object) -> Any:
+        """Warns, and returns the attribute under its new name."""
         warn(f"{owner}.{old}", new)
         value = getattr(instance, new)
         if old == "promise":  # old code compares it with old names, as do the tests that `shrink` wrote under 0.5
@@ -150,6 +152,7 @@ def _alias(owner: str, old: str, new: str) -> property:
         return value
 
     def write(instance: object, value: object) -> None:
+        """Warns, and sets the attribute under its new name."""
         warn(f"{owner}.{old}", new)
         setattr(instance, new, value)
 
@@ -163,6 +166,7 @@ def _accepting_old_keywords(function: Callable[..., Any], owner: str) -> Callabl
 
     @functools.wraps(function)
     def call(*arguments: Any, **keywords: Any) -> Any:
+        """Calls the function with its old keywords and values translated."""
         __tracebackhide__ = True
         values, keywords = _current_arguments(owner, positional, arguments, keywords)
         return function(*values, **keywords)

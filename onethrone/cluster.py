@@ -532,6 +532,7 @@ class Cluster:
         proxy, number = self._started(), next(self._numbers)
 
         def undo(at_once: bool) -> None:
+            """Tells the controller to end these faults, unless the cluster is already closed."""
             if not self._is_closed:
                 self._call("undo", number=number, at_once=at_once)
 

@@ -161,7 +161,7 @@ def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> Ma
                 # In its own process group, it can be killed with its children, and does not receive Ctrl-C.
                 start_new_session=True,
             )
-    except BaseException:
+    except BaseException:  # Ctrl-C, too: nobody else removes this folder
         shutil.rmtree(directory, ignore_errors=True)
         raise
     return MasterProcess(process, directory)
