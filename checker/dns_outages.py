@@ -105,7 +105,7 @@ def _involves(fault: dict[str, Any], host: str) -> bool:
 
 def listed(results: Collection[Result]) -> list[ViolationRecord]:
     """Returns the DNS outages in the results, worst first, except those that a violation or a worse outage covers."""
-    reported = [outage for result in results if result.checked for outage in (*result.violations, *result.known_limits)]
+    reported = [outage for result in results for outage in result.findings]
     outages = [outage for result in results for outage in result.dns_outages]
     kept: list[ViolationRecord] = []
     for outage in sorted(outages, key=lambda outage: (_RANKS.index(outage.code), -outage.numbers["duration_s"])):

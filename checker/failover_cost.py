@@ -1,8 +1,8 @@
 """Measures what a primary's failovers cost: lost writes and split brain (docs/checking.md, "Primaries").
 
 Asynchronous replication can lose writes, and an old primary that is not fenced can keep accepting them. Both are
-measured in every run with `replication`. They only fail the run if `durability` or `unique-leader` is enforced, and
-only beyond the limits in `schema.Deadlines`.
+measured in every run with `replication`. They are warnings, unless `durability` or `unique-leader` is enforced and
+they exceed the limits in `schema.Deadlines`.
 
 The rules:
 
@@ -25,22 +25,14 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Collection, Iterator
-from typing import Final, NamedTuple
-
-import msgspec
+from typing import NamedTuple
 
 from onethrone.checker.facts import replicas, values, writes
-from onethrone.checker.facts.fact import EFFECTS, Extent, Fact
+from onethrone.checker.facts.fact import Extent, Fact
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.replication import Replication
-from onethrone.checker.results import format_duration, seconds
-from onethrone.checker.schema import Count
-from onethrone.checker.units import Seconds
-
-OWN_LOSS: Final = " (a primary restarted without its data; check its persistence settings)"
+from onethrone.checker.results import seconds
 
 
 class LossWindow(NamedTuple):
@@ -209,137 +201,3 @@ def _gap_after(table: Table, host: str, time: int) -> int:
     """Returns the first instant from `time` on at which `host` was certainly not primary, or `FOREVER`."""
     gaps = table.when("leads", of=host).may.gaps(time, FOREVER)
     return gaps[0][0] if gaps else FOREVER
-
-
-def _reconnect_wait_s(table: Table) -> float:
-    """Returns the application's longest write outage during which the servers were working, or 0.
-
-    An outage counts only if the servers accepted other clients' writes for longer than the failover deadline during it.
-    """
-    served, deadline_ns = writes.served(table), table.run.convergence_ns
-    waits = ((since, until) for since, until in writes.waits_of_application(table) if until - since > deadline_ns)
-    return seconds(
-        max((end - start for start, end in waits if served.within(start, end).length_ns > deadline_ns), default=0)
-    )
-
-
-class FailoverCost(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What failovers cost in one run, or in many. Adding two costs sums the counts and keeps the longest times."""
-
-    settings: Replication
-    acknowledged: Count = 0
-    lost: Count = 0
-    """How many of the `acknowledged` writes were lost, in the runs whose primary was read at the end."""
-    uncounted: Count = 0
-    """The number of runs that had writes but no final read of the primary."""
-    windows: Count = 0
-    """The number of windows of lost writes. `window_s` is the length of the longest."""
-    window_s: Seconds = 0.0
-    diverged: bool = False
-    """Whether another server still has some of the lost writes."""
-    own_loss: bool = False
-    """Whether a primary lost some of the writes by restarting without its data."""
-    splits: Count = 0
-    """The number of split brains. `two_primaries_s` is the length of the longest."""
-    two_primaries_s: Seconds = 0.0
-    not_rejoined: tuple[str, ...] = ()
-    """The members that may have diverged, and had not rejoined after full recovery."""
-    read_only: bool = False
-    """Whether the members in `not_rejoined` left the primary with too few replicas to accept writes."""
-    reconnect_wait_s: Seconds = 0.0
-    """The application's longest write outage in which servers accepted writes for over a failover deadline."""
-
-    @classmethod
-    def of(cls, table: Table) -> FailoverCost | None:
-        """Measures the cost of a run's failovers, or returns None if the run has no primary and replicas."""
-        if (settings := table.run.replication) is None:
-            return None
-        acknowledged, lost = values.of(table).acknowledged, {value for loss in losses(table) for value in loss.values}
-        spans, is_known = windows(table, lost), bool(lost) or has_final_primary_read(table)
-        healed = Intervals([(table.shutdown_at, table.stopping_at)]) - table.when(*EFFECTS).may
-        gone = tuple(host for _, end in healed.spans[-1:] for host in table.hosts("diverged", end - 1, end))
-        return cls(
-            Replication(**msgspec.structs.asdict(settings)),  # results do not use the history's keys
-            acknowledged=len(acknowledged) if is_known else 0,
-            lost=len(lost),
-            uncounted=1 if acknowledged and not has_final_primary_read(table) else 0,
-            windows=len(spans),
-            window_s=max((window.length_s for window in spans), default=0.0),
-            own_loss=any(was_lost_in_restart(table, window, lost) for window in spans),
-            diverged=has_diverged(table, lost),
-            splits=len(split_brains(table)),
-            two_primaries_s=max((split.length_s for split in split_brains(table)), default=0.0),
-            not_rejoined=gone,
-            read_only=bool(gone) and len(table.run.voters) - len(gone) <= settings.replicas_required,
-            reconnect_wait_s=_reconnect_wait_s(table),
-        )
-
-    @property
-    def is_harmed(self) -> bool:
-        """Whether there are lost or uncounted writes, a split brain, or a failure to rejoin or reconnect."""
-        return bool(self.lost or self.uncounted or self.splits or self.not_rejoined or self.reconnect_wait_s)
-
-    def __add__(self, other: FailoverCost | None) -> FailoverCost:
-        if other is None:
-            return self
-        counts = ("acknowledged", "lost", "uncounted", "windows", "splits")
-        fields = {name: getattr(self, name) + getattr(other, name) for name in counts}
-        greatest = ("window_s", "two_primaries_s", "diverged", "own_loss", "read_only", "reconnect_wait_s")
-        fields |= {name: max(getattr(self, name), getattr(other, name)) for name in greatest}
-        hosts = tuple(sorted({*self.not_rejoined, *other.not_rejoined}))
-        return FailoverCost(self.settings, not_rejoined=hosts, **fields)
-
-    def describe(self, reported_codes: Collection[str] = ()) -> str:
-        """Describes the cost for a headline, leaving out what violations with the `reported_codes` already say.
-
-        >>> FailoverCost(Replication(loss_setting="WAIT"), 900, 102, windows=1, window_s=8.2).describe()
-        'Lost 102 of 900 acknowledged writes in a window of 8.20 s (configure WAIT to reduce this).'
-        """
-        return " ".join(self.sentences(reported_codes))
-
-    def sentences(self, reported_codes: Collection[str] = ()) -> list[str]:
-        """Returns the sentences of `describe` as a list, with the bad news first."""
-        return [f"{impact}{details}." for impact, details in self._sentences(reported_codes)]
-
-    def describe_briefly(self) -> str:
-        """Describes the cost without the windows of lost writes and without advice."""
-        return " ".join(f"{impact}." for impact, _ in self._sentences(()))
-
-    def _sentences(self, reported_codes: Collection[str]) -> Iterator[tuple[str, str]]:
-        """Yields each sentence as (impact, details), without a period, skipping what `reported_codes` already cover."""
-        settings = self.settings
-        if self.lost and "lost-write" not in reported_codes:
-            loss, length = describe_loss(self.lost, self.acknowledged, self.diverged, self.windows, self.window_s)
-            yield loss, length + (OWN_LOSS if self.own_loss else advice(settings.loss_setting))
-        if self.uncounted:
-            runs = f" in {plural(self.uncounted, 'run')}" if self.acknowledged else ""
-            yield f"Lost writes could not be counted{runs}", ", because no primary answered the final read"
-        if self.splits and "two-primaries" not in reported_codes:
-            length = f"{self.splits:,} times, for up to" if self.splits > 1 else "for"
-            split = f"Two primaries accepted writes {length} {format_duration(self.two_primaries_s)}"
-            yield split, advice(settings.fencing_setting)
-        if self.not_rejoined:
-            remedy = f" (configure {settings.rewind_setting} to allow this)" if settings.rewind_setting else ""
-            yield f"{join_with_and(list(self.not_rejoined))} did not rejoin after a failover", remedy
-        if self.read_only:
-            yield "The primary was left with too few replicas to accept writes", ""
-        if self.reconnect_wait_s and "did-not-reconnect" not in reported_codes:
-            wait = f"The application could not write for {format_duration(self.reconnect_wait_s)}"
-            yield wait, ", although the primary accepted writes (check how the application finds the primary)"
-        if self.acknowledged and not (self.lost or self.uncounted):
-            yield f"No acknowledged write was lost ({self.acknowledged:,} checked)", ""
-
-
-def describe_loss(lost: int, acknowledged: int, diverged: bool, windows: int, window_s: float) -> tuple[str, str]:
-    """Describes lost writes in two parts, without a period: how many were lost, and over how much time."""
-    loss = f"Lost {lost:,} of {plural(acknowledged, 'acknowledged write')}"
-    if diverged:
-        loss += " on the primary (the servers diverged)"
-    if windows > 1:
-        return loss, f" in {windows:,} windows of up to {format_duration(window_s)}"
-    return loss, f" in a window of {format_duration(window_s)}"
-
-
-def advice(setting: str) -> str:
-    """Returns " (configure SETTING to reduce this)", or "" if `setting` is empty."""
-    return f" (configure {setting} to reduce this)" if setting else ""

@@ -1,20 +1,22 @@
-"""Collects what a guarantee finds, and decides whether each finding is a violation (docs/checking.md, "Uncertainty").
+"""Collects what a guarantee finds, and decides what each finding means for the run (docs/checking.md, "Uncertainty").
 
 Every finding passes through this module once. The first rule that applies decides:
 
-1.  If an `Uncertainty` affects its proof, it makes the guarantee inconclusive. This rule skips missed deadlines,
-    because `checker.waits` has already allowed for their uncertainties.
+1.  If an `Uncertainty` affects its proof, it is unproven. That makes the guarantee inconclusive if the finding would
+    fail the run. This rule skips missed deadlines, because `checker.waits` has already allowed for their uncertainties.
 2.  If a fault that changed a server's data can explain it, it is listed as that fault's impact
     (`checker.fault_impact`).
 3.  If it depends on timing and the timeouts were shortened, it is unconfirmed (`checker.shortened_timeouts`).
-4.  If a known limit covers it, it is only listed (`checker.gray_faults`).
-5.  Otherwise it is a violation.
+4.  Otherwise `checker.levels` makes it a failure, a warning or a statistic. An outage under a known limit
+    (`checker.gray_faults`) is treated like a violation of a guarantee that is not enforced.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from typing import Any
+
+import msgspec
 
 from onethrone.checker import catalog, fault_impact, gray_faults
 from onethrone.checker.facts import dns
@@ -23,6 +25,7 @@ from onethrone.checker.facts.forgetting.changes import DataChange, as_faults
 from onethrone.checker.facts.table import Table
 from onethrone.checker.impact import describe_causes
 from onethrone.checker.interface import ViolationType
+from onethrone.checker.levels import Level, level_of
 from onethrone.checker.results import (
     DATA_FAULT,
     NOT_TESTED,
@@ -42,10 +45,12 @@ class Findings:
         table: The table of facts that is being checked.
         guarantee: The name of the guarantee.
         rests_on_timing: Whether a correct system can violate the guarantee if its timeouts are too short.
+        is_harmless: Whether every finding is only a statistic, because of how this system reports its state.
     """
 
-    def __init__(self, table: Table, guarantee: str, rests_on_timing: bool = False) -> None:
+    def __init__(self, table: Table, guarantee: str, rests_on_timing: bool = False, is_harmless: bool = False) -> None:
         self._table = table
+        self._is_harmless = is_harmless
         self._result = Result(guarantee, True, checked=guarantee not in table.run.unchecked)
         self._is_unconfirmed = rests_on_timing and table.run.speedup != 1 and self._result.checked
         self._may_be_fault_impact = self._result.checked or not catalog.is_liveness(guarantee)
@@ -128,37 +133,85 @@ class Findings:
         rests_on: Collection[Proof],
         uncertainty: Reason | None = None,
         causes: Collection[DataChange] = (),
+        *,
+        is_tolerated: bool = False,
     ) -> None:
-        """Records a finding as a violation, or as uncertain, data fault impact, unconfirmed or a known limit.
+        """Records a finding with its level, or as unproven, unconfirmed or the impact of a data fault.
 
         Args:
             finding: A finding from `new`.
-            rests_on: What its proof depends on. An uncertainty about any of this makes the finding inconclusive.
+            rests_on: What its proof depends on. An uncertainty about any of this leaves the finding unproven.
             uncertainty: A further reason, known only to the guarantee, why the finding may be wrong.
             causes: The data changes that explain the finding, if the guarantee has already determined them.
+            is_tolerated: Whether the guarantee makes an exception for this case, such as a loss within the run's
+                limit. The finding is then a warning even if the guarantee is enforced.
         """
         table, result = self._table, self._result
         self.count += 1
         self._add_dns_faults(finding)
+        self._set_level(finding, is_ruled_out=result.checked and not is_tolerated)
         if general := table.uncertainty(rests_on, finding.servers, finding.time, finding.until or finding.time):
-            self.add_unproven(finding, general.reason)
+            self._add_unproven(finding, general.reason)
         elif self._may_be_fault_impact and (causes := causes or fault_impact.causes_of(table, finding)):
             self._add_fault_impact(finding, causes)
         elif uncertainty:
-            self.add_unproven(finding, uncertainty)
-        elif self._is_unconfirmed:
-            if not result.unconfirmed:
-                self.add_unproven(finding, Reason(UNCONFIRMED, f"the timeouts were shortened {table.run.speedup:g}x"))
-            result.unconfirmed.append(finding)
-        elif result.checked and gray_faults.apply_limits(finding, table.run):
-            result.known_limits.append(finding)
+            self._add_unproven(finding, uncertainty)
+        elif self._is_unconfirmed and not is_tolerated:
+            self._add_unconfirmed(finding)
         else:
-            result.violations.append(finding)
+            if result.checked and gray_faults.apply_limits(finding, table.run):
+                self._set_level(finding, is_ruled_out=False)
+            self._list(finding)
+
+    def add_statistic(self, finding: ViolationRecord) -> None:
+        """Records a finding from `new` that is known to have cost nothing, such as an overlap under fencing."""
+        self.count += 1
+        finding.level = "statistic"
+        self._list(finding)
 
     def add_unproven(self, finding: ViolationRecord, uncertainty: Reason) -> None:
-        """Records a finding that cannot be proved. It makes the result inconclusive, for the given reason."""
-        message = f"a possible violation was not counted, because {uncertainty.message}. Observed: {finding.message}"
-        self._result.inconclusive.append(Reason(uncertainty.code, message, tuple(finding.servers)))
+        """Records a finding from `new` that cannot be proved, for the given reason."""
+        self._set_level(finding, is_ruled_out=self._result.checked)
+        self._add_unproven(finding, uncertainty)
+
+    def would_fail(self, kind: ViolationType) -> bool:
+        """Returns True if a proven finding of this type would fail the run."""
+        return self._level_of(kind.code, self._result.checked) == "failure"
+
+    def _level_of(self, code: str, is_ruled_out: bool) -> Level:
+        """Returns the level that a proven finding with this code has in this run."""
+        return "statistic" if self._is_harmless else level_of(code, is_ruled_out, self._table.run.warning_policy)
+
+    def _set_level(self, finding: ViolationRecord, is_ruled_out: bool) -> None:
+        """Gives a finding the level that it has if it is proven."""
+        finding.level = self._level_of(finding.code, is_ruled_out)
+        finding.is_promoted = finding.level == "failure" and level_of(finding.code, is_ruled_out) != "failure"
+
+    def _list(self, finding: ViolationRecord) -> None:
+        """Adds a finding to the result's list for its level."""
+        result = self._result
+        {"failure": result.violations, "warning": result.warnings}.get(finding.level, result.noted).append(finding)
+
+    def _add_unproven(self, finding: ViolationRecord, uncertainty: Reason) -> None:
+        """Makes the result inconclusive if the finding would fail the run. Otherwise only lists it as unproven."""
+        result = self._result
+        if finding.level == "failure" or not result.checked:
+            message = (
+                f"a possible violation was not counted, because {uncertainty.message}. Observed: {finding.message}"
+            )
+            result.inconclusive.append(Reason(uncertainty.code, message, tuple(finding.servers)))
+            result.needs_proof |= finding.is_promoted
+        if finding.level == "warning":
+            message = f"{finding.message} (not counted, because {uncertainty.message})"
+            result.noted.append(msgspec.structs.replace(finding, level="unproven", message=message))
+
+    def _add_unconfirmed(self, finding: ViolationRecord) -> None:
+        """Records a finding that may be due to the shortened timeouts. Only a failure needs to be confirmed."""
+        shortened = Reason(UNCONFIRMED, f"the timeouts were shortened {self._table.run.speedup:g}x")
+        if finding.level != "failure" or not self._result.unconfirmed:
+            self._add_unproven(finding, shortened)
+        if finding.level == "failure":
+            self._result.unconfirmed.append(finding)
 
     def _add_fault_impact(self, finding: ViolationRecord, causes: Iterable[DataChange]) -> None:
         """Records a finding as the impact of data faults.
@@ -168,7 +221,7 @@ class Findings:
         finding.faults, finding.explained_by = as_faults(causes), DATA_FAULT
         self._result.fault_impact.append(finding)
         if fault_impact.rule_of(finding) != "forgotten state":
-            self.add_unproven(finding, Reason(DATA_FAULT, f"it may have been caused by {describe_causes([finding])}"))
+            self._add_unproven(finding, Reason(DATA_FAULT, f"it may have been caused by {describe_causes([finding])}"))
 
     def _add_dns_faults(self, finding: ViolationRecord) -> None:
         """Adds the DNS faults at the time of a finding, if any, to the finding's message and `faults`."""
@@ -192,9 +245,10 @@ class Findings:
         result.inconclusive += reasons
         if untested and not result.tested:
             result.inconclusive.append(Reason(NOT_TESTED, untested))
-        result.violations.sort(key=lambda violation: violation.time)
+        for findings in (result.violations, result.warnings, result.noted):
+            findings.sort(key=lambda finding: finding.time)
         result.more_violations += len(result.violations[VIOLATIONS_MAX:])
-        for listed in (result.violations, result.inconclusive, result.unconfirmed, result.known_limits):
+        for listed in (result.violations, result.inconclusive, result.unconfirmed, result.warnings, result.noted):
             del listed[VIOLATIONS_MAX:]
         if result.violations:
             result.valid = False

@@ -53,7 +53,7 @@ def group_verdicts(
     return {
         group: GroupVerdict(
             combine(result.valid for result in results.values() if result.affects_verdict),
-            [result.name for result in results.values() if result.checked and result.valid is False],
+            [result.name for result in results.values() if result.valid is False],
             results["unique-leader"].stats["epochs"],
             results["convergence"].stats.get("longest_without_leader_s", 0.0),
             results["convergence"].stats.get("longest_leaderless_s", 0.0),
@@ -91,7 +91,8 @@ def merge(guarantee: str, results: Mapping[str, Result], labels: Mapping[str, st
     checked = {group: result for group, result in results.items() if result.checked}
     checked = {group: result for group, result in checked.items() if result.affects_verdict} or checked
     violations = _merge_violations({group: result.violations for group, result in results.items()}, labels)
-    known_limits = _merge_violations({group: result.known_limits for group, result in results.items()}, labels)
+    warnings = _merge_violations({group: result.warnings for group, result in results.items()}, labels)
+    noted = _merge_violations({group: result.noted for group, result in results.items()}, labels)
     dns_outages = _merge_violations({group: result.dns_outages for group, result in results.items()}, labels)
     return Result(
         guarantee,
@@ -102,7 +103,9 @@ def merge(guarantee: str, results: Mapping[str, Result], labels: Mapping[str, st
         _merge_stats(result.stats for result in results.values()),
         bool(checked),
         any(result.tested for result in (checked or results).values()),
-        known_limits=known_limits[:VIOLATIONS_MAX],
+        warnings=warnings[:VIOLATIONS_MAX],
+        noted=noted[:VIOLATIONS_MAX],
+        needs_proof=any(result.needs_proof for result in results.values()),
         fault_impact=_merge_violations({group: result.fault_impact for group, result in results.items()}, labels),
         dns_outages=dns_outages[:VIOLATIONS_MAX],
     )

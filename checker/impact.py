@@ -1,4 +1,4 @@
-"""Describes the impact of a run's violations: one short sentence per violation type, worst first.
+"""Describes the impact of a run's findings: one short sentence per violation type, worst first.
 
 Each `ViolationType` builds its sentence from the fields of the violations, in the system's own words, and declares how
 bad it is. Wrong data is worst, then two leaders, then the protocol violations that can lead to either, then missed
@@ -9,7 +9,7 @@ earlier violation.
 >>> counts = {"lost": 35, "acknowledged": 164}
 >>> lost = ViolationRecord("durability", "", [], ["n1"], [], 63, code="lost-write", numbers=counts)
 >>> results = [Result("unique-leader", False, [two]), Result("durability", False, [lost])]
->>> [impact.text for impact in impact_of(results, Vocabulary(epoch="term"))]
+>>> [impact.text for impact in impact_of([two, lost], results, Vocabulary(epoch="term"))]
 ['Lost 35 of 164 acknowledged writes.', 'Two leaders in term 1.']
 """
 
@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import groupby
+from operator import attrgetter
 from typing import NamedTuple
 
 from onethrone.checker import catalog
@@ -43,29 +44,57 @@ class ImpactSentence(NamedTuple):
     code: str
     """The code of the violation type."""
     violation: int
-    """The position of the worst of these violations in `worst_first`, counting from 1."""
+    """The position of the worst of these findings in `Verdict.findings`, counting from 1."""
+    occurrences: int = 1
+    """The number of listed findings of this type."""
+    advice: str = ""
+    """The `advice` of the worst of these findings."""
+
+    @property
+    def brief(self) -> str:
+        """The first sentence of `text`, with its period."""
+        first, has_more, _ = self.text.partition(". ")
+        return f"{first}." if has_more else first
+
+
+def by_badness(findings: Iterable[ViolationRecord]) -> list[ViolationRecord]:
+    """Returns the findings worst first. A real violation comes before any warning that was promoted to a failure."""
+
+    def badness(finding: ViolationRecord) -> tuple[float, ...]:
+        kind = catalog.violation_types().get(finding.code)
+        extent = () if kind is None else kind.extent(finding)
+        rank = catalog.impact_rank(finding.guarantee, finding.code)
+        return finding.is_promoted, *rank, *(-part for part in extent), finding.time
+
+    return sorted(findings, key=badness)
 
 
 def worst_first(results: Iterable[Result]) -> list[ViolationRecord]:
-    """Returns the listed violations of the enforced guarantees, worst first."""
-
-    def badness(violation: ViolationRecord) -> tuple[float, ...]:
-        kind = catalog.violation_types().get(violation.code)
-        extent = () if kind is None else kind.extent(violation)
-        return *catalog.impact_rank(violation.guarantee, violation.code), *(-part for part in extent), violation.time
-
-    failed = [result for result in results if result.checked and result.valid is False]
-    return sorted((violation for result in failed for violation in result.violations), key=badness)
+    """Returns the listed findings that fail the run, worst first."""
+    return by_badness(violation for result in results for violation in result.violations)
 
 
-def impact_of(results: Sequence[Result], words: Vocabulary) -> list[ImpactSentence]:
-    """Returns one sentence for each type of violation of an enforced guarantee, worst first."""
+def impact_of(
+    findings: Iterable[ViolationRecord], results: Sequence[Result], words: Vocabulary, first_number: int = 1
+) -> list[ImpactSentence]:
+    """Returns one sentence for each type of finding, worst first.
+
+    Args:
+        findings: Findings from `results`, in any order.
+        results: The results of the run, whose statistics some sentences use.
+        words: The system's own words.
+        first_number: The number that reports give to the worst of the findings.
+    """
     by_name = {result.name: result for result in results}
-    impact, number = [], 1
-    for (guarantee, code), same in groupby(worst_first(results), key=lambda v: (v.guarantee, v.code)):
-        violations = list(same)
-        impact.append(ImpactSentence(_sentence(Phrases(violations, by_name[guarantee], words)), code, number))
-        number += len(violations)
+    impact, number = [], first_number
+    for (guarantee, code), group in groupby(by_badness(findings), key=attrgetter("guarantee", "code")):
+        same = list(group)
+        if code in _FAULT_SENTENCES:
+            text = _FAULT_SENTENCES[code].format(name_servers(host for finding in same for host in finding.servers))
+        else:
+            text = _sentence(Phrases(same, by_name.get(guarantee) or Result(guarantee, False), words))
+        impact.append(ImpactSentence(text, code, number, len(same), same[0].advice))
+        number += len(same)
     return impact
 
 
@@ -91,24 +120,10 @@ def describe_causes(impact: Sequence[ViolationRecord]) -> str:
     return f"{len(names)} data faults on {join_with_and(hosts)}"
 
 
-def fault_impact_of(impact: Sequence[ViolationRecord], results: Sequence[Result], words: Vocabulary) -> list[str]:
-    """Returns one sentence for each type of finding in `impact`, such as `Verdict.fault_impact`, worst first."""
-    stats = {result.name: result.stats for result in results}
-    ordered = worst_first([Result("", False, list(impact))])
-    sentences = []
-    for guarantee, code in dict.fromkeys((violation.guarantee, violation.code) for violation in ordered):
-        same = [violation for violation in ordered if (violation.guarantee, violation.code) == (guarantee, code)]
-        if code in _FAULT_SENTENCES:
-            sentences.append(_FAULT_SENTENCES[code].format(name_servers(s for v in same for s in v.servers)))
-        else:
-            result = Result(guarantee, False, same, stats=stats.get(guarantee, {}))
-            sentences.append(_sentence(Phrases(same, result, words)))
-    return sentences
-
-
 def _sentence(phrases: Phrases) -> str:
     """Returns the impact sentence for the violations of one type, with their count or their groups if useful."""
-    worst, count, groups = phrases.worst, phrases.result.violation_count, phrases.groups
+    worst, groups = phrases.worst, phrases.groups
+    count = len(phrases.violations) + phrases.result.more_violations
     if worst.code.startswith(PREFIX):
         return f"Your guarantee {worst.guarantee} was violated{f' {count:,} times' if count > 1 else ''}."
     if worst.code not in catalog.violation_types():  # from a version without codes, or a later one

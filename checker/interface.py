@@ -56,7 +56,7 @@ class DeadlineSpec(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class ViolationType:
-    """One way in which a guarantee can be violated.
+    """One type of finding. `checker.levels` says whether it is a failure or a warning.
 
     Attributes:
         code: The type's stable name. Programs group and compare failures by code, never by message.
@@ -113,7 +113,6 @@ class Guarantee:
         election: The kind of election that it applies to.
         per_group: Whether `check` is called with the table of each group. Otherwise it gets the table of the whole run.
         deadline: Its deadline, if systems state one.
-        warns_if_unenforced: Returns whether the summary should mention a result's violations if it is not enforced.
         stat_labels: Display labels for the keys of `Result.stats` that are not self-explanatory.
         condition: The timeline's label for a violation that lasts a while, such as "no agreement on a {leader}".
         held: Returns a clause for the summary of a passed run in which the guarantee held.
@@ -134,7 +133,6 @@ class Guarantee:
     election: ElectionKind = AMONG_SERVERS
     per_group: bool = True
     deadline: DeadlineSpec | None = None
-    warns_if_unenforced: Callable[[Result], bool] = lambda _: True
     stat_labels: Mapping[str, str] = field(default_factory=dict)
     condition: str = ""
     held: Callable[[GuaranteeSummary], str] = lambda _: ""

@@ -10,6 +10,8 @@ from typing import Any, Literal
 
 import msgspec
 
+from onethrone.checker.levels import Level
+
 Valid = bool | Literal["unknown"]
 """A verdict: True (passed), False (failed) or "unknown" (inconclusive)."""
 
@@ -30,9 +32,9 @@ UNCONFIRMED = "unconfirmed"
 
 
 class ViolationRecord(msgspec.Struct, omit_defaults=True):
-    """One violation of a guarantee, as stored in a verdict. `custom.with_ops` converts it to the public form.
+    """One finding, as stored in a verdict. `custom.with_ops` converts it to the public form.
 
-    The same type holds findings that do not count as violations. Those usually have an `explained_by`.
+    Its `level` says whether it is a violation that fails the run, a warning, or less (`checker.levels`).
     """
 
     guarantee: str
@@ -70,7 +72,15 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     have prevented.
     """
     spans: list[tuple[int, int]] = []
-    """For an `overlap`, the parts between `since` and `until` in which both candidates were working."""
+    """For an `overlap`, the parts between `since` and `until` in which both candidates were working.
+
+    For a `lost-write`, the periods in which the lost writes were sent and acknowledged.
+    """
+    level: Level = "failure"
+    is_promoted: bool = False
+    """Whether this would be a warning, and is a failure only because of `--fail-on`."""
+    advice: str = ""
+    """What the user can change to avoid it, as a sentence without a period, or "" if we do not know."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -90,6 +100,7 @@ class Result(msgspec.Struct):
     name: str
     valid: Valid
     violations: list[ViolationRecord] = []
+    """The findings that fail the run, by time."""
     more_violations: int = 0
     """The number of violations beyond those in `violations`."""
     inconclusive: list[Reason] = []
@@ -97,17 +108,19 @@ class Result(msgspec.Struct):
     stats: dict[str, Any] = {}
     """What the guarantee counted and measured. Keys that end in `_s` are in seconds."""
     checked: bool = True
-    """False if the result is only shown, and does not count toward the verdict."""
+    """False if the guarantee is not enforced. Its findings are then warnings at most, unless they are promoted."""
     tested: bool = True
     """False if the run never exercised the guarantee, so that it neither passed nor failed."""
     description: str = ""
     """For a custom guarantee, the first paragraph of its docstring."""
-    known_limits: list[ViolationRecord] = []
-    """The outages that would be violations, if a known limit did not cover them (`checker.gray_faults`)."""
+    warnings: list[ViolationRecord] = []
+    """The findings that are harmful but do not fail the run, by time."""
+    noted: list[ViolationRecord] = []
+    """The findings that are only listed, by time: accepted warnings, statistics and unproven warnings."""
+    needs_proof: bool = False
+    """Whether `inconclusive` counts although the guarantee is not enforced, as it does under `--fail-on`."""
     unconfirmed: list[ViolationRecord] = []
     """The violations that would count if the timeouts had not been shortened (`checker.shortened_timeouts`)."""
-    limits: list[ViolationRecord] = []
-    """The overlaps that no lease could have prevented. `results.json` lists them at its top level."""
     fault_impact: list[ViolationRecord] = []
     """The findings that data faults explain. `results.json` lists them at its top level."""
     dns_outages: list[ViolationRecord] = []
@@ -119,6 +132,21 @@ class Result(msgspec.Struct):
         return [reason.message for reason in self.inconclusive]
 
     @property
+    def accepted(self) -> list[ViolationRecord]:
+        """The warnings that the user accepts."""
+        return [finding for finding in self.noted if finding.level == "accepted"]
+
+    @property
+    def findings(self) -> list[ViolationRecord]:
+        """The listed findings that the history proves, whatever their level."""
+        return [*self.violations, *self.warnings, *(finding for finding in self.noted if finding.level != "unproven")]
+
+    @property
+    def has_held(self) -> bool:
+        """Whether the guarantee was enforced and tested, and has no warning, not even an accepted one."""
+        return self.status == "passed" and not self.accepted
+
+    @property
     def must_be_tested(self) -> bool:
         """Whether leaving this guarantee untested makes the run inconclusive, as it then shows no recovery."""
         return self.name == "convergence"
@@ -126,19 +154,26 @@ class Result(msgspec.Struct):
     @property
     def affects_verdict(self) -> bool:
         """Whether the result counts toward the verdict. An untested guarantee does not, unless it `must_be_tested`."""
+        if self.violations or self.needs_proof:
+            return True
         merely_untested = not self.tested and all(reason.code == NOT_TESTED for reason in self.inconclusive)
         return self.checked and (not merely_untested or self.must_be_tested)
 
     @property
     def status(self) -> str:
-        """One of "passed", "failed", "inconclusive", "not tested", "reported" (measured only), and "not checked"."""
+        """One of "failed", "inconclusive", "warning", "passed", "not tested", "reported" and "not checked".
+
+        A guarantee is "reported" if it is not enforced, but was measured and gave no warning.
+        """
+        if self.valid is False:
+            return "failed"
+        if self.valid == "unknown" and self.affects_verdict:
+            return "inconclusive"
+        if self.warnings:
+            return "warning"
         if not self.checked:
             return "reported" if self.stats else "not checked"
-        if not self.tested and not self.affects_verdict:
-            return "not tested"
-        if self.valid is True:
-            return "passed"
-        return "failed" if self.valid is False else "inconclusive"
+        return "passed" if self.affects_verdict else "not tested"
 
     @property
     def violation_count(self) -> int:

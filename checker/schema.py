@@ -14,6 +14,7 @@ import msgspec
 from onethrone import _old_api
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.imported import Imported
+from onethrone.checker.levels import NO_POLICY, WarningPolicy
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.quorums import Quorum
 from onethrone.checker.replication import Replication
@@ -265,6 +266,8 @@ class RunOp(msgspec.Struct):
     """The opt-in guarantees that are enforced. Parsing adds the other opt-in guarantees to `unchecked`."""
     known_limits: list[KnownLimit] | None = None
     """None in a history that predates `gray-failures`. Its faults have no sizes, and that guarantee cannot fail."""
+    warning_policy: WarningPolicy = NO_POLICY
+    """The warnings that fail this run, and those that the user accepts."""
     why: Any = None
     """Maps a guarantee to why it is not enforced, or to how its deadline is calculated. Only used in messages."""
     default_faults: bool = False

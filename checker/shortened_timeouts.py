@@ -44,8 +44,9 @@ def misses(by_fast_deadlines: Collection[Result], results: Collection[Result]) -
         by_fast_deadlines: The results of checking a history against the shortened deadlines.
         results: The results of checking the same history against the normal deadlines.
     """
-    reported = [outage for result in _liveness(results) for outage in (*result.violations, *result.known_limits)]
+    reported = [outage for result in _liveness(results) for outage in result.findings]
     missed = [miss for result in _liveness(by_fast_deadlines) for miss in result.violations]
+    missed = [miss for miss in missed if not miss.is_promoted and "duration_s" in miss.numbers]
     listed = [miss for miss in missed if not any(_is_same_outage(miss, outage) for outage in reported)]
     return sorted(listed, key=lambda miss: -miss.numbers["duration_s"])
 

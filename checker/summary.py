@@ -10,11 +10,10 @@ import msgspec
 
 from onethrone.checker import catalog, dns_outages, failovers, tcp_backoff
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.facts import services, starvation
+from onethrone.checker.facts import starvation
 from onethrone.checker.facts.table import Table
-from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.impact import describe_causes, fault_impact_of, impact_of, worst_first
+from onethrone.checker.impact import ImpactSentence, describe_causes, impact_of, worst_first
 from onethrone.checker.insufficient_testing import FAULTS_UNKNOWN, effective_faults
 from onethrone.checker.interface import Guarantee
 from onethrone.checker.plural import join_with_and, plural
@@ -22,7 +21,7 @@ from onethrone.checker.results import Reason, Result, Valid, ViolationRecord, fo
 from onethrone.checker.schema import UNSORTED_REPORTS, End, RunOp
 from onethrone.checker.units import Seconds
 from onethrone.checker.vocabulary import Vocabulary
-from onethrone.checker.wording import GuaranteeSummary, Phrases, describe_cluster
+from onethrone.checker.wording import GuaranteeSummary, describe_cluster
 
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
@@ -170,46 +169,8 @@ class Summary(NamedTuple):
     """The text after the headline, without what pages show separately: violations, times and untestable items."""
 
 
-class Harm(NamedTuple):
-    """Something bad that happened in a run, but does not fail it."""
-
-    text: str
-    """A sentence, with its period."""
-    code: str = ""
-    """The code of the matching `ViolationType`, if there is one."""
-
-
-def harms(results: Collection[Result], words: Vocabulary, cost: FailoverCost | None, restart_loops: str) -> list[Harm]:
-    """Returns the problems that turn the headline of a passing run into PASSED WITH WARNINGS."""
-    found = []
-    if cost and cost.is_harmed:
-        first, *others = cost.sentences()
-        found += [Harm(first, "lost-write" if cost.lost else ""), *map(Harm, others)]
-    found += unenforced_harms(results, words)
-    if outages := known_limits(results):
-        found.append(Harm(describe_known_limits(results, words), outages[0].code))
-    if restart_loops:
-        found.append(Harm(f"{restart_loops}."))
-    return found
-
-
-def unenforced_harms(results: Collection[Result], words: Vocabulary) -> list[Harm]:
-    """Returns the worst impact of each guarantee that was violated but is not enforced, worst first."""
-    ranked = []
-    for result in unenforced_violations({result.name: result for result in results}):
-        rank, code = min((catalog.impact_rank(result.name, found.code), found.code) for found in result.violations)
-        ranked.append((rank, Harm(fault_impact_of(result.violations, list(results), words)[0], code)))
-    return [harm for _, harm in sorted(ranked)]
-
-
 def summarize(
-    valid: Valid,
-    results: Mapping[str, Result],
-    untestable: Untestable,
-    reasons: Sequence[Reason],
-    table: Table,
-    limits: Sequence[ViolationRecord] = (),
-    cost: FailoverCost | None = None,
+    valid: Valid, results: Mapping[str, Result], untestable: Untestable, reasons: Sequence[Reason], table: Table
 ) -> Summary:
     """Returns the headline, details and full text that describe a verdict.
 
@@ -219,59 +180,41 @@ def summarize(
         untestable: The faults and guarantees that the run could not test.
         reasons: Why the run is inconclusive. Must not be empty for an inconclusive run.
         table: The run's table of facts.
-        limits: The overlaps that no lease could have prevented.
-        cost: For a primary, its lost writes and its time with two primaries.
     """
-    run, words = table.run, table.run.words
-    summaries = _summaries(valid, results, words, limits)
-    unenforced, outages = unenforced_violations(results), known_limits(results.values())
+    run, words, listed = table.run, table.run.words, list(results.values())
+    summaries = _summaries(valid, results, words)
+    warnings = impact_of((warning for result in listed for warning in result.warnings), listed, words)
     if valid is True:
-        head = _summarize_passed(table, results, _describe_held(summaries), cost)
+        head = _summarize_passed(table, results, _describe_held(summaries), warnings)
     else:
         if valid is False:
-            head = _summarize_failed(list(results.values()), words)
+            head = _summarize_failed(listed, words)
         else:
             head = _one_part(_describe_inconclusive(reasons, results, words))
-        if loops := services.describe_loops(table.end):
-            head = extend_headline(head, f"Also, {loops}.")
-        if cost:
-            head = extend_headline(head, cost.describe([violation.code for violation in worst_first(results.values())]))
-        if run.faults_known:
-            head = head._replace(text=f"{head.text} System under test: {run.cluster_under_test}.")
-    longest = LongestTimes.of(results.values()).sentence
+        system = f"System under test: {run.cluster_under_test}." if run.faults_known else ""
+        head = _extend_text(head, _describe_warnings("Warnings", warnings), system)
+    accepted = impact_of((warning for result in listed for warning in result.accepted), listed, words)
+    longest = LongestTimes.of(listed).sentence
     remarks = [guarantee.remark(summary) for guarantee, summary in summaries]
     parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
     parts += [
+        _describe_warnings("Accepted warnings", accepted),
         _describe_custom_guarantees(results),
         _describe_ineffective_faults(table),
         _describe_kept(kept_unsynced(table)),
+        describe_untested(listed),
+        untestable.sentence,
     ]
-    parts += [describe_untested(results.values()), untestable.sentence]
-    if unenforced:
-        parts.append(_describe_unenforced(unenforced))
-    if names := dns_outages.listed(results.values()):
+    if names := dns_outages.listed(listed):
         head = _with_dns_outages(head, valid, names)
-    if outages and valid is not True:
-        head = append_sentences(head, describe_known_limits(results.values(), words))
     details = append_sentences(head, *(part for part in parts if part not in (longest, untestable.sentence))).details
     return append_sentences(head, *parts)._replace(details=details)
 
 
-def known_limits(results: Collection[Result]) -> list[ViolationRecord]:
-    """Returns the outages that a known limit covers, longest first."""
-    outages = [outage for result in results for outage in result.known_limits]
-    return sorted(outages, key=lambda outage: -outage.numbers.get("duration_s", 0))
-
-
-def describe_known_limits(results: Collection[Result], words: Vocabulary) -> str:
-    """Returns a sentence about the longest outage that a known limit covers, or "" if there is none."""
-    if not (outages := known_limits(results)):
-        return ""
-    worst, result = outages[0], next(result for result in results if result.name == outages[0].guarantee)
-    impact = catalog.violation_types()[worst.code].impact(Phrases([worst], result, words))
-    if len(outages) > 1:
-        return f"{impact} (a known limit; the longest of {len(outages)} outages)."
-    return f"{impact} (a known limit)."
+def _describe_warnings(label: str, warnings: Sequence[ImpactSentence]) -> str:
+    """Returns the label and a sentence for each type of warning, with its code, or "" if there are none."""
+    sentences = [f"{warning.brief.removesuffix('.')} [{warning.code}]." for warning in warnings]
+    return f"{label}: {' '.join(sentences)}" if sentences else ""
 
 
 def describe_untested(results: Collection[Result]) -> str:
@@ -327,12 +270,9 @@ def append_sentences(head: Summary, *sentences: str) -> Summary:
     return Summary(text, head.headline, details)
 
 
-def extend_headline(head: Summary, sentences: str) -> Summary:
-    """Returns the summary with sentences appended to its headline, which is also the start of its full text."""
-    if not sentences:
-        return head
-    headline = f"{head.headline.removesuffix('.')}. {sentences}"
-    return Summary(headline + head.text.removeprefix(head.headline).removeprefix("."), headline, head.details)
+def _extend_text(head: Summary, *sentences: str) -> Summary:
+    """Returns the summary with more sentences in its full text only, because pages show them separately."""
+    return head._replace(text=" ".join(filter(None, [head.text, *sentences])))
 
 
 def _one_part(sentence: str) -> Summary:
@@ -361,29 +301,26 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
 
 
 def _summarize_passed(
-    table: Table, results: Mapping[str, Result], held: Sequence[str], cost: FailoverCost | None
+    table: Table, results: Mapping[str, Result], held: Sequence[str], warnings: Sequence[ImpactSentence]
 ) -> Summary:
     """Returns the summary of a passed run. `held` has a clause for each guarantee that held.
 
-    The headline lists any warnings. Without warnings, it names the cluster and counts its failovers.
+    The headline is about the worst of the `warnings`. Without warnings, it names the cluster and counts its failovers.
     """
     run, fault_types = table.run, [fault.f for fault in effective_faults(table)]
     count = failovers.count(run, results)
     faults = f"{plural(len(fault_types), 'verified fault')} of {plural(len(set(fault_types)), 'type')}"
     details = f"Under {faults}, {join_with_and(held, last_comma=True) or 'no enforced guarantee was violated'}."
-    warnings = harms(results.values(), run.words, cost, services.describe_loops(table.end))
     if not warnings:
         headline = passed_headline(run.cluster_under_test, count)
-        return extend_headline(Summary(f"{headline}. {details}", headline, details), cost.describe() if cost else "")
+        return Summary(f"{headline}. {details}", headline, details)
     details = (
         f"Otherwise, {describe_cluster(run.cluster_under_test)} had no violations{_in_failovers(count)}. {details}"
     )
-    if cost and not cost.is_harmed:
-        details = f"{details} {cost.describe()}".strip()
-    if outages := known_limits(results.values()):
-        details = f"At {seconds(outages[0].time)} s: {outages[0].message}. {details}"
-    headline = f"PASSED WITH WARNINGS: {' '.join(harm.text for harm in warnings)}"
-    return Summary(f"{headline} {details}", headline, details)
+    worst, *others = warnings
+    advice = f"{worst.advice}." if worst.advice else ""
+    text = [f"PASSED WITH WARNINGS: {worst.text}", advice, _describe_warnings("Other warnings", others), details]
+    return Summary(" ".join(filter(None, text)), f"PASSED WITH WARNINGS: {worst.brief}", details)
 
 
 def passed_headline(cluster: str, failover_count: int) -> str:
@@ -394,12 +331,6 @@ def passed_headline(cluster: str, failover_count: int) -> str:
 def _in_failovers(count: int) -> str:
     """Returns the end of a headline: " in 3 failovers", or ", but no failover was tested"."""
     return f" in {plural(count, 'failover')}" if count else ", but no failover was tested"
-
-
-def _describe_unenforced(unenforced: Sequence[Result]) -> str:
-    """Names the guarantees that were violated but are not enforced, and quotes the first violation."""
-    names, example = ", ".join(result.name for result in unenforced), unenforced[0].violations[0]
-    return f"Violated but not enforced: {names}. At {seconds(example.time)} s: {example.message}."
 
 
 def describe_changes(counts: Mapping[str, int]) -> str:
@@ -424,37 +355,28 @@ def describe_snapshots(installed: int, low_thresholds: Mapping[str, int]) -> str
     return f"Lowered thresholds: {values}. {count or 'No follower reported installing a snapshot.'}"
 
 
-def unenforced_violations(results: Mapping[str, Result]) -> list[Result]:
-    """Returns the results of the guarantees that were violated but are not enforced, if they deserve a warning."""
-    unenforced = [result for result in results.values() if not result.checked and result.valid is False]
-    guarantees = catalog.guarantees()
-    return [r for r in unenforced if r.name not in guarantees or guarantees[r.name].warns_if_unenforced(r)]
-
-
 def _describe_held(summaries: Sequence[tuple[Guarantee, GuaranteeSummary]]) -> list[str]:
     """Returns a clause for each guarantee that held: the main safety guarantee, then liveness, then the rest."""
     ordered = [*summaries[:1], *sorted(summaries[1:], key=lambda pair: pair[0].category != "liveness")]
-    clauses = (guarantee.held(summary) for guarantee, summary in ordered if summary.result.status == "passed")
+    clauses = (guarantee.held(summary) for guarantee, summary in ordered if summary.result.has_held)
     return [clause for clause in clauses if clause]
 
 
-def describe_unharmed(
-    valid: Valid, results: Mapping[str, Result], words: Vocabulary, limits: Sequence[ViolationRecord]
-) -> str:
+def describe_unharmed(valid: Valid, results: Mapping[str, Result], words: Vocabulary) -> str:
     """For a failed run, says what did not go wrong, such as that no write was lost. Otherwise returns ""."""
-    summaries = _summaries(valid, results, words, limits) if valid is False else []
-    held = [(guarantee, summary) for guarantee, summary in summaries if summary.result.status == "passed"]
+    summaries = _summaries(valid, results, words) if valid is False else []
+    held = [(guarantee, summary) for guarantee, summary in summaries if summary.result.has_held]
     held.sort(key=lambda pair: min(catalog.impact_rank(pair[0].name, kind.code) for kind in pair[0].violation_types))
     return " ".join(filter(None, (guarantee.unharmed(summary) for guarantee, summary in held)))
 
 
 def _summaries(
-    valid: Valid, results: Mapping[str, Result], words: Vocabulary, limits: Sequence[ViolationRecord]
+    valid: Valid, results: Mapping[str, Result], words: Vocabulary
 ) -> list[tuple[Guarantee, GuaranteeSummary]]:
     """Pairs each built-in guarantee that has a result with the data that its sentences are built from."""
     guarantees = catalog.guarantees()
     return [
-        (guarantees[name], GuaranteeSummary(result, words, valid, results, limits))
+        (guarantees[name], GuaranteeSummary(result, words, valid, results))
         for name, result in results.items()
         if name in guarantees
     ]
@@ -470,7 +392,7 @@ def describe_fault_impact(impact: Sequence[ViolationRecord], results: Sequence[R
     """Describes the impact of data faults, which does not count as a violation, or returns "" if there is none."""
     if not impact:
         return ""
-    sentences = " ".join(fault_impact_of(impact, results, words))
+    sentences = " ".join(sentence.text for sentence in impact_of(impact, results, words))
     return f"Attributed to {describe_causes(impact)}, so not counted as a violation: {sentences}"
 
 
@@ -479,13 +401,16 @@ def _summarize_failed(results: Sequence[Result], words: Vocabulary) -> Summary:
 
     The headline has the worst impact, and the second worst too if both fit.
     """
-    impact, violations = [impact.text for impact in impact_of(results, words)], worst_first(results)
+    violations = worst_first(results)
+    impact = [impact.text for impact in impact_of(violations, results, words)]
     in_headline = 2 if len(" ".join(impact[:2]).split()) < HEADLINE_WORDS_MAX else 1
     guarantees = ", ".join(dict.fromkeys(violation.guarantee for violation in violations))
     worst = f"{'Worst violation, at' if len(violations) > 1 else 'At'} {seconds(violations[0].time)} s"
     is_named = all(violation.code.startswith(PREFIX) for violation in violations)  # Their impact names them.
     violated = "" if is_named else f" Violated: {guarantees}."
     text = f"FAILED: {' '.join(impact)}{violated} {worst}: {violations[0].message}."
+    if violations[0].advice:
+        text += f" {violations[0].advice}."
     return Summary(text, f"FAILED: {' '.join(impact[:in_headline])}", "")
 
 

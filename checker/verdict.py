@@ -12,7 +12,7 @@ import gc
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -31,12 +31,12 @@ from onethrone.checker import (
 from onethrone.checker.election_kinds import ElectionKind
 from onethrone.checker.facts import clients, dns, members, services
 from onethrone.checker.facts.table import Table
-from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
-from onethrone.checker.impact import ImpactSentence, impact_of, worst_first
+from onethrone.checker.impact import ImpactSentence, by_badness, impact_of, worst_first
 from onethrone.checker.interface import Guarantee
+from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.loading import load, tabulate
 from onethrone.checker.reported_errors import LoggedError, LoggedErrorCounter
 from onethrone.checker.results import Reason, Result, Valid, ViolationRecord, not_reported, seconds
@@ -44,6 +44,9 @@ from onethrone.checker.scenarios import Reach
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.checker.vocabulary import ZAB, Vocabulary
+
+Outcome = Literal["passed", "warnings", "failed", "inconclusive"]
+"""The result of a run as people see it. "warnings" is PASSED WITH WARNINGS, which Jepsen's `valid` cannot express."""
 
 
 class Verdict(msgspec.Struct, omit_defaults=True):
@@ -77,8 +80,6 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The part of the summary that follows `headline` on a web page (see `checker.summary.Summary`)."""
     words: Vocabulary = msgspec.field(default=ZAB, name="vocabulary")
     """The system's own words, for sentences about this verdict."""
-    limits: list[ViolationRecord] = []
-    """The overlaps that no lease could have prevented, by time, each with `explained_by`. They are not violations."""
     fault_impact: list[ViolationRecord] = []
     """The findings that data faults explain, by time, with the causes in `faults`. They are not violations."""
     untestable: Untestable = Untestable()
@@ -93,16 +94,19 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The name of the cluster that the verdict is about."""
     failovers: int | None = None
     """The number of failovers that were checked against a deadline. None in the results of earlier versions."""
-    failover_cost: FailoverCost | None = None
-    """For a primary, the writes that it lost and the time with two primaries, whether they are violations or not."""
     kept_unsynced: dict[str, str] = {}
     """Maps each file whose unsynced data may have survived a simulated power cut to the reason."""
     snapshots: int = 0
     """How many times a server installed a snapshot from its leader."""
     low_thresholds: dict[str, int] = {}
     """The system's thresholds that the run lowered, with their values."""
-    restart_loops: str = ""
-    """A clause on the services that kept exiting, if any did."""
+
+    @property
+    def outcome(self) -> Outcome:
+        """The verdict in one word, which tells a plain pass from a pass with warnings."""
+        if self.valid is True:
+            return "warnings" if self.warnings else "passed"
+        return "failed" if self.valid is False else "inconclusive"
 
     @property
     def election(self) -> ElectionKind:
@@ -164,15 +168,31 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def violations(self) -> list[ViolationRecord]:
-        """All listed violations of the enforced guarantees, sorted by time."""
-        failed = [result for result in self.results if result.checked and result.valid is False]
-        violations = [violation for result in failed for violation in result.violations]
+        """All listed findings that fail the run, sorted by time."""
+        violations = [violation for result in self.results for violation in result.violations]
         return sorted(violations, key=lambda violation: violation.time)
 
     @property
-    def known_limits(self) -> list[ViolationRecord]:
-        """The outages that a known limit covers, longest first. They are not violations."""
-        return summary.known_limits(self.results)
+    def warnings(self) -> list[ViolationRecord]:
+        """The findings that are harmful but do not fail the run, worst first (`checker.levels`)."""
+        return by_badness(warning for result in self.results for warning in result.warnings)
+
+    @property
+    def findings(self) -> list[ViolationRecord]:
+        """The violations and then the warnings, each worst first. Reports number them in this order, starting at 1."""
+        return [*self.worst_first, *self.warnings]
+
+    @property
+    def noted(self) -> list[ViolationRecord]:
+        """The findings that are only listed, by time: accepted warnings, statistics and unproven warnings."""
+        return sorted((finding for result in self.results for finding in result.noted), key=lambda one: one.time)
+
+    @property
+    def allowed_overlaps(self) -> list[ViolationRecord]:
+        """The overlaps of two leaders that no lease could have prevented and that do not fail the run, by time."""
+        listed = [finding for result in self.results for finding in result.findings if finding.level != "failure"]
+        overlaps = [finding for finding in listed if finding.code == "overlap" and finding.explained_by]
+        return sorted(overlaps, key=lambda overlap: overlap.time)
 
     @property
     def dns_outages(self) -> list[ViolationRecord]:
@@ -192,30 +212,33 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return [violation for result in self.results for violation in result.unconfirmed]
 
     @property
-    def cost_text(self) -> str:
-        """Sentences about `failover_cost`, without what the violations already say, or "" if there is no cost."""
-        if not self.failover_cost:
-            return ""
-        return self.failover_cost.describe([violation.code for violation in self.violations])
-
-    @property
     def caveats(self) -> str:
-        """Sentences on known limits, DNS, untested guarantees, speedup and snapshots, for a page without `details`."""
-        limit = summary.describe_known_limits(self.results, self.words)
+        """Sentences on DNS, untested guarantees, speedup and snapshots, for a page without `details`."""
         speed = shortened_timeouts.describe(self.speedup, self.results, self.fast_misses)
         dns_text, untested = self.dns_text, summary.describe_untested(self.results)
         snapshots = summary.describe_snapshots(self.snapshots, self.low_thresholds)
-        return " ".join(filter(None, [limit, dns_text, untested, speed, snapshots]))
+        return " ".join(filter(None, [dns_text, untested, speed, snapshots]))
 
     @property
     def worst_first(self) -> list[ViolationRecord]:
-        """The listed violations, worst first. Reports number them in this order, starting at 1."""
+        """The listed findings that fail the run, worst first."""
         return worst_first(self.results)
 
     @property
     def impact(self) -> list[ImpactSentence]:
         """A short sentence for each type of violation, worst first. Empty unless the run failed."""
-        return impact_of(self.results, self.words)
+        return impact_of(self.worst_first, self.results, self.words)
+
+    @property
+    def warning_impact(self) -> list[ImpactSentence]:
+        """A short sentence for each type of warning, worst first. A run that did not pass can have them too."""
+        return impact_of(self.warnings, self.results, self.words, first_number=len(self.violations) + 1)
+
+    @property
+    def accepted_impact(self) -> list[ImpactSentence]:
+        """A short sentence for each type of warning that the user accepts, worst first."""
+        accepted = (finding for result in self.results for finding in result.accepted)
+        return impact_of(accepted, self.results, self.words, first_number=len(self.findings) + 1)
 
     @property
     def fault_impact_text(self) -> str:
@@ -226,12 +249,12 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def unharmed(self) -> str:
         """For a failed run, sentences about what did not go wrong, such as that no write was lost. Otherwise ""."""
         results = {result.name: result for result in self.results}
-        return summary.describe_unharmed(self.valid, results, self.words, self.limits)
+        return summary.describe_unharmed(self.valid, results, self.words)
 
     @property
     def violated(self) -> list[str]:
-        """The names of the enforced guarantees that were violated."""
-        return [result.name for result in self.results if result.checked and result.valid is False]
+        """The names of the guarantees that fail the run."""
+        return [result.name for result in self.results if result.valid is False]
 
     def group_name(self, group: str) -> str:
         """Returns the name of a group for use in a sentence, such as "stream orders"."""
@@ -243,11 +266,13 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
-            del plain["limits"], plain["fault_impact"]
-            for name in ("description", "known_limits", "unconfirmed", "dns_outages"):
+            del plain["fault_impact"]
+            for name in ("description", "warnings", "noted", "needs_proof", "unconfirmed", "dns_outages"):
                 if not plain[name]:
                     del plain[name]
         impact = [impact._asdict() for impact in self.impact]
+        fields["outcome"] = self.outcome
+        fields["warnings"] = [warning._asdict() for warning in self.warning_impact]
         fields["longest"] = msgspec.to_builtins(self.longest)
         return fields | ({"impact": impact} if impact else {}) | {"reasons": self.reasons, "results": by_name}
 
@@ -260,6 +285,7 @@ def check(
     path: str | Path,
     on_progress: Callable[[float], None] | None = None,
     guarantees: custom.CustomGuarantees | None = None,
+    policy: WarningPolicy | None = None,
 ) -> Verdict:
     """Reads a history, checks all guarantees against it, and returns the verdict.
 
@@ -267,6 +293,7 @@ def check(
         path: A history file, or a run's folder.
         on_progress: Called many times a second with the fraction of the history that has been read, from 0 to 1.
         guarantees: The custom guarantees. If the history lists one that is missing here, it is inconclusive.
+        policy: The warnings to fail on and to accept. Default: the policy that the history records.
 
     Returns:
         The verdict. A violation is reported in it, and is not raised as an exception.
@@ -278,7 +305,10 @@ def check(
     history.on_progress = on_progress
     try:
         with contextlib.nullcontext() if guarantees else _gc_paused():  # User code may create cycles.
-            verdict = check_table(load(history), history.path, History(history.path), guarantees)
+            table = load(history)
+            if policy is not None:
+                table.run.warning_policy = policy
+            verdict = check_table(table, history.path, History(history.path), guarantees)
     except InvalidValue as error:
         line = None if error.index is None else history.line_of(error.index)
         raise HistoryError(history.path, line, str(error)) from None
@@ -337,7 +367,6 @@ def check_table(
         counts=_counts(table),
         groups=group_results.group_verdicts(by_group, _labels(table)),
         words=run.words,
-        limits=[limit for result in results.values() for limit in result.limits],
         fault_impact=fault_impact.listed(table, results.values()),
         untestable=msgspec.structs.replace(untestable, scenarios=scenarios.unreached(reaches)),
         scenarios=reaches,
@@ -345,11 +374,9 @@ def check_table(
         fast_misses=_fast_misses(table, results),
         cluster_under_test=run.cluster_under_test,
         failovers=failovers.count(run, results),
-        failover_cost=FailoverCost.of(table),
         kept_unsynced=summary.kept_unsynced(table),
         snapshots=len(table.ops("snapshot")),
         low_thresholds=run.low_thresholds,
-        restart_loops=services.describe_loops(table.end),
     )
     _add_sentences(verdict, table, results)
     return verdict
@@ -443,11 +470,9 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
     for op in table.record.remarks:
         if op.f == "complaint":
             errors.add(op)
-    for violation in verdict.violations:
+    for violation in verdict.findings:
         violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
-    head = summary.summarize(
-        verdict.valid, results, verdict.untestable, verdict.inconclusive, table, verdict.limits, verdict.failover_cost
-    )
+    head = summary.summarize(verdict.valid, results, verdict.untestable, verdict.inconclusive, table)
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         head,
         shortened_timeouts.describe(verdict.speedup, verdict.results, verdict.fast_misses),

@@ -125,8 +125,6 @@ class GuaranteeSummary(NamedTuple):
     """The verdict on the run."""
     results: Mapping[str, Result]
     """The results of all guarantees, by name."""
-    limits: Sequence[ViolationRecord]
-    """The overlaps that no lease could have prevented."""
 
     def is_violated(self, guarantee: str) -> bool:
         """Returns True if the named guarantee is enforced and failed in this run."""

@@ -116,14 +116,6 @@ def _loops(end: End | None) -> dict[str, RestartLoop]:
     return {name: one.loop for name, one in end.services.items() if one.loop} if end else {}
 
 
-def describe_loops(end: End | None) -> str:
-    """Returns a clause such as "proxy was in a restart loop (5 restarts)", or "" if no service was in one."""
-    if not (loops := _loops(end)):
-        return ""
-    restarts = plural(sum(loop.restarts for loop in loops.values()), "restart")
-    return f"{join_with_and(list(loops))} {'were' if len(loops) > 1 else 'was'} in a restart loop ({restarts})"
-
-
 def describe(end: End | None) -> str:
     """Returns the summary's sentences about supporting services and the setup, or "" if there is nothing to say."""
     return " ".join(_sentences(end)) if end else ""

@@ -129,7 +129,27 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
             f"and no fault affected that route{_describe_error(failures)}"
         )
         findings.add_wait(DID_NOT_RECONNECT, message, _proof(failures), wait)
+    if not waits.overdue:
+        _check_slow_reconnects(table, findings)
     return waits.reasons("did not serve any of the application's writes")
+
+
+def _check_slow_reconnects(table: Table, findings: Findings) -> None:
+    """Adds a finding for each write outage of the application in which other clients wrote for a failover deadline."""
+    served, failover_ns = writes.served(table), table.run.convergence_ns
+    for since, until in writes.waits_of_application(table):
+        if served.within(since, until).length_ns <= failover_ns:
+            continue
+        ops = [answer or invoke for invoke, answer in application.failed_attempts(table, since, until)]
+        failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
+        message = (
+            f"the application could not write for {seconds(until - since)} s, "
+            f"although the {table.run.words.leader} accepted writes from other clients{_describe_error(failures)}"
+        )
+        finding = findings.new(SLOW_RECONNECT, message, _proof(failures), [], since, duration_s=seconds(until - since))
+        finding.since, finding.until = since, until
+        finding.advice = f"Check how the application finds the {table.run.words.leader}"
+        findings.append(finding, ["presence"])
 
 
 # ---- the best and the worst case -------------------------------------------------------------------------------------
@@ -363,6 +383,15 @@ DID_NOT_RECONNECT = ViolationType(
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
 )
+SLOW_RECONNECT = ViolationType(
+    code="slow-reconnect",
+    severity="medium",
+    title="the application was slow to find the new primary",
+    impact=DID_NOT_RECONNECT.impact,
+    rank=25,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
 
 
 GUARANTEE = Guarantee(
@@ -370,7 +399,7 @@ GUARANTEE = Guarantee(
     statement="A majority that is up, not paused and fully connected acknowledges a write within the deadline.",
     category="liveness",
     check=check,
-    violation_types=(NOT_SERVING, DID_NOT_RECONNECT),
+    violation_types=(NOT_SERVING, DID_NOT_RECONNECT, SLOW_RECONNECT),
     needs=("clients", "deadlines"),
     declared_with="convergence",
     stat_labels={"deadline_s": "deadline", "longest_gap_s": "longest time without a write despite a healthy majority"},

@@ -45,7 +45,7 @@ from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, by_number
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, Result, seconds
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty, DutyWait, WaitMeasurement, measure
@@ -64,13 +64,47 @@ FIRST_ATTEMPT_NS: Final = 30_000_000_000
 
 def check(table: Table) -> Result:
     """Checks the waits for a leader outside gray failures, the boot times, and the two recovery phases."""
-    findings = Findings(table, GUARANTEE.name)
+    findings = Findings(table, GUARANTEE.name, is_harmless=only_lacks_followers(table))
     stats, reasons = check_waits(table, findings, NO_LEADER, is_gray=False)
+    _check_diverged_members(table, findings)
     stats |= {"failovers": failovers.count_among_servers(table), **run_stats.stats(table)}
     untested = None if stats["proving"] else "no majority stayed healthy for long enough to elect a leader"
     result = findings.result(stats, [*reasons, *_slow_boots(table), *_missing_recoveries(table)], untested)
     result.dns_outages = list(dns_outages.leadership_outages(table))
     return result
+
+
+@derived
+def only_lacks_followers(table: Table) -> bool:
+    """Returns True if `convergence` is not enforced, and there always was a leader within the deadline.
+
+    Such a system may simply not report its followers, so a majority that seems to disagree deserves no warning.
+    """
+    if GUARANTEE.name not in table.run.unchecked or table.run.replication:
+        return False
+    stats: Mapping[str, Any] = run_stats.stats(table)
+    if "longest_boot_s" not in stats:  # it never had a leader
+        return False
+    return bool(max(stats["longest_boot_s"], stats["longest_leaderless_s"]) <= seconds(table.run.convergence_ns))
+
+
+def _check_diverged_members(table: Table, findings: Findings) -> None:
+    """Adds a `did-not-rejoin` finding if members that may not be rewound were still left out after full recovery."""
+    if (settings := table.run.replication) is None:
+        return
+    healed = Intervals([(table.shutdown_at, table.stopping_at)]) - table.when(*EFFECTS).may
+    hosts = [host for _, end in healed.spans[-1:] for host in table.hosts("diverged", end - 1, end)]
+    if not hosts:
+        return
+    is_read_only = len(table.run.voters) - len(hosts) <= settings.replicas_required
+    message = f"{join_with_and(hosts)} may have diverged from the primary, and had not rejoined after full recovery"
+    ops = [reports[-1].index for host in hosts if (reports := table.by_host("state")[host])]
+    finding = findings.new(
+        DID_NOT_REJOIN, message, ops, hosts, table.shutdown_at, read_only=1 if is_read_only else None
+    )
+    if settings.rewind_setting:
+        finding.advice = f"Configure {settings.rewind_setting}, so that an old primary can rejoin"
+    findings.append(finding, ["presence"])
 
 
 def check_waits(
@@ -431,18 +465,6 @@ def _held(summary: GuaranteeSummary) -> str:
     return f"every healthy majority had a {summary.words.leader} within the deadline of {deadline_s} s"
 
 
-def _went_without_leader(result: Result) -> bool:
-    """Returns True if the cluster really had no leader for longer than the deadline, or never had one.
-
-    This decides whether to warn if the guarantee is not enforced. Such a system may simply not report its followers,
-    which does not deserve a warning.
-    """
-    stats = result.stats
-    if "longest_boot_s" not in stats:  # it never had a leader
-        return True
-    return bool(max(stats["longest_boot_s"], stats["longest_leaderless_s"]) > stats["deadline_s"])
-
-
 NO_LEADER = ViolationType(
     code="no-leader",
     severity="medium",
@@ -455,6 +477,17 @@ NO_LEADER = ViolationType(
 )
 
 
+DID_NOT_REJOIN = ViolationType(
+    code="did-not-rejoin",
+    severity="medium",
+    title="a diverged member did not rejoin",
+    impact=lambda of: f"{of.servers} did not rejoin after a failover",
+    details=lambda of: (
+        "The primary was left with too few replicas to accept writes." if "read_only" in of.worst.numbers else ""
+    ),
+    rank=30,
+)
+
 GUARANTEE = Guarantee(
     name="convergence",
     statement=(
@@ -462,10 +495,9 @@ GUARANTEE = Guarantee(
     ),
     category="liveness",
     check=check,
-    violation_types=(NO_LEADER,),
+    violation_types=(NO_LEADER, DID_NOT_REJOIN),
     needs=("deadlines",),
     deadline=DeadlineSpec("convergence_s", longest_stat="longest_without_leader_s"),
-    warns_if_unenforced=_went_without_leader,
     stat_labels={
         "deadline_s": "failover deadline",
         "windows": "periods with a healthy majority",

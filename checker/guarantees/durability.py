@@ -15,8 +15,8 @@ The rules:
 6.  No final read lists a value twice. But the reading client may repeat values too, such as when its pages overlap. So
     duplicates are a violation only if most of those writes may have been retried, because they got a late answer or
     none. Otherwise the result is inconclusive.
-7.  With `replication`, only the primary's final read counts, and it may miss as many writes as the run's limits allow
-    (`checker.failover_cost`).
+7.  With `replication`, only the primary's final read counts (`checker.failover_cost`), and the run is inconclusive
+    without one. A loss within the run's limits is only a warning.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result
+from onethrone.checker.results import Reason, Result, format_duration
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 FRESH_NS: Final = 5_000_000_000
@@ -60,7 +60,8 @@ def check(table: Table) -> Result:
     _add_bad_reads(table, findings)
     _add_duplicates(table, findings)
     reasons = [] if known.acknowledged else [writes.none_acknowledged(table.written)]
-    reasons += _unread(table)
+    unread = list(_unread(table))
+    reasons += unread
     exposed = values.count_exposed(table, known.acknowledged.values(), before_ns=FRESH_NS)
     stats: dict[str, Any] = {
         "creates": len(known.tried),
@@ -73,9 +74,13 @@ def check(table: Table) -> Result:
         stats["lost"] = len({value for loss in failover_cost.losses(table) for value in loss.values})
     if dirty := values.dirty(table):
         stats["dirty_reads"] = len(dirty)
-    return findings.result(
+    result = findings.result(
         stats | run_stats.write_stats(table.written), reasons, None if exposed or reasons else UNEXPOSED
     )
+    # Counting lost writes is the point of testing a primary, even if its settings allow it to lose some.
+    if unread and known.acknowledged and (table.run.replication or findings.would_fail(LOST_WRITE)):
+        result.needs_proof = True
+    return result
 
 
 def _losses(table: Table, are_fault_impact: bool) -> Iterator[LostValues]:
@@ -119,8 +124,7 @@ def _add_losses(table: Table, findings: Findings, losses: list[LostValues]) -> N
 
 
 def _add_primary_loss(table: Table, findings: Findings, losses: list[LostValues]) -> None:
-    """Adds one `lost-write` finding for the writes that the final primary is missing, unless the run's limits allow
-    them.
+    """Adds one `lost-write` finding for the writes that the final primary is missing. The run's limits may tolerate it.
 
     The proof cites the longest window of lost writes, and the next write that survived, whose server did not have them.
     """
@@ -133,19 +137,14 @@ def _add_primary_loss(table: Table, findings: Findings, losses: list[LostValues]
         "lost_writes_s": (window.length_s, deadlines.lost_writes_s),
     }
     stated = {name: pair for name, pair in limits.items() if pair[1] is not None}
-    if stated and all(size <= (limit or 0) for size, limit in stated.values()):
-        return
+    is_within_limits = bool(stated) and all(size <= (limit or 0) for size, limit in stated.values())
     direct = [ok for ok in window.acknowledgements if ok.server]  # a write through a proxy does not show who lost it
     first, last = window.acknowledgements[0], (direct or window.acknowledgements)[-1]
     kept = failover_cost.next_surviving_write(table, window, lost)
-    advice = failover_cost.advice(table.run.replication.loss_setting)
-    if failover_cost.was_lost_in_restart(table, window, lost):
-        advice = failover_cost.OWN_LOSS
     limit = "".join(f"; the limit is {name} = {limit:g}" for name, (_, limit) in stated.items())
     message = (
         f"the final read from the {table.run.words.leader} {read.server} (op {read.index}) is missing "
-        f"{plural(len(lost), 'acknowledged write')}: {_listed(sorted(lost), len(lost))}"
-        f"{advice}{limit}"
+        f"{plural(len(lost), 'acknowledged write')}: {_listed(sorted(lost), len(lost))}{limit}"
     )
     numbers = {"lost": len(lost), "acknowledged": len(known.acknowledged), "first": first.value, "last": last.value}
     numbers |= {"windows": len(windows), "window_s": window.length_s, "next_kept": kept and kept.value}
@@ -153,7 +152,12 @@ def _add_primary_loss(table: Table, findings: Findings, losses: list[LostValues]
     ops = [op.index for op in (read, first, last, kept) if op]
     causes = {cause for value in lost for cause in fault_impact.causes_of_loss(table, read, value)}
     finding = findings.new(LOST_WRITE, message, ops, [str(read.server)], read.time, **numbers)
-    findings.append(finding, ["presence"], causes=causes)
+    finding.spans = [(one.since, one.acknowledgements[-1].time) for one in windows]
+    if failover_cost.was_lost_in_restart(table, window, lost):
+        finding.advice = "A primary restarted without its data. Check its persistence settings"
+    elif setting := table.run.replication.loss_setting:
+        finding.advice = f"Configure {setting} to lose fewer writes"
+    findings.append(finding, ["presence"], causes=causes, is_tolerated=is_within_limits)
 
 
 def _add_bad_reads(table: Table, findings: Findings) -> None:
@@ -254,9 +258,8 @@ def _lost_writes(of: Phrases) -> str:
     """Describes the impact of lost writes, such as "Lost 37 of 530 acknowledged writes", over all final reads."""
     numbers = of.worst.numbers
     if "window_s" in numbers:
-        lost, acknowledged, windows = (int(numbers[name]) for name in ("lost", "acknowledged", "windows"))
-        parts = failover_cost.describe_loss(lost, acknowledged, "diverged" in numbers, windows, numbers["window_s"])
-        return "".join(parts)
+        where = " on the primary (the servers diverged)" if "diverged" in numbers else ""
+        return f"Lost {int(numbers['lost']):,} of {plural(int(numbers['acknowledged']), 'acknowledged write')}{where}"
     acknowledged, only_read = _count_lost(of.worst.numbers)
     where = f" on {of.servers} (the servers diverged)" if _has_diverged(of) and len(of.hosts) == 1 else ""
     if only_read and not acknowledged:
@@ -268,7 +271,9 @@ def _lost_writes(of: Phrases) -> str:
 def _lost_write_details(of: Phrases) -> str:
     """Returns sentences on what `_lost_writes` leaves out: divergence of several servers, and unacknowledged writes."""
     if "window_s" in of.worst.numbers:
-        return ""
+        windows, length = int(of.worst.numbers["windows"]), format_duration(of.worst.numbers["window_s"])
+        when = f"{windows:,} windows of up to {length}" if windows > 1 else f"a window of {length}"
+        return f"The lost writes fall in {when}."
     sentences = []
     if _has_diverged(of) and len(of.hosts) != 1:
         sentences.append("The servers ended up with different data.")
@@ -299,15 +304,12 @@ def _held(summary: GuaranteeSummary) -> str:
     """Returns the summary's clause for a run in which durability held, with the number of writes that faults tested."""
     stats = summary.result.stats
     values = plural(stats["acknowledged"], "acknowledged write")
-    if "lost" in stats:  # the headline says how many
-        return f"{stats['exposed_to_fault']:,} of {values} happened during or just before a fault"
     return f"none of {values} was lost ({stats['exposed_to_fault']:,} during or just before a fault)"
 
 
 def _unharmed(summary: GuaranteeSummary) -> str:
     """Returns "No acknowledged write was lost." for a run that failed otherwise, or "" if that could be misleading."""
-    is_said = summary.is_violated("linearizable") or "lost" in summary.result.stats
-    return "" if is_said else "No acknowledged write was lost."
+    return "" if summary.is_violated("linearizable") else "No acknowledged write was lost."
 
 
 def _dirty_reads(summary: GuaranteeSummary) -> str:
@@ -376,7 +378,6 @@ GUARANTEE = Guarantee(
         "application_wait_s": "longest write outage for the application",
     },
     held=_held,
-    warns_if_unenforced=lambda result: any("window_s" not in one.numbers for one in result.violations),
     unharmed=_unharmed,
     remark=_dirty_reads,
 )

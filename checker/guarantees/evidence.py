@@ -193,6 +193,5 @@ GUARANTEE = Guarantee(
     check=check,
     violation_types=(NO_QUORUM, NO_EVIDENCE),
     needs=("internals",),
-    warns_if_unenforced=lambda _: False,  # a system without this guarantee simply reports no evidence
     stat_labels={"leaderships": "leaders checked"},
 )

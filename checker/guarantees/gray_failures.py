@@ -20,7 +20,7 @@ from __future__ import annotations
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.gray_faults import describe
-from onethrone.checker.guarantees.convergence import check_waits
+from onethrone.checker.guarantees.convergence import check_waits, only_lacks_followers
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.results import Result
 from onethrone.checker.wording import Phrases
@@ -28,7 +28,7 @@ from onethrone.checker.wording import Phrases
 
 def check(table: Table) -> Result:
     """Checks the waits for a leader in which a degraded server or link could interfere with a healthy majority."""
-    findings = Findings(table, GUARANTEE.name)
+    findings = Findings(table, GUARANTEE.name, is_harmless=only_lacks_followers(table))
     stats, reasons = check_waits(table, findings, GRAY_OUTAGE, is_gray=True)
     untested = (
         None if stats["proving"] else "no server or link stayed degraded for long enough while a majority was healthy"
@@ -63,7 +63,6 @@ GUARANTEE = Guarantee(
     violation_types=(GRAY_OUTAGE,),
     needs=("deadlines",),
     declared_with="convergence",
-    warns_if_unenforced=lambda _: False,
     stat_labels={
         "deadline_s": "failover deadline",
         "windows": "periods with a degraded server or link",

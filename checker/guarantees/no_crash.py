@@ -88,17 +88,41 @@ def check(table: Table) -> Result:
     if table.run.replication and table.run.replication.agent:
         for host in table.run.voters:
             _check_last_boot(table, findings, host)
+    _check_restart_loops(table, findings)
     result = findings.result(_stats(exits), reasons)
-    result.stats["crashes"] = len(result.violations) + result.more_violations
+    result.stats["crashes"] = len(_crashes(result)) + result.more_violations
     result.dns_outages = list(_dns_outages(table, exits))[:VIOLATIONS_MAX]
     return result
+
+
+def _crashes(result: Result) -> list[ViolationRecord]:
+    """Returns the result's findings about servers that crashed or could not restart, whatever their level."""
+    return [finding for finding in result.findings if finding.code != RESTART_LOOP.code]
+
+
+def _check_restart_loops(table: Table, findings: Findings) -> None:
+    """Adds a finding for each supporting service that its restart policy kept restarting."""
+    for name, service in (table.end.services if table.end else {}).items():
+        if service.loop:
+            last_line = f"; it last logged {service.last_line[:200]!r}" if service.last_line else ""
+            message = f"the service {name} was restarted {plural(service.loop.restarts, 'time')}{last_line}"
+            exits = table.by_host("stopped").get(service.host, [])[-1:]
+            time = exits[0].time if exits else min(table.shutdown_at, table.last_time)
+            ops, restarts = [op.index for op in exits], service.loop.restarts
+            findings.append(findings.new(RESTART_LOOP, message, ops, [name], time, restarts=restarts), ())
+
+
+def _describe_restart_loops(of: Phrases) -> str:
+    """Describes the impact of restart loops, such as "proxy was in a restart loop (5 restarts)"."""
+    restarts = plural(sum(int(loop.numbers.get("restarts", 0)) for loop in of.violations), "restart")
+    return f"{of.servers} {'were' if len(of.hosts) > 1 else 'was'} in a restart loop ({restarts})"
 
 
 def store_reasons(table: Table) -> list[Reason]:
     """Returns an inconclusive reason for each crash or unclear exit of a lock service's server."""
     result = check(table)
     crashes = [
-        Reason("crashed", f"at {seconds(one.time)} s, {one.message}", tuple(one.servers)) for one in result.violations
+        Reason("crashed", f"at {seconds(one.time)} s, {one.message}", tuple(one.servers)) for one in _crashes(result)
     ]
     return [*crashes, *result.inconclusive]
 
@@ -449,6 +473,9 @@ CANNOT_START = ViolationType(
     title="a server could not restart",
     impact=lambda of: f"{of.servers} could not restart",
 )
+RESTART_LOOP = ViolationType(
+    code="restart-loop", severity="medium", title="a service was in a restart loop", impact=_describe_restart_loops
+)
 
 GUARANTEE = Guarantee(
     name="no-crash",
@@ -457,7 +484,7 @@ GUARANTEE = Guarantee(
     ),
     category="safety",
     check=check,
-    violation_types=(CRASH, CANNOT_START),
+    violation_types=(CRASH, CANNOT_START, RESTART_LOOP),
     presumed=True,
     per_group=False,
     stat_labels={**COUNTED, "children": "other child process exits", "first_child": "first child process exit"},

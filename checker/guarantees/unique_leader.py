@@ -17,7 +17,7 @@ The rules:
 5.  In imported logs, only two different servers make a violation, since logs may repeat lines. A leader that is marked
     `restarts_epochs` starts the numbering of epochs again, and makes the result inconclusive.
 6.  Primaries may reuse an epoch, even that of another primary. With `replication`, only writes can prove a split brain
-    (`checker.failover_cost`), and it may last as long as the limit `two_primaries_s`.
+    (`checker.failover_cost`), which is only a warning within the limit `two_primaries_s`.
 """
 
 from __future__ import annotations
@@ -76,24 +76,25 @@ def check(table: Table) -> Result:
 
 
 def _check_primaries(table: Table, setting: str) -> Result:
-    """Checks that two primaries never acknowledged writes at the same time for longer than the run's limit.
+    """Checks that two primaries never acknowledged writes at the same time, beyond what the run's limit tolerates.
 
-    `setting` names the system's fencing setting, for the advice in the message.
+    `setting` names the system's fencing setting, for the finding's advice.
     """
     findings, limit_s = Findings(table, GUARANTEE.name, rests_on_timing=True), table.run.deadlines.two_primaries_s
     splits = failover_cost.split_brains(table)
-    for split in (split for split in splits if not limit_s or split.length_s > limit_s):
+    for split in splits:
         new, old, last = split.new, split.old[0], split.old[-1]
         message = (
             f"{old.server} acknowledged {plural(len(split.old), 'write')} after {new.server} had taken over and "
             f"acknowledged a write (op {new.index}); the split brain lasted {format_duration(split.length_s)}"
-            f"{f' (limit {limit_s:g} s)' if limit_s else ''}{failover_cost.advice(setting)}"
+            f"{f' (limit {limit_s:g} s)' if limit_s else ''}"
         )
         ops, servers = [new.index, old.index, last.index], [str(new.server), str(old.server)]
         numbers = {"duration_s": split.length_s, "writes": len(split.old), "deadline_s": limit_s}
         finding = findings.new(TWO_PRIMARIES, message, ops, servers, old.time, **numbers)
         finding.since, finding.until = new.time, last.time
-        findings.append(finding, ("presence", "absence"))
+        finding.advice = f"Configure {setting} to shorten a split brain" if setting else ""
+        findings.append(finding, ("presence", "absence"), is_tolerated=bool(limit_s and split.length_s <= limit_s))
     writers = {op.server for op in writes.acknowledgements(table)} - {None}
     stats = {
         # The first two entries are the time without a primary and the first primary, which are not promotions.
@@ -270,7 +271,6 @@ GUARANTEE = Guarantee(
     violation_types=(TWO_LEADERS, TWO_PRIMARIES, EPOCH_REUSED),
     needs=("epochs",),
     needs_faults=False,
-    warns_if_unenforced=lambda result: "splits" not in result.stats,  # the headline already has split brains
     stat_labels={
         "established": "leaders elected",
         "splits": "periods with two primaries",

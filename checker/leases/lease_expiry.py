@@ -92,9 +92,9 @@ def _worked_late(violation: ViolationRecord) -> str:
 def _remark(summary: GuaranteeSummary) -> str:
     """Returns a sentence about work after expiry if the guarantee is not enforced and there was no overlap, or ""."""
     result = summary.result
-    if result.checked or not result.violations or summary.results["mutual-exclusion"].violations:
+    if result.checked or not result.findings or summary.results["mutual-exclusion"].violations:
         return ""
-    return f"{_worked_late(max(result.violations, key=WORKED_AFTER_EXPIRY.extent))} ({result.name} is not enforced)."
+    return f"{_worked_late(max(result.findings, key=WORKED_AFTER_EXPIRY.extent))} ({result.name} is not enforced)."
 
 
 WORKED_AFTER_EXPIRY = ViolationType(
@@ -115,7 +115,6 @@ GUARANTEE = Guarantee(
     election=THROUGH_LEASE,
     violation_types=(WORKED_AFTER_EXPIRY,),
     opt_in=True,
-    warns_if_unenforced=lambda _: False,  # many leaders are meant to keep working without their lock service
     stat_labels={
         "isolated_leaders": "leaders isolated for longer than the lease",
         "longest_late_s": "longest time working after the lease expired",

@@ -42,7 +42,6 @@ from onethrone.checker.leases.allowances import ALLOWANCES, LeaseAllowance, allo
 from onethrone.checker.leases.leaderships import NEVER_MOVED, CandidateLeadership, has_moved, leaderships, working
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import (
-    VIOLATIONS_MAX,
     Reason,
     Result,
     ViolationRecord,
@@ -57,6 +56,10 @@ LINE_DELAY_NS = 200_000_000
 
 BROKEN_UP = Reason("starved", "short stalls explain each overlap, but together they may be one long overlap")
 TURNS_UNCLEAR = "turns-unclear"
+FENCING_ADVICE = (
+    "No lease can prevent this. Use fencing tokens: make the protected resource reject work from an old leader, "
+    "and print the token in each ACT line"
+)
 HOW_TO_TAKE_TURNS = "print LEAD each time you acquire the lock, and print ACT at least three times while you hold it"
 
 
@@ -73,6 +76,11 @@ class Overlap:
     def hosts(self) -> tuple[str, ...]:
         """The two candidates, sorted."""
         return tuple(sorted((self.older.host, self.newer.host)))
+
+    @property
+    def is_fenced(self) -> bool:
+        """Whether the newer leader has a higher fencing token, so that a resource can reject the older leader."""
+        return self.older.token is not None and self.newer.token is not None and self.older.token < self.newer.token
 
     @property
     def may_be_turns(self) -> bool:
@@ -112,7 +120,10 @@ def _pairs(leaderships: Sequence[CandidateLeadership]) -> Iterator[Overlap]:
 
 
 def check(table: Table) -> Result:
-    """Checks that no two candidates worked at once. Overlaps that no lease could prevent go into `Result.limits`."""
+    """Checks that no two candidates worked at once.
+
+    An overlap that no lease could prevent is a warning, or only a statistic if fencing tokens make it harmless.
+    """
     lease, findings = lease_of(table), Findings(table, GUARANTEE.name, rests_on_timing=True)
     turns, limits = _uncertainty_about_turns(table), []
     for overlap, allowance in _suspects(table):
@@ -122,15 +133,18 @@ def check(table: Table) -> Result:
         is_certain = not (
             allowance.uncertainty or table.uncertainty(["absence"], overlap.hosts, overlap.since, overlap.until)
         )
-        if allowance.explained_by and is_certain and not lease.strict:
-            limits.append(finding)
-        else:
+        if not (allowance.explained_by and is_certain) or lease.strict:
             findings.append(finding, ("presence", "absence"), None if lease.strict else allowance.uncertainty)
-    late_work_reports = () if findings.count else _uncertainties_about_late_reports(table)
+            continue
+        limits.append(finding)
+        if overlap.is_fenced:
+            findings.add_statistic(finding)
+        else:
+            finding.advice = FENCING_ADVICE
+            findings.append(finding, (), is_tolerated=True)
+    late_work_reports = () if findings.count > len(limits) else _uncertainties_about_late_reports(table)
     reasons = [turns] if turns else [*_uncertainties(leaderships(table)), *late_work_reports]
-    result = findings.result(_stats(table, limits), reasons, None if has_moved(table) else NEVER_MOVED)
-    result.limits = limits[:VIOLATIONS_MAX]
-    return result
+    return findings.result(_stats(table, limits), reasons, None if has_moved(table) else NEVER_MOVED)
 
 
 def _stats(table: Table, limits: Sequence[ViolationRecord]) -> dict[str, float]:
@@ -352,22 +366,22 @@ def _held(summary: GuaranteeSummary) -> str:
     return f"no two candidates were leader at the same time ({leaderships})"
 
 
-def _describe_limits(summary: GuaranteeSummary) -> str:
-    """Describes the overlaps that no lease could have prevented, with advice on fencing, or returns ""."""
-    if not summary.limits:
+def _because(overlap: ViolationRecord) -> str:
+    """Returns a clause such as " because a candidate was paused", or "" if no fault explains the overlap."""
+    return f" because {ALLOWANCES[overlap.explained_by]}" if overlap.explained_by in ALLOWANCES else ""
+
+
+def _describe_fenced(summary: GuaranteeSummary) -> str:
+    """Describes the overlaps that no lease could have prevented but fencing tokens make harmless, or returns ""."""
+    if not (overlaps := [finding for finding in summary.result.noted if finding.level == "statistic"]):
         return ""
-    longest = max(summary.limits, key=lambda limit: limit.numbers["overlap_s"])
-    count, tokens = summary.result.stats["limits"], summary.results["fencing-tokens"]
+    longest, tokens = max(overlaps, key=OVERLAP.extent), summary.results["fencing-tokens"]
     fenced = tokens.stats.get("fenced_work_reports") if tokens.valid is True else None
-    advice = (
-        "Make the protected resource check the fencing token: "
-        f"it would have rejected {plural(fenced, 'late operation')}."
-        if fenced
-        else "If this can do harm, use fencing: make the protected resource reject work from an old leader."
-    )
+    rejected = f": it would have rejected {plural(fenced, 'late operation')}" if fenced else ""
     return (
-        f"{_impact(longest)} because {ALLOWANCES[longest.explained_by or 'stalled']}"
-        f"{f' (one of {count} such overlaps)' if count > 1 else ''}. No lease can prevent this. {advice}"
+        f"{_impact(longest)}{_because(longest)}"
+        f"{f' (one of {len(overlaps)} such overlaps)' if len(overlaps) > 1 else ''}. No lease can prevent this. "
+        f"Make the protected resource check the fencing token{rejected}."
     )
 
 
@@ -382,7 +396,7 @@ OVERLAP = ViolationType(
     code="overlap",
     severity="critical",
     title="two candidates were leader at the same time",
-    impact=lambda phrases: _impact(phrases.worst),
+    impact=lambda phrases: _impact(phrases.worst) + _because(phrases.worst),
     rank=60,
     extent=by_number("overlap_s"),
 )
@@ -406,6 +420,6 @@ GUARANTEE = Guarantee(
     },
     condition="two leaders at once",
     held=_held,
-    unharmed=lambda summary: "" if summary.limits else "No two candidates were leader at the same time.",
-    remark=lambda summary: f"{_describe_limits(summary)} {_describe_slow_pace(summary)}".strip(),
+    unharmed=lambda summary: "" if summary.result.findings else "No two candidates were leader at the same time.",
+    remark=lambda summary: f"{_describe_fenced(summary)} {_describe_slow_pace(summary)}".strip(),
 )

@@ -160,7 +160,8 @@ def render(verdict: Verdict, explain: Callable[[ViolationRecord], Explanation] |
     for guarantee in dict.fromkeys(violation.guarantee for violation in verdict.worst_first):
         lines += ["", *_violations(results[guarantee], explain)]
     for title, cases in {
-        "Leader overlaps that no lease can prevent": verdict.limits,
+        "Warnings": verdict.warnings,
+        "Findings that do not count (accepted, harmless or unproven)": verdict.noted,
         "Waits that missed only the deadline for shortened timeouts": verdict.fast_misses,
         "Impact of data faults": verdict.fault_impact,
         "Outages during DNS faults": verdict.dns_outages,

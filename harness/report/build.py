@@ -162,7 +162,7 @@ def build(
     violations, imported = verdict.worst_first, incidents.imported_run(history, verdict)
     preferred = [group, *(violation.group for violation in violations), imported.group if imported else None]
     groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
-    run = _Run(history, groups[0] if groups else None, [*violations, *verdict.limits], imported)
+    run = _Run(history, groups[0] if groups else None, [*violations, *verdict.allowed_overlaps], imported)
     view = _view(history, verdict, run, groups, imported)
     if imported is not None:
         return imported.adapt_view(view, run.timeline, list(run.hosts))
@@ -184,7 +184,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         for name, ops in histories_of(history, groups[1:])
     }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
-    lease = lease_view(run.record, table, violations, verdict.limits)
+    lease = lease_view(run.record, table, violations, verdict.allowed_overlaps)
     who_led = imported or lease or election_view(timeline, table, run.logs, violations)
     opening = rows[0].explanation if rows else who_led.explanation
     view: dict[str, Any] = {

@@ -8,7 +8,8 @@
       Report      results/pysyncobj/20261230T180000Z/report.html
       Next        onethrone shrink results/pysyncobj/20261230T180000Z
 
-A passing run also shows its longest outage, and an inconclusive run its first reason. "Not tested" names only the most
+A run with warnings is about its worst warning, and has a row for each type of warning, with its code. A passing run
+also shows its longest outage, and an inconclusive run its first reason. "Not tested" names only the most
 important gap. `Verdict.summary`, the report and `--json` have the rest.
 """
 
@@ -20,11 +21,10 @@ from pathlib import Path
 
 from onethrone.checker import dns_outages, summary
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.impact import fault_impact_of, name_cluster
+from onethrone.checker.impact import ImpactSentence, impact_of, name_cluster
 from onethrone.checker.insufficient_testing import NO_FAULT, NO_LEADER_EVER
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Result, format_duration
-from onethrone.checker.summary import Harm
+from onethrone.checker.results import format_duration
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.wording import describe_cluster
 from onethrone.harness.report.formatting import truncate
@@ -66,22 +66,18 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
     other_faults = ""
     if verdict.valid is True and has_given_schedule(path):
         other_faults = "faults outside the given schedule"
-    harms = _harms(verdict)
-    is_harm_in_headline = bool(harms) and verdict.valid != "unknown"
-    headline = _headline(verdict, harms).removesuffix(".")
-    other_harms = harms[1:] if is_harm_in_headline else harms
-    impact = [harm.text for harm in other_harms]
-    if is_harm_in_headline and harms[0].code == "lost-write":
-        headline, _, details = headline.partition(". ")
-        impact.insert(0, details and f"{details}.")
+    headline = _headline(verdict).removesuffix(".")
     tested, cluster = ", ".join(_tested(verdict)), describe_cluster(verdict.cluster_under_test)
     if cluster not in headline:
         tested = f"{cluster} with {tested}"
     next_command = briefing.step.command if briefing.step else ""
     rows = {
         **_reason_row(verdict),
-        "Also" if is_harm_in_headline else "Impact": " ".join(filter(None, [*impact, *_expected_impact(verdict)])),
+        "Impact" if verdict.valid == "unknown" else "Also": " ".join(filter(None, _further_impact(verdict))),
         "Violated": _violated(verdict),
+        "Warning": _describe_warnings(verdict),
+        "Accepted": [_with_code(accepted) for accepted in verdict.accepted_impact],
+        **_advice_row(verdict),
         "Outage": _outage(verdict) if verdict.valid is True else "",
         "Tested": tested,
         "Not tested": next(_untested(verdict), other_faults),
@@ -89,19 +85,24 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
         # Checking the history again would only print this text again.
         "Next": "" if next_command.startswith("onethrone check ") else next_command,
     }
-    ending = with_rows(colored(headline, verdict.valid), rows.items())
+    ending = with_rows(colored(headline, "unknown" if verdict.outcome == "warnings" else verdict.valid), rows.items())
     explanation = [briefing.explanation, briefing.finding] if with_explanation else []
     return "\n\n".join(filter(None, [*explanation, ending]))
 
 
-def _headline(verdict: Verdict, harms: list[Harm]) -> str:
+def _headline(verdict: Verdict) -> str:
     """Returns the first line of the conclusion, such as "FAILED: pysyncobj lost 35 of 164 acknowledged writes"."""
     if verdict.valid == "unknown":
         return f"INCONCLUSIVE: {_lowercase_opening(group_reasons(verdict)[0].title)}"
-    if verdict.valid is True and not harms:
+    if verdict.outcome == "passed":
         return summary.passed_headline(verdict.cluster_under_test, verdict.failovers or 0)
-    word = "PASSED WITH WARNINGS" if verdict.valid is True else "FAILED"
-    return f"{word}: {_lowercase_opening(name_cluster(harms[0].text, harms[0].code, verdict.cluster_under_test))}"
+    word, worst = "PASSED WITH WARNINGS" if verdict.valid is True else "FAILED", _main_impact(verdict)[0]
+    return f"{word}: {_lowercase_opening(name_cluster(worst.brief, worst.code, verdict.cluster_under_test))}"
+
+
+def _main_impact(verdict: Verdict) -> list[ImpactSentence]:
+    """Returns the sentences that the headline is taken from: the violations, or a passing run's warnings."""
+    return verdict.warning_impact if verdict.valid is True else verdict.impact
 
 
 def _lowercase_opening(sentence: str) -> str:
@@ -110,13 +111,31 @@ def _lowercase_opening(sentence: str) -> str:
 
 
 def _violated(verdict: Verdict) -> str:
-    """Lists the violated guarantees, worst first. Only a passing run lists every violated unenforced guarantee."""
-    names = list(dict.fromkeys(violation.guarantee for violation in verdict.worst_first))
-    if verdict.valid is True:
-        unenforced = summary.unenforced_violations({result.name: result for result in verdict.results})
-    else:
-        unenforced = _unenforced_violations(verdict)
-    return ", ".join([*names, *(f"{result.name} (not enforced)" for result in unenforced)])
+    """Lists the violated guarantees, worst first, and the warnings that `--fail-on` turned into failures."""
+    names = [
+        f"--fail-on {finding.code}" if finding.is_promoted else finding.guarantee for finding in verdict.worst_first
+    ]
+    return ", ".join(dict.fromkeys(names))
+
+
+def _describe_warnings(verdict: Verdict) -> list[str]:
+    """Returns a line for each type of warning. The one in the headline only needs its code, and how to use that."""
+    lines = [_with_code(warning) for warning in verdict.warning_impact]
+    if verdict.outcome == "warnings":
+        code = verdict.warning_impact[0].code
+        lines[0] = f"{code}: add --fail-on {code} to fail such runs, or --accept {code} if this is expected"
+    return lines
+
+
+def _with_code(impact: ImpactSentence) -> str:
+    """Returns a warning's code and its first sentence, such as "lost-write: lost 3 of 90 acknowledged writes"."""
+    return f"{impact.code}: {_lowercase_opening(impact.brief).removesuffix('.')}"
+
+
+def _advice_row(verdict: Verdict) -> dict[str, str]:
+    """Returns the row with the advice on the finding in the headline, or {} if there is none."""
+    advice = next((impact.advice for impact in _main_impact(verdict)), "")
+    return {"Advice": f"{advice}."} if advice else {}
 
 
 def _reason_row(verdict: Verdict) -> dict[str, str]:
@@ -135,37 +154,15 @@ def _reason_row(verdict: Verdict) -> dict[str, str]:
     return {"Reason": f"{reason} (and {more})" if others else reason}
 
 
-def _harms(verdict: Verdict) -> list[Harm]:
-    """Returns what went wrong, whether or not it fails the run. The first item is for the headline."""
-    if verdict.valid is True:
-        return summary.harms(verdict.results, verdict.words, verdict.failover_cost, verdict.restart_loops)
-    harms = [Harm(impact.text, impact.code) for impact in verdict.impact[:LISTED_MAX]]
-    if (cost := verdict.failover_cost) and cost.is_harmed:
-        harms.append(Harm(verdict.cost_text))
-    harms += summary.unenforced_harms(_unenforced_violations(verdict), verdict.words)
-    if verdict.restart_loops:
-        harms.append(Harm(f"{verdict.restart_loops}."))
-    return harms
-
-
-def _expected_impact(verdict: Verdict) -> Iterator[str]:
-    """Yields sentences (possibly empty) on the impact that even a correct system would have suffered."""
-    if limit := max(verdict.limits, key=lambda each: each.numbers.get("overlap_s", 0), default=None):
-        overlap = fault_impact_of([limit], verdict.results, verdict.words)[0].removesuffix(".")
-        yield f"{overlap}, which no lease can prevent."
+def _further_impact(verdict: Verdict) -> Iterator[str]:
+    """Yields sentences (possibly empty) on the impact that neither the headline nor the warnings cover."""
+    yield from (impact.text.removeprefix(impact.brief).strip() for impact in _main_impact(verdict)[:1])
+    yield from (impact.text for impact in verdict.impact[1:LISTED_MAX])
+    fenced = [overlap for overlap in verdict.allowed_overlaps if overlap.level == "statistic"]
+    for impact in impact_of(fenced, verdict.results, verdict.words):
+        yield f"{impact.brief} Fencing tokens can make that harmless."
     yield verdict.fault_impact_text
     yield dns_outages.describe(verdict.dns_outages)
-
-
-def _unenforced_violations(verdict: Verdict) -> list[Result]:
-    """Returns the results of the main guarantees that were violated but are not enforced.
-
-    Returns [] for a system with a primary, whose `failover_cost` reports the same information.
-    """
-    if verdict.failover_cost:
-        return []
-    violated = summary.unenforced_violations({result.name: result for result in verdict.results})
-    return [result for result in violated if result.name in _MAIN_GUARANTEES and result.violations]
 
 
 def _outage(verdict: Verdict) -> str:
@@ -186,7 +183,7 @@ def _tested(verdict: Verdict) -> Iterator[str]:
         yield f"{count} ({', '.join(faults)})"
     else:
         yield "no faults"
-    if verdict.failovers and not _is_clean_pass(verdict):
+    if verdict.failovers and verdict.outcome != "passed":  # The headline of a plain pass has that number.
         yield plural(verdict.failovers, "failover")
     if changes := verdict.counts.get("changes", {}).get("decided"):
         yield plural(changes, "membership change")
@@ -196,11 +193,6 @@ def _tested(verdict: Verdict) -> Iterator[str]:
         yield f"timeouts shortened {verdict.speedup:g}x"
 
 
-def _is_clean_pass(verdict: Verdict) -> bool:
-    """Returns True if the run passed without warnings. Its headline then gives the number of failovers."""
-    return verdict.valid is True and not _harms(verdict)
-
-
 def _acknowledged(verdict: Verdict) -> int:
     """Returns the number of acknowledged writes, or 0 if durability was not checked."""
     return next((result.stats.get("acknowledged", 0) for result in verdict.results if result.name == "durability"), 0)
@@ -208,10 +200,12 @@ def _acknowledged(verdict: Verdict) -> int:
 
 def _kept_all(verdict: Verdict) -> bool:
     """Returns True if the run showed that no acknowledged write was lost."""
-    if cost := verdict.failover_cost:
-        return not (cost.is_harmed or verdict.fault_impact or "linearizable" in verdict.violated)
-    has_held = any(result.name == "durability" and result.status == "passed" for result in verdict.results)
-    return has_held and verdict.valid is True and not verdict.fault_impact
+    durability = next(result for result in verdict.results if result.name == "durability")
+    if verdict.fault_impact or "linearizable" in verdict.violated:
+        return False
+    if "lost" in durability.stats:  # A primary's losses are counted even if the guarantee is not enforced.
+        return not durability.stats["lost"]
+    return durability.has_held and verdict.valid is True
 
 
 def _untested(verdict: Verdict) -> Iterator[str]:
@@ -222,14 +216,12 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     guarantees = [result.name for result in verdict.results if result.status == "not tested"]
     scenarios = [name for name, reach in verdict.scenarios.items() if not (reach.reached or reach.impossible)]
     # An outage that is reported as a warning already shows what became of the failover.
-    has_outage = any(result.name in ("convergence", "failover") and result.violations for result in verdict.results)
-    has_other_warning = verdict.valid is True and not (has_outage or _is_clean_pass(verdict))
+    has_outage = any(result.name in ("convergence", "failover") and result.findings for result in verdict.results)
+    has_other_warning = verdict.outcome == "warnings" and not has_outage
     if not verdict.failovers and (verdict.valid == "unknown" or has_other_warning):
         yield "failover"
     unchecked = {} if verdict.election == THROUGH_LEASE else verdict.untestable.guarantees
-    seen = [result.name for result in _unenforced_violations(verdict)]
-    if verdict.failover_cost and verdict.failover_cost.acknowledged:
-        seen.append("durability")
+    seen = [result.name for result in verdict.results if result.warnings or result.violations or "lost" in result.stats]
     for name, text in _MAIN_GUARANTEES.items():
         if name in unchecked and name not in seen:
             yield f"{text.format(leaders=verdict.words.leaders)} ({unchecked[name]})"

@@ -78,7 +78,6 @@ def headline(verdict: Verdict) -> dict[str, Any]:
         "cluster_under_test": visible(verdict.cluster_under_test),
         "headline": visible(verdict.headline or verdict.summary),
         "details": visible(verdict.details),
-        "cost_text": visible(verdict.cost_text),
         "caveats": visible(verdict.caveats),
         "reasons": [visible(reason) for reason in verdict.reasons],
         **({"fast_misses": misses} if misses else {}),

@@ -187,13 +187,13 @@ class RunOutcome:
             "folder": str(self.folder.path),
             "report": report_in(self.folder.path),
             "violations": len(self.verdict.violations),
+            "outcome": self.verdict.outcome,
+            "warnings": [warning._asdict() for warning in self.verdict.warning_impact],
             "counts": self.verdict.counts,
             "snapshots": self.verdict.snapshots,
             "low_thresholds": self.verdict.low_thresholds,
             "longest": msgspec.to_builtins(self.verdict.longest),
         }
-        if self.verdict.failover_cost:
-            document["failover_cost"] = msgspec.to_builtins(self.verdict.failover_cost)
         document["scenarios"] = msgspec.to_builtins(self.verdict.scenarios)
         document["untestable"] = msgspec.to_builtins(self.verdict.untestable)
         return document

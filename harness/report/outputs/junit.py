@@ -99,8 +99,8 @@ def _add_guarantee(case: ET.Element, result: Result) -> None:
         add_result(case, "failure", lines[0], "\n".join(lines))
     elif result.status == "inconclusive":
         add_result(case, "error", reasons[0], "\n".join(reasons), "inconclusive")
-    elif result.known_limits:  # as pytest writes an xfail
-        lines = [f"Known limit at {v.time / 1e9:.3f} s: {v.message}" for v in result.known_limits[:VIOLATIONS_SHOWN]]
+    elif result.warnings:  # as pytest writes an xfail
+        lines = [f"Warning at {v.time / 1e9:.3f} s: {v.message}" for v in result.warnings[:VIOLATIONS_SHOWN]]
         add_result(case, "skipped", lines[0], "\n".join(lines))
     elif result.status != "passed":
         message = ": ".join([status_of(result), *result.reasons[:1]])

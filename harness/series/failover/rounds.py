@@ -248,8 +248,8 @@ class _LeaseRounds(_RoundsReader):
     def __init__(self, folder: Path, lease: LeaseTerms) -> None:
         super().__init__(folder.name, list(ordered(read(folder))))
         verdict = check(folder)
-        violations = [violation for result in verdict.results for violation in result.violations]
-        self._overlaps = [finding for finding in (*violations, *verdict.limits) if finding.code == "overlap"]
+        findings = [finding for result in verdict.results for finding in result.findings]
+        self._overlaps = [finding for finding in findings if finding.code == "overlap"]
         self._changes = [failover.plain() for failover in lease_failovers_of(self.timeline)]
         self._lease = lease
         self.harmless_ns = round(HARMLESS_LEASES * lease.duration_ns)

@@ -1,0 +1,92 @@
+"""Gives each finding a level, as a linter does (docs/warnings.md).
+
+A *finding* is anything harmful that a check observed. Its level says what the finding means for the run:
+
+    failure     an enforced guarantee was violated, and the run fails
+    warning     the system never ruled this harm out, and the run passes with warnings
+    accepted    a warning that the user accepts (`--accept`); it is shown, but the run is a plain pass
+    statistic   documented behavior that costs nothing
+    unproven    it would be a warning, but the history does not prove it
+
+The level depends on the finding's code, and on whether the system *ruled it out*. It did so if the guarantee is
+enforced, and nothing tolerates this case: a known limit, a limit such as `lost_writes`, a pause that no lease can
+survive, or a setting that we only inferred.
+
+>>> level_of("lost-write", is_ruled_out=True), level_of("lost-write", is_ruled_out=False)
+('failure', 'warning')
+>>> level_of("lost-write", is_ruled_out=False, policy=WarningPolicy(fail_on=("lost-write",)))
+'failure'
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+
+Level = Literal["failure", "warning", "accepted", "statistic", "unproven"]
+
+ALL: Final = "all"
+"""Stands for every code in a `WarningPolicy`."""
+
+
+class Levels(NamedTuple):
+    """The levels of one code: if the system ruled such a finding out, and if it did not."""
+
+    if_ruled_out: Level
+    otherwise: Level
+
+
+VIOLATION: Final = Levels("failure", "warning")
+"""The levels of every code that `LEVELS` does not list, including those of custom guarantees."""
+ALWAYS_WARNING: Final = Levels("warning", "warning")
+HARMLESS_UNLESS_RULED_OUT: Final = Levels("failure", "statistic")
+
+LEVELS: Final[Mapping[str, Levels]] = {
+    # No system promises that these never happen, but an operator wants to know about them.
+    "did-not-rejoin": ALWAYS_WARNING,
+    "restart-loop": ALWAYS_WARNING,
+    "slow-reconnect": ALWAYS_WARNING,
+    # A system without the `evidence` guarantee simply does not report the votes behind its elections.
+    "no-evidence": HARMLESS_UNLESS_RULED_OUT,
+    "no-quorum": HARMLESS_UNLESS_RULED_OUT,
+    # Many leaders are meant to keep working without their lock service. The harm, if any, is an `overlap`.
+    "worked-after-expiry": HARMLESS_UNLESS_RULED_OUT,
+}
+"""The codes whose levels differ from `VIOLATION`."""
+
+
+class WarningPolicy(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The warnings that the user turned into failures or accepted. Each field lists codes, or `ALL`.
+
+    A code that is named takes precedence over `ALL`, so `fail_on=("all",), accept=("lost-write",)` fails on every
+    warning except lost writes.
+    """
+
+    fail_on: tuple[str, ...] = ()
+    accept: tuple[str, ...] = ()
+
+    def level_of_warning(self, code: str) -> Level:
+        """Returns "failure", "accepted" or "warning" for a warning with this code."""
+        for name in (code, ALL):
+            if name in self.fail_on:
+                return "failure"
+            if name in self.accept:
+                return "accepted"
+        return "warning"
+
+
+NO_POLICY: Final = WarningPolicy()
+
+
+def level_of(code: str, is_ruled_out: bool, policy: WarningPolicy = NO_POLICY) -> Level:
+    """Returns the level of a proven finding with this code, after the user's `policy` is applied."""
+    levels = LEVELS.get(code, VIOLATION)
+    level = levels.if_ruled_out if is_ruled_out else levels.otherwise
+    return policy.level_of_warning(code) if level == "warning" else level
+
+
+def can_be_warning(code: str) -> bool:
+    """Returns True if a finding with this code is a warning in some runs, so that a policy may name it."""
+    return "warning" in LEVELS.get(code, VIOLATION)
