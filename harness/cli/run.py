@@ -119,7 +119,7 @@ def _print_outcome(outcome: RunOutcome, as_json: bool, progress: Progress) -> No
         )
         return
     click.echo(outcome.summary)
-    if with_explanation and outcome.valid is False:
+    if with_explanation and outcome.verdict.findings:
         with warn_on_error(f"{path}: cannot explain what happened"):
             click.echo(f"\n{make_briefing(path, outcome.verdict)}", err=True)
 

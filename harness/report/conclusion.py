@@ -58,7 +58,7 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
     """Returns the text that ends a run's terminal output: the headline and its labeled rows.
 
     `path` is a run's folder or a history file. With `with_explanation`, the text starts with the explanation of the
-    worst violation, and any known bug that it resembles.
+    worst finding, and any known bug that it resembles.
     """
     briefing = Briefing()
     with warn_on_error(f"{path}: cannot explain what happened"):

@@ -1,4 +1,4 @@
-"""Builds the "What happened" explanation of a violation: a summary and at most seven events.
+"""Builds the "What happened" explanation of a violation or a warning: a summary and at most seven events.
 
     n1 took over, and writes acknowledged while n2 was the leader were lost.
       26.252 s  n1 is killed (until 34.210 s).
@@ -44,6 +44,7 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     **dict.fromkeys(["epoch-not-stored", "vote-not-stored"], servers.contradiction),
     "epoch-not-accepted": servers.epoch_not_accepted,
     **dict.fromkeys(["crash", "cannot-start"], servers.crash),
+    "restart-loop": servers.restart_loop,
     "lost-write": writes.lost_write,
     "duplicate-write": writes.duplicate,
     **dict.fromkeys(["aborted-read", "garbage-read"], writes.wrong_read),
@@ -52,7 +53,8 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     **dict.fromkeys(["no-leader", "gray-outage"], waits.no_leader),
     "stale-leader": waits.stale_leader,
     "not-serving": waits.not_serving,
-    "did-not-reconnect": waits.did_not_reconnect,
+    **dict.fromkeys(["did-not-reconnect", "slow-reconnect"], waits.did_not_reconnect),
+    "did-not-rejoin": waits.did_not_rejoin,
     "not-caught-up": waits.not_caught_up,
     "overlap": leases.overlap,
     "failover-timeout": leases.failover_timeout,
@@ -60,7 +62,7 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     "token-decreased": leases.bad_token,
     "worked-after-expiry": leases.worked_after_expiry,
 }
-"""The function that diagnoses each violation code. It returns None if the proof has an unexpected form."""
+"""The function that diagnoses each code of a finding. It returns None if the proof has an unexpected form."""
 
 
 class Explanation(NamedTuple):
@@ -88,24 +90,23 @@ NO_EXPLANATION = Explanation("", [], [], [], None)
 def explanation_of(
     ops: Iterable[Op], verdict: Verdict, guarantee: str | None = None, is_shrunk: bool = False
 ) -> Explanation | None:
-    """Returns the explanation of the worst violation, or None if there is no violation.
+    """Returns the explanation of the worst violation, or else of the worst warning. None if there is neither.
 
     Args:
         ops: The whole history, which may be in file order.
         verdict: The verdict on that history.
-        guarantee: If given, only violations of this guarantee count.
+        guarantee: If given, only the findings of this guarantee count.
         is_shrunk: True if `shrink` produced the run, in which case all of its faults are relevant.
 
     Raises:
         HistoryError: `ops` reads from a file that cannot be read.
     """
-    violations = verdict.worst_first
-    violation = next((violation for violation in violations if guarantee in (None, violation.guarantee)), None)
-    return None if violation is None else explain_violation(RunEvidence.of(ops, violations, is_shrunk), violation)
+    worst = next((finding for finding in verdict.findings if guarantee in (None, finding.guarantee)), None)
+    return None if worst is None else explain_violation(RunEvidence.of(ops, [worst], is_shrunk), worst)
 
 
 def explain_violation(record: RunEvidence, violation: ViolationRecord) -> Explanation:
-    """Returns the explanation of a violation, which must be one that `record` was built for."""
+    """Returns the explanation of a finding of any level, which must be one that `record` was built for."""
     group, proof, reasoning = record.group_of(violation), record.proof(violation), DIAGNOSERS.get(violation.code)
     cause = reasoning(group, violation, proof) if reasoning and proof else None
     if cause is None:

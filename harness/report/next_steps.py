@@ -2,6 +2,7 @@
 
     failed         try a known fix; shrink the run, unless it is already shrunk; repeat it; bisect; share it
                    (if the failure depends on a test's own operations, no command can repeat it: only check or share it)
+    warnings       shrink the run, unless it is already shrunk; repeat it; share it
     inconclusive   repeat the run: for longer, on a less busy machine, or with normal timeouts, depending on the reason
     passed         try another seed
     imported       run the inferred schedule; share it
@@ -122,17 +123,21 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
     simulated, again = (folder / "simulated.json").exists(), rerun_command(path, str(failure or ""))
     if not simulated and not (folder / "schedule.json").exists():
         return [NextStep("Check the history again", again)]
-    if verdict.violated and depends_on_test_ops(path, verdict.worst_first[0]):
+    is_harmful = verdict.outcome in ("failed", "warnings")
+    if is_harmful and depends_on_test_ops(path, verdict.findings[0]):
         return [
             _step("Check the history again (only your test can reproduce this run)", "check", str(folder)),
             *_to_send(folder),
         ]
-    if verdict.valid is False:
-        return list(_after_failure(folder, verdict, timeline, NextStep("Repeat the run", again), failure or folder))
+    repeat, name = NextStep("Repeat the run", again), failure or folder
+    if verdict.outcome == "failed":
+        return list(_after_failure(folder, verdict, timeline, repeat, name))
+    if verdict.outcome == "warnings":
+        return [*_shrink_step(folder, verdict, name), repeat, *_to_send(name)]
     if not (simulated or verdict.unconfirmed) and {reason.code for reason in verdict.inconclusive} & _STARVED:
         return [NextStep("Repeat the run on a less busy machine", again)]
     variations = [] if simulated else list(_variations(folder, verdict))
-    return [*variations, NextStep("Repeat the run", again)]
+    return [*variations, repeat]
 
 
 def steps_after_import(path: Path) -> list[NextStep]:
@@ -190,17 +195,25 @@ def _after_failure(
 
     `name` is how the commands refer to the run.
     """
-    worst = ["--guarantee", verdict.worst_first[0].guarantee] if len(verdict.violated) > 1 else []
     if fix := release_with_fix(verdict, timeline):
         system = f"{verdict.run.get('system', '')}@{fix}"
         release = ("--set", f"version={fix}") if _is_library(timeline) else ("--system", system)
         yield _step(TRY_FIX, "run", "--schedule", str(name), *release)
-    if verdict.counts.get("faults_verified") and not is_shrunk(folder):
-        yield _step("Find the fewest faults that reproduce the failure", "shrink", str(name), *worst)
+    yield from _shrink_step(folder, verdict, name)
     yield again
     if _has_releases(verdict, timeline):
         yield _step("Find the release that fixes it", "bisect", str(name), "--versions", f"{timeline.version}..")
     yield from _to_send(name)
+
+
+def _shrink_step(folder: Path, verdict: Verdict, name: Path) -> Iterator[NextStep]:
+    """Yields the command that shrinks a run for its worst finding, unless it had no faults or is already shrunk."""
+    if not verdict.counts.get("faults_verified") or is_shrunk(folder):
+        return
+    noun, candidates = ("failure", verdict.worst_first) if verdict.violations else ("warning", verdict.warnings)
+    guarantees = list(dict.fromkeys(finding.guarantee for finding in candidates))
+    worst = ["--guarantee", guarantees[0]] if len(guarantees) > 1 else []
+    yield _step(f"Find the fewest faults that reproduce the {noun}", "shrink", str(name), *worst)
 
 
 def release_with_fix(verdict: Verdict, timeline: Timeline) -> str:
@@ -236,7 +249,7 @@ def require_repeatable_violation(folder: Path, guarantee: str, command: str) -> 
     That is the case if the violation depends on a test's own operations. `command`, such as "shrink", is for the
     message.
     """
-    worst = next((violation for violation in recheck(folder).worst_first if violation.guarantee == guarantee), None)
+    worst = next((finding for finding in recheck(folder).findings if finding.guarantee == guarantee), None)
     if worst and depends_on_test_ops(folder, worst):
         raise UsageError(
             f"the {guarantee} violation involves operations that your test performed itself, "
@@ -269,7 +282,7 @@ def depends_on_test_ops(path: Path, violation: ViolationRecord) -> bool:
 
 
 class Briefing(NamedTuple):
-    """The text that accompanies a verdict: the worst violation explained, a similar known bug, and the next step."""
+    """The text that accompanies a verdict: the worst finding explained, a similar known bug, and the next step."""
 
     explanation: str = ""
     finding: str = ""
@@ -283,22 +296,22 @@ class Briefing(NamedTuple):
 def make_briefing(path: Path, verdict: Verdict) -> Briefing:
     """Returns the explanation, known bug and next step for a run's folder or a history file.
 
-    Reads the whole history only if the run has violations. Raises HistoryError if it cannot.
+    Reads the whole history only if the run has violations or warnings. Raises HistoryError if it cannot.
     """
-    if not verdict.violations:
+    if not verdict.findings:
         return Briefing(step=next_steps(path, verdict, Timeline.of(()))[0])
-    record = RunEvidence.of(read(path), verdict.worst_first, is_shrunk(path))
+    record = RunEvidence.of(read(path), verdict.findings, is_shrunk(path))
     finding, step = known_finding(verdict, record.timeline), next_steps(path, verdict, record.timeline)[0]
-    explanation = str(explain_violation(record, verdict.worst_first[0])).replace("\n", "\n  ")
+    explanation = str(explain_violation(record, verdict.findings[0])).replace("\n", "\n  ")
     return Briefing(explanation, finding.sentence if finding else "", step)
 
 
 def explanation_of(folder: Path, guarantee: str = "") -> str:
-    """Checks a run again, and returns the explanation of its worst violation as text, or "" if it has none.
+    """Checks a run again, and returns the explanation of its worst finding as text, or "" if it has none.
 
-    If `guarantee` is given, only violations of that guarantee count. Raises HistoryError.
+    If `guarantee` is given, only the findings of that guarantee count. Raises HistoryError.
     """
-    worst_first = [violation for violation in recheck(folder).worst_first if guarantee in ("", violation.guarantee)]
+    worst_first = [finding for finding in recheck(folder).findings if guarantee in ("", finding.guarantee)]
     if not worst_first:
         return ""
     record = RunEvidence.of(read(folder), worst_first, is_shrunk(folder))

@@ -75,6 +75,8 @@ class RunEvidence:
         self.snapshots: list[Op] = []
         self.served: defaultdict[str | None, list[int]] = defaultdict(list)
         """When each server answered a client with `ok`."""
+        self.served_via: defaultdict[str | None, list[int]] = defaultdict(list)
+        """When a client got `ok` through each proxy or discovery address."""
         self._sent: dict[int, int] = {}
         """When each client sent its last request."""
         self._indexes = {index for violation in violations for index in violation.ops}
@@ -145,6 +147,8 @@ class RunEvidence:
             self.listings[str(op.server)] = op
         elif op.type == "ok":
             self.served[op.server].append(op.time)
+            if op.via:
+                self.served_via[op.via].append(op.time)
         elif op.error and op.f != "read-all":
             self.errors.append(Error(op, op.error, op.error, op.time - self._sent.get(client, op.time)))
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
+from onethrone.checker import catalog
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.plural import plural
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import Granted, Stopped
 from onethrone.harness.report.causes.lines import (
@@ -29,12 +31,16 @@ OUTPUT_MAX = 200
 
 
 def generic_diagnosis(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
-    """Returns a generic diagnosis that just lists the proof's ops, such as for a custom guarantee."""
+    """Returns a generic diagnosis that says what was found and lists the proof's ops, as for a custom guarantee."""
     lines = [
         ExplanationLine(op.time, describe_op(op, group.words), op.index, op.server) for op in proof[-1:] + proof[:-1]
     ]
-    moment = min([violation.time, *(op.time for op in proof)]), violation.time
-    why = f"{'Your' if violation.code.startswith(PREFIX) else 'The'} guarantee {violation.guarantee} was violated"
+    if not lines:
+        lines = [ExplanationLine(violation.time, violation.message)]
+    times = [violation.time, *(time for time in (violation.since, violation.until) if time is not None)]
+    moment = min([*times, *(op.time for op in proof)]), max(times)
+    owner = "Your" if violation.code.startswith(PREFIX) else "The"
+    why = catalog.title_of(violation.code) or f"{owner} guarantee {violation.guarantee} was violated"
     scope = Scope(list(group.timeline.lanes), *moment)
     return Diagnosis(why, lines, moment, scope=scope if proof else None)
 
@@ -212,6 +218,15 @@ def crash(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosi
     if op.f != "complaint":
         why = f"{host} exited every time it was started, even after all faults had ended"
     return Diagnosis(why, lines, (since, op.time), scope=Scope([host], since - SLACK_NS, min(restart, op.time)))
+
+
+def restart_loop(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a supporting service that kept exiting, and quotes the output of its last exit."""
+    op, service = proof[-1], violation.servers[0]
+    restarts = plural(int(violation.numbers["restarts"]), "time")
+    lines, _ = _describe_exit(op, service, "")
+    why = f"The service {service} kept exiting, and was restarted {restarts}"
+    return Diagnosis(why, lines, (op.time, op.time), scope=Scope([str(op.process)], 0, op.time))
 
 
 def _describe_exit(op: Op, host: str, role: str) -> tuple[list[ExplanationLine], str]:

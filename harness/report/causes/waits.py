@@ -195,20 +195,48 @@ def not_serving(group: Group, violation: ViolationRecord, proof: list[Op]) -> Di
 def did_not_reconnect(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
     """Explains why writes through the application's address failed while the primary accepted writes."""
     (since, until), via = _span(violation), proof[0].via
-    leadership = group.leadership_at(since + SLACK_NS)
+    # An outage without a deadline is measured from the application's last write, which may precede the failover.
+    has_deadline = "deadline_s" in violation.numbers
+    leadership = group.leadership_at(since + SLACK_NS if has_deadline else until)
     primary = leadership.host if leadership else f"the {group.words.leader}"
-    outcome = "a write succeeds" if "recovered_s" in violation.numbers else None
+    has_recovered = "recovered_s" in violation.numbers or (
+        not has_deadline and any(time >= until for time in group.record.served_via[via])
+    )
+    start = f"no write through {via} succeeds"
+    if leadership is None or leadership.since <= since + SLACK_NS:
+        start = f"{primary} accepts writes, but {start}"
     lines = [
-        ExplanationLine(
-            since, f"From here on, {primary} accepts writes, but no write through {via} succeeds", proof[0].index
-        ),
-        _ending_line(group, violation, outcome),
+        ExplanationLine(since, f"From here on, {start}", proof[0].index),
+        _ending_line(group, violation, "a write succeeds" if has_recovered else None),
     ]
     why = (
         f"Writes through {via} failed although {primary} was accepting writes. "
         "Check how that address is redirected after a failover"
     )
-    return Diagnosis(why, lines, (since, until), scope=_scope(group, violation))
+    scope = _scope(group, violation) if has_deadline else Scope(group.voters, since, until)
+    return Diagnosis(why, lines, (since, until), scope=scope)
+
+
+def did_not_rejoin(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis | None:
+    """Explains a member that was left behind by a failover, and had not rejoined at the end of the run.
+
+    Returns None if no other member became primary after it last led or followed.
+    """
+    host, end, leader = violation.servers[0], violation.time, group.words.leader
+    joined = [state for state in group.between(host, 0, end) if is_settled(state)]
+    since = joined[-1].time if joined else 0
+    successor = next((other for other in group.leaderships if other.since > since and other.host != host), None)
+    if successor is None:
+        return None
+    state = group.state_at(host, end)
+    ending = f"still acts as {leader}" if group.leading_at(end, host) else f"does not follow the {leader}"
+    lines = [
+        elected_line(group, successor),
+        ExplanationLine(end, f"All faults are healed, but {host} {ending}", state.op if state else None, host),
+    ]
+    why = f"{host} never rejoined after {successor.host} took over. It may have writes that {successor.host} lacks"
+    scope = Scope([host], group.start_of_faults_before(successor.since), end)
+    return Diagnosis(why, lines, (successor.since, successor.since), scope=scope)
 
 
 def not_caught_up(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:

@@ -91,6 +91,23 @@ def test_every_violation_of_a_history_has_an_explanation(path: Path) -> None:
 
 
 @pytest.mark.parametrize(
+    ("name", "code", "why"),
+    [
+        ("application-never-gets-a-write-through", "slow-reconnect", "Writes through lb:5000 failed although"),
+        ("old-primary-never-demotes-without-rewind", "did-not-rejoin", "n1 never rejoined after n2 took over"),
+        ("old-primary-never-demotes-without-rewind", "two-primaries", "n1 had never stepped down"),
+        ("the-bug-report-quotes-the-old-holder-and-keeps-limits-apart", "overlap", "After n2 was paused"),
+    ],
+)
+def test_a_warning_is_explained_like_a_violation(name: str, code: str, why: str) -> None:
+    path = TESTS / "snapshots" / "inputs" / "histories" / f"{name}.jsonl.gz"
+    finding = next(finding for finding in check(path).findings if finding.code == code)
+    explanation = explain_violation(RunEvidence.of(read(path), [finding]), finding)
+    assert_well_formed(explanation)
+    assert explanation.why.startswith(why)
+
+
+@pytest.mark.parametrize(
     ("bug", "why"),
     [
         ("acks-before-logging", "while n3 was the leader were lost"),

@@ -159,6 +159,16 @@ def test_the_terminal_gets_the_explanation_the_finding_and_the_next_command(tmp_
     assert step.endswith(f"onethrone run --schedule {folder} --system pysyncobj@0.3.16")
 
 
+def test_a_warning_is_explained_and_can_be_shrunk(tmp_path: Path) -> None:
+    name = "the-bug-report-quotes-the-old-holder-and-keeps-limits-apart.jsonl.gz"
+    history = gzip.decompress((ROOT / "tests/snapshots/inputs/histories" / name).read_bytes())
+    (tmp_path / "history.jsonl").write_bytes(history)
+    (tmp_path / "schedule.json").write_text("{}")
+    assert check(tmp_path).outcome == "warnings"
+    assert make_briefing(tmp_path, check(tmp_path)).explanation.startswith("After n2 was paused")
+    assert commands_of(tmp_path) == ["shrink RUN", "run --schedule RUN", "report RUN --to md", "pack RUN"]
+
+
 def test_a_bare_history_can_only_be_checked() -> None:
     assert commands_of(HISTORIES / "bad-deaf-leader-stays.jsonl") == ["check RUN"]
 
