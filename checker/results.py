@@ -194,13 +194,15 @@ def seconds(ns: int) -> float:
 def format_duration(length_s: float) -> str:
     """Formats a duration given in seconds. All output uses this, so that a number looks the same everywhere.
 
-    >>> [format_duration(length_s) for length_s in (0.412, 3.214, 125, 3720, 442_800)]
-    ['412 ms', '3.21 s', '2 min 5 s', '1 h 2 min', '5 days 3 h']
+    >>> [format_duration(length_s) for length_s in (0.412, 3.25, 59.97, 3720, 442_800)]
+    ['412 ms', '3.3 s', '1 min 0 s', '1 h 2 min', '5 days 3 h']
     """
-    if length_s < 1:
-        return f"{length_s * 1000:.0f} ms"
-    if length_s < 60:
-        return f"{length_s:.2f} s"
+    length_ms = round(length_s * 1000)
+    if length_ms < 1000:
+        return f"{length_ms} ms"
+    tenths = (length_ms + 50) // 100  # Halves round up, as they do in the report's script.
+    if tenths < 600:
+        return f"{tenths / 10:.1f} s"
     whole_s = int(length_s + 0.5)
     if whole_s < 3600:
         return f"{whole_s // 60} min {whole_s % 60} s"

@@ -35,7 +35,7 @@ from onethrone.checker.facts.fact import Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import Reason, seconds
+from onethrone.checker.results import Reason, format_duration, seconds
 
 
 class Duty(NamedTuple):
@@ -92,6 +92,10 @@ class DutyWait(NamedTuple):
             "deadline_s": self.deadline_ns,
         }
         return {name: seconds(ns) for name, ns in lengths.items()}
+
+    def describe_length(self) -> str:
+        """Returns the wait's total length, rounded as in headlines and reports, such as "4.3 s"."""
+        return format_duration(seconds(self.until - self.since))
 
     def part(self, since: int, until: int) -> DutyWait:
         """Returns the part of this wait between two times as a separate wait, with the same deadline."""

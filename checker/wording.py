@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Result, Valid, ViolationRecord
+from onethrone.checker.results import Result, Valid, ViolationRecord, format_duration
 from onethrone.checker.vocabulary import Vocabulary
 
 TOOL_NAME = "onethrone"
@@ -62,9 +62,8 @@ class Phrases(NamedTuple):
 
     @property
     def duration(self) -> str:
-        """The formatted duration of the worst violation, such as "4.2 s" or "31 s"."""
-        duration_s = self.worst.numbers.get("duration_s", 0)
-        return f"{duration_s:,.0f} s" if round(duration_s, 1) >= 10 else f"{duration_s:.1f} s"
+        """The formatted duration of the worst violation, such as "4.2 s"."""
+        return format_duration(self.worst.numbers.get("duration_s", 0))
 
     @property
     def at_least(self) -> str:

@@ -49,7 +49,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, ViolationRecord, not_reported, seconds
+from onethrone.checker.results import Reason, Result, ViolationRecord, format_duration, not_reported, seconds
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty, DutyWait, measure
 
@@ -124,7 +124,7 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
         ops = [answer or invoke for invoke, answer in application.failed_attempts(table, wait.since, wait.until)]
         failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
         message = (
-            f"no write through {ops[0].via} succeeded for {seconds(wait.until - wait.since)} s "
+            f"no write through {ops[0].via} succeeded for {wait.describe_length()} "
             f"({wait.describe_deadline()}), although {replicas.primaries(table).at(wait.since)} was accepting writes "
             f"and no fault affected that route{_describe_error(failures)}"
         )
@@ -143,7 +143,7 @@ def _check_slow_reconnects(table: Table, findings: Findings) -> None:
         ops = [answer or invoke for invoke, answer in application.failed_attempts(table, since, until)]
         failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
         message = (
-            f"the application could not write for {seconds(until - since)} s, "
+            f"the application could not write for {format_duration(seconds(until - since))}, "
             f"although the {table.run.words.leader} accepted writes from other clients{_describe_error(failures)}"
         )
         finding = findings.new(SLOW_RECONNECT, message, _proof(failures), [], since, duration_s=seconds(until - since))
@@ -327,7 +327,7 @@ def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
     failures = [one for one in _failures(table, wait.since, wait.until) if one.counts]
     gray, hosts = gray_faults.faults_near_majority(table, wait), sorted(wait.duty.hosts, key=table.run.sid)
     message = (
-        f"{', '.join(hosts)} did not acknowledge any write for {seconds(wait.until - wait.since)} s"
+        f"{', '.join(hosts)} did not acknowledge any write for {wait.describe_length()}"
         f"{f' with {gray_faults.describe(gray)}' if gray else ''} ({wait.describe_deadline()}), "
         f"although clients kept trying{_describe_error(failures)}"
     )

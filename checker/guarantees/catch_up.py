@@ -244,7 +244,7 @@ def _report_violation(findings: Findings, wait: DutyWait, misses: list[Miss]) ->
     answers = [one.answer for one in misses if one.invoke.time <= wait.until and one.answer.time >= wait.since]
     error = next((f"; clients got {op.error[:200]!r}" for op in reversed(answers) if op.error), "")
     message = (
-        f"{host} did not serve up-to-date reads for {seconds(wait.until - wait.since)} s "
+        f"{host} did not serve up-to-date reads for {wait.describe_length()} "
         f"({wait.describe_deadline()}), although all faults were healed and it had rejoined{error}"
     )
     findings.add_wait(NOT_CAUGHT_UP, message, [op.index for op in (*answers[:1], *answers[-1:])], wait)

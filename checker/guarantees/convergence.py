@@ -352,7 +352,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     edges = table.ops_around(wait.since, wait.until)
     message = (
         f"{f'with {gray_faults.describe(gray)}, ' if gray else ''}{outage} for "
-        f"{seconds(wait.until - wait.since)} s "
+        f"{wait.describe_length()} "
         f"({_ending(table, wait)}; {wait.describe_deadline()}; from op {edges[0]}): {roles}"
     )
     ops = [*edges, *(report.index for host in members if (report := table.report_at(host, time)))]

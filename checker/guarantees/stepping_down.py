@@ -101,7 +101,7 @@ def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
     epoch = report.value.epoch if report and report.f == "state" else None
     message = (
         f"{host} stayed leader{'' if epoch is None else f' of {table.run.words.epoch} {epoch}'} without a quorum "
-        f"for {seconds(wait.until - wait.since)} s ({wait.describe_deadline()}; from op {edges[0]})"
+        f"for {wait.describe_length()} ({wait.describe_deadline()}; from op {edges[0]})"
     )
     findings.add_wait(STALE_LEADER, message, [*edges, report.index] if report else edges, wait, epoch=epoch)
 

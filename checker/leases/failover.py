@@ -226,17 +226,20 @@ def _missing_recovery(table: Table) -> Iterator[Reason]:
 def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
     """Adds a `failover-timeout` finding for an overdue wait, naming the candidates that could have taken over."""
     able, last = access(table, "may").at(wait.since).able, last_until(table.ops("act"), wait.since)
+    outage_s = seconds(
+        sum(until - since for since, until in lease_stats.outages(table).overlapping(wait.since, wait.until))
+    )
+    # The outage may have begun before a failover was possible. The message gives both lengths if they differ.
+    outage = format_duration(outage_s) if outage_s else wait.describe_length()
+    part = "" if outage == wait.describe_length() else f", including {wait.describe_length()}"
     message = (
-        f"no candidate worked as leader for {seconds(wait.until - wait.since)} s starting at {seconds(wait.since)} s "
+        f"no candidate worked as leader for {outage}{part} starting at {seconds(wait.since)} s "
         f"({wait.describe_deadline()}), although {join_with_and(sorted(able, key=table.run.sid))} "
         f"{'could reach the lock service' if table.run.voters else 'could have taken over'}"
     )
     ops = [table.ops_around(wait.since, wait.until)[0]]
     if last:
         ops.append(last.index)
-    outage_s = seconds(
-        sum(until - since for since, until in lease_stats.outages(table).overlapping(wait.since, wait.until))
-    )
     findings.add_wait(
         FAILOVER_TIMEOUT, message, ops, wait._replace(duty=wait.duty._replace(hosts=able)), outage_s=outage_s
     )

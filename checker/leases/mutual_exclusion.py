@@ -327,7 +327,7 @@ def describe_spans(spans: Sequence[Span]) -> str:
     """Returns a phrase for how long two candidates both worked as leader, given the spans in ns.
 
     >>> describe_spans([(0, 250_000_000), (10**9, 10**9)]), describe_spans([(0, 10**9)] * 3)
-    ('for 250 ms and again for a moment', 'for 3.00 s in total, over 3 periods')
+    ('for 250 ms and again for a moment', 'for 3.0 s in total, over 3 periods')
     """
 
     def length(parts: Sequence[Span]) -> str:

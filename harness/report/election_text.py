@@ -102,7 +102,7 @@ def _names(faults: Sequence[InjectedFault]) -> str:
 
 
 def describe_activity(activity: Activity, words: Vocabulary, in_explanation: bool = False) -> str:
-    """Describes what a server did, as a phrase to follow its name: `was down for 8.70 s (kill f1)`.
+    """Describes what a server did, as a phrase to follow its name: `was down for 8.7 s (kill f1)`.
 
     With `in_explanation`, the phrase is in the present tense and names no faults.
     """
@@ -127,7 +127,7 @@ def describe_activity(activity: Activity, words: Vocabulary, in_explanation: boo
 
 
 def describe_time_spent(activity: Activity, words: Vocabulary) -> str:
-    """Describes how a server spent a wait, as a phrase to follow its name: `spent 8.70 s looking for a leader`."""
+    """Describes how a server spent a wait, as a phrase to follow its name: `spent 8.7 s looking for a leader`."""
     leader, length = activity.leader or f"a {words.leader}", duration(activity.duration_ns)
     epoch = f" of {words.epoch} {activity.epoch}" if activity.epoch else ""
     text = {

@@ -102,5 +102,5 @@ def timestamp(ns: int | None) -> str:
 
 
 def duration(ns: int | None) -> str:
-    """Formats a duration, such as `412 ms`, `3.21 s`, `2 min 5 s` or `5 days 3 h`. None becomes a dash."""
+    """Formats a duration, such as `412 ms`, `3.2 s`, `2 min 5 s` or `5 days 3 h`. None becomes a dash."""
     return "–" if ns is None else format_duration(seconds(ns))

@@ -58,7 +58,7 @@ def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
             violation("lost-write", lost=2, acknowledged=9, diverged=1),
             "Lost 2 of 9 acknowledged writes on n1 (the servers diverged).",
         ),
-        (violation("no-leader", duration_s=17.2), "No primary for 17 s despite a healthy majority."),
+        (violation("no-leader", duration_s=17.2), "No primary for 17.2 s despite a healthy majority."),
         (
             violation("no-leader", duration_s=3.25, leaders=1),
             "No agreement on a primary for 3.2 s despite a healthy majority.",

@@ -55,7 +55,7 @@ def test_hiccups_of_one_host_do_not_cover_the_outage_of_a_real_run() -> None:
     [violation] = verdict.violations
     assert (violation.code, violation.severity, violation.servers) == ("no-leader", "medium", ["n1", "n2"])
     assert violation.numbers == {"duration_s": 19.954, "waited_s": 15.135, "deadline_s": 9.0}
-    assert "Longest time without a leader: 27.71 s." in verdict.summary
+    assert "Longest time without a leader: 27.7 s." in verdict.summary
 
 
 @pytest.mark.parametrize(

@@ -226,7 +226,7 @@ def _how_it_led(leader: Leader, run: RunOp, clock: WallClock) -> list[str]:
 
 
 def _uncertainty(gap: LeaderGap, imported: Imported) -> str:
-    """Returns a note on the error of a gap's length, such as "± 1.00 s", or "" if none is needed."""
+    """Returns a note on the error of a gap's length, such as "± 1.0 s", or "" if none is needed."""
     files = [file for file in imported.files if not set(file.servers).isdisjoint(gap.clocks)]
     error_ns = max(gap.error_ns, *(file.resolution_ns for file in files), 0)
     clocks = [imported.clocks.get(host, ImportedClock()) for host in gap.clocks if host != imported.reference]
@@ -359,7 +359,7 @@ def _clock_offset_text(clock: ImportedClock, reference: str) -> str:
 
 
 def _format_offset(ns: int | None, side_of_zero: str) -> str:
-    """Formats a clock offset as "2.00 s ahead" or "2.00 s behind", and None as "". 0 gets the word `side_of_zero`."""
+    """Formats a clock offset as "2.0 s ahead" or "2.0 s behind", and None as "". 0 gets the word `side_of_zero`."""
     if ns is None:
         return ""
     side = side_of_zero

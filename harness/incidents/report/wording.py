@@ -109,7 +109,7 @@ def gap_length(gap: LeaderGap, words: Sequence[str] = WORDS) -> str:
 
 
 def gap_bounds(gap: LeaderGap) -> str:
-    """Formats the bounds of a gap's length, such as "at most 2.00 s", or returns "" if they add nothing."""
+    """Formats the bounds of a gap's length, such as "at most 2.0 s", or returns "" if they add nothing."""
     figure, least, most = gap.figure_ns or 0, gap.at_least_ns or 0, gap.at_most_ns
     is_longer, is_shorter = (True, True) if gap.figure_ns is None else _may_be_longer_or_shorter(gap)
     says_least = least >= INSTANT_NS and (is_shorter or figure - least >= INSTANT_NS) and (is_longer or is_shorter)
@@ -344,7 +344,7 @@ class Wording:
             )
 
     def clue(self, clue: Clue, times: int = 1) -> str:
-        """Returns a clause that describes a clue, such as "n3 stalls for 4.20 s".
+        """Returns a clause that describes a clue, such as "n3 stalls for 4.2 s".
 
         If the clue occurred several `times`, its duration is worded as a maximum.
         """
@@ -357,5 +357,5 @@ class Wording:
 
 
 def _duration_suffix(clue: Clue, bound: str = "") -> str:
-    """Returns a suffix such as " for 4.20 s", or "" if the clue has no duration. `bound` precedes the number."""
+    """Returns a suffix such as " for 4.2 s", or "" if the clue has no duration. `bound` precedes the number."""
     return f" for {bound}{duration(round(clue.duration_s * 1e9))}" if clue.duration_s else ""

@@ -2,10 +2,10 @@
 
     n3 rejoined after a fault and deposed a healthy leader.
      5.922 s  n3 is isolated from n1 and n2.
-     7.301 s  n3 requests votes (up to term 8) for 8.66 s, unable to reach n1 and n2.
+     7.301 s  n3 requests votes (up to term 8) for 8.7 s, unable to reach n1 and n2.
     15.965 s  The partition ends.
     15.999 s  n1, the leader of term 2, is deposed by n3's higher term 8. It logs: "..."
-    17.501 s  n1 becomes the leader of term 10, after 1.50 s without a leader.
+    17.501 s  n1 becomes the leader of term 10, after 1.5 s without a leader.
 
 An election that missed the deadline is the most notable. Next is one that a returning or removed server forced on a
 healthy leader, and then the longest. The first election of a run never counts.

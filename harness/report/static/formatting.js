@@ -29,8 +29,10 @@ export const timestamp = (us, step = 1000) => {
 export const duration = (us) => {
   if (us < 1000) return `${us.toFixed(0)} µs`;
   if (us < 1e4) return `${(us / 1e3).toFixed(1)} ms`;
-  if (us < 1e6) return `${(us / 1e3).toFixed(0)} ms`;
-  if (us < 60e6) return `${(Math.round(us / 1e3) / 1e3).toFixed(2)} s`; // the verdict rounds the same way
+  const ms = Math.round(us / 1e3);
+  if (ms < 1000) return `${ms} ms`;
+  const tenths = Math.round(ms / 100); // the verdict rounds the same way
+  if (tenths < 600) return `${(tenths / 10).toFixed(1)} s`;
   const seconds = Math.round(us / 1e6);
   if (run.incident && seconds >= 3600) return `${Math.floor(seconds / 3600)} h ${Math.floor(seconds / 60) % 60} min`;
   return `${Math.floor(seconds / 60)} min ${seconds % 60} s`;

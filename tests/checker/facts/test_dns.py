@@ -52,7 +52,7 @@ def test_an_outage_says_who_asked_for_which_name_and_what_they_got(tmp_path: Pat
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert verdict.details.startswith(
-        "Attributed to DNS faults, so not counted as a violation: at 2.5 s, there was no leader for 27.53 s "
+        "Attributed to DNS faults, so not counted as a violation: at 2.5 s, there was no leader for 27.5 s "
         "after n1 and n2 got a "
         "stale address for n2.lab (10.0.0.2, now n1's) and n1.lab (10.0.0.1, now n2's) because of dns fault f1."
     )
@@ -66,7 +66,7 @@ def test_a_follower_that_stays_out_is_shown_and_a_brief_election_is_not(tmp_path
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert [one.message for one in verdict.dns_outages] == [
-        "n1 did not follow any leader for 23.90 s after n1 got no DNS response for n2.lab and n3.lab because of dns "
+        "n1 did not follow any leader for 23.9 s after n1 got no DNS response for n2.lab and n3.lab because of dns "
         "fault f1"
     ]
 

@@ -69,7 +69,7 @@ def test_times_are_written_for_people() -> None:
     ]
     assert [duration(ns) for ns in (412 * MS, 3_210 * MS, 62_837 * MS, 125 * S, 3_725 * S)] == [
         "412 ms",
-        "3.21 s",
+        "3.2 s",
         "1 min 3 s",
         "2 min 5 s",
         "1 h 2 min",

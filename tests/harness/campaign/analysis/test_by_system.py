@@ -97,7 +97,7 @@ def test_election_times_are_those_of_one_system_and_a_median_needs_samples(campa
     ]  # fmt: skip
     elections = (campaign / "report.html").read_text().partition('id="elections"')[2].partition("<details")[0]
     assert texts("<tr>.*?</tr>", elections.replace("</t", " </t"))[1:] == [
-        "etcd 3.4.23 6 1.00 s 1.00 s",
+        "etcd 3.4.23 6 1.0 s 1.0 s",
         "pysyncobj 0.3.16 1 – 100 ms",
     ]
 

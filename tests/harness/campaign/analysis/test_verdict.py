@@ -100,7 +100,7 @@ def test_the_lost_writes_of_all_runs_stand_in_the_first_line_of_a_passing_campai
     lossy = [counted(make_job(number), valid=1, failover_cost=cost, checked={"convergence": 1}) for number in (7, 8)]
     summary = verdict(CANARY, *lossy, over()).summary
     assert summary.headline.startswith("PASSED")
-    assert "Lost 14 of 100 acknowledged writes in 2 windows of up to 2.00 s (configure WAIT" in summary.headline
+    assert "Lost 14 of 100 acknowledged writes in 2 windows of up to 2.0 s (configure WAIT" in summary.headline
     assert "not checked" not in summary.text
 
 

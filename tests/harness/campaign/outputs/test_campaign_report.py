@@ -91,7 +91,7 @@ def test_the_terminal_names_the_most_important_gap_and_no_guarantee_that_cannot_
     target, run = run_of_target("etcd")
     campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))
     lines = terminal.result(results.read(campaign)).splitlines()
-    assert lines[1] == "  Outage      up to 3.40 s without a write"
+    assert lines[1] == "  Outage      up to 3.4 s without a write"
     assert lines[3] == "  Not tested  the guarantees epochs and stepping-down (not exercised by any run)"
     assert [gap.names for gap in results.read(campaign).gaps if gap.subject == "guarantee"] == [tuple(run.untried)]
 
@@ -169,4 +169,4 @@ def test_a_passing_campaign_shows_its_overlaps_and_the_longest_outage_of_any_spe
     fast[1].limited, fast[1].longest = UnavoidableOverlaps(1, 4.8), LongestTimes(30.0)
     output = terminal.result(results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[2:], normal, fast)))
     assert "two candidates worked as leader at once for up to 4.8 s" in output
-    assert "up to 30.00 s without a leader (etcd 3.4.23 (" in output
+    assert "up to 30.0 s without a leader (etcd 3.4.23 (" in output

@@ -181,7 +181,7 @@ def test_coverage_shows_what_came(page: Page) -> None:
     folded = page.locator("#coverage details").first
     folded.locator("summary").click()
     expect(folded.locator("table.cells").last.locator("tbody tr")).to_have_text(["kill1\u202f204"])
-    expect(page.locator("#elections table").first).to_contain_text("4.00 s")
+    expect(page.locator("#elections table").first).to_contain_text("4.0 s")
     expect(page.locator("#elections circle").first).to_be_visible()
 
 

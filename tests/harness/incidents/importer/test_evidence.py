@@ -149,7 +149,7 @@ def test_a_stall_is_told_with_its_length_and_the_answer_of_the_store(tmp_path: P
     if "asctime" in layout:
         lines = [line if line == KEY_NOT_FOUND else line[:6] + json.dumps(line.split(": ", 1)[1]) for line in lines]
     text = imported(tmp_path, a=log(layout, *lines)).text
-    assert " logged nothing for 42.00 s, and its lock expired. The lock service was still responding." in text
+    assert " logged nothing for 42.0 s, and its lock expired. The lock service was still responding." in text
     assert KEY_NOT_FOUND in text
 
 

@@ -51,11 +51,11 @@ ETCD_TIMES_OUT = etcd("a", "0 starts 6").replace('server", ', 'server", "electio
 CASES: dict[str, tuple[str, str, list[Bounds]]] = {
     "deposed": (
         sample("vault-deposed"),
-        "safe-a lost leadership at 14:20:19; it was reelected after 8.20 s",
+        "safe-a lost leadership at 14:20:19; it was reelected after 8.2 s",
         [(8.2, 8.2)],
     ),
-    "deposed, cut": (sample("vault-deposed", lines=slice(2, None)), "after 8.20 s", [(8.2, 8.2)]),
-    "deposed, cut more": (sample("vault-deposed", lines=slice(3, None)), "after at least 8.20 s", [(8.2, None)]),
+    "deposed, cut": (sample("vault-deposed", lines=slice(2, None)), "after 8.2 s", [(8.2, 8.2)]),
+    "deposed, cut more": (sample("vault-deposed", lines=slice(3, None)), "after at least 8.2 s", [(8.2, None)]),
     "deposed, no end": (
         sample("vault-deposed", lines=slice(8)),
         "safe-a stopped being leader at 14:20:19",
@@ -80,7 +80,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
     ),
     "follows nobody": (
         raft(f"00:00 {FOLLOWS}", f"00:08 {TIMEOUT}", "00:09 election won: term=9"),
-        "after at least 9.00 s without a leader",
+        "after at least 9.0 s without a leader",
         [(9, None)],
     ),
     "wins again": (
@@ -88,7 +88,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
         "last seen as primary at 10:20:40",
         [(0, 1160)],
     ),
-    "resigned": (sample("zk-zxid-rollover"), "took over after at most 2.68 s", [(0, 2.7)]),
+    "resigned": (sample("zk-zxid-rollover"), "took over after at most 2.7 s", [(0, 2.7)]),
     "health check": (sample("nats-no-meta-leader"), "no leader from 09:30:00 until the end of the logs", [(9.4, None)]),
     "refused, cut": (sample("nats-no-meta-leader", lines=slice(7)), "no leader from 09:30:00", [(1, None)]),
     "gives up late": (
@@ -98,7 +98,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
         [(12, None)],
     ),
     "contact": (sample("patroni-2.1-replica"), "pg-a was last seen as primary at 22:01:30", [(0, 3.6)]),
-    "remembered": (sample("kafka4-pre-vote"), "at 10:20:00; server-0 took over after at least 9.01 s", [(9, 9.3)]),
+    "remembered": (sample("kafka4-pre-vote"), "at 10:20:00; server-0 took over after at least 9.0 s", [(9, 9.3)]),
     "grep, two elections": (
         sample("zk-control", "LOOKING$|LEADING$|quorum of"),
         "after at least 289 ms",
@@ -119,8 +119,8 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
         "c lost leadership at 14:00:20",
         [(0, None), (2, None)],
     ),
-    "ZooKeeper's timeout": (ZK_TIMES_OUT, "at least 7.80 s (at most 11.30 s)", [(7.8, 11.3)]),
-    "etcd's timeout": (ETCD_TIMES_OUT, "at least 1.51 s (at most 4.01 s)", [(1.5, 4)]),
+    "ZooKeeper's timeout": (ZK_TIMES_OUT, "at least 7.8 s (at most 11.3 s)", [(7.8, 11.3)]),
+    "etcd's timeout": (ETCD_TIMES_OUT, "at least 1.5 s (at most 4.0 s)", [(1.5, 4)]),
     "missing terms": (etcd("a", "0 leads 7; 60 votes b 8; 80 leads 12"), "an unknown time", [(0, 80)]),
     "unknown wording": (
         sample("patroni-2.1-replica")
@@ -150,7 +150,7 @@ def test_a_leader_whose_witnesses_have_no_more_log_does_not_lead_on(tmp_path: Pa
 def test_a_follower_whose_log_begins_with_its_timeout_has_seen_the_loss(tmp_path: Path) -> None:
     follower = raft(f"30:00 {TIMEOUT}a:8201", "30:02 election won: term=9")
     text, _ = summary_of(tmp_path, raft(f"00:00 {FOLLOWS}", "00:01 election won: term=8"), follower)
-    assert "lost leadership at 14:30:00; n1 took over after at least 2.00 s" in text
+    assert "lost leadership at 14:30:00; n1 took over after at least 2.0 s" in text
 
 
 def test_a_short_lower_bound_never_stands_alone_in_the_headline(tmp_path: Path) -> None:

@@ -47,7 +47,7 @@ CASES: dict[str, tuple[str, str, str, list[str]]] = {
     "etcd hands over as it stops": (
         ETCD,
         f"50:00 osutil: received terminated signal, shutting down\n{FOLLOWS}",
-        f"{B} took over after at most 1.00 s",
+        f"{B} took over after at most 1.0 s",
         ["stop"],
     ),
     "etcd is removed": (
@@ -79,7 +79,7 @@ CASES: dict[str, tuple[str, str, str, list[str]]] = {
         "05:00 can't see a majority of the set, relinquishing primary\n05:00 transition to SECONDARY from PRIMARY\n"
         "05:11 Not starting an election, since we are not electable due to: I cannot see a majority\n"
         "05:40 election succeeded, assuming primary role in term 8",
-        "reelected after at least 40.00 s",
+        "reelected after at least 40.0 s",
         ["partition"],
     ),
     "NATS turns JetStream off": (

@@ -129,20 +129,20 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
 @pytest.mark.parametrize(
     ("script", "headline"),
     [
-        (LED + B_WINS, "a lost leadership at 10:01:00; b took over after at least 2.00 s."),
-        (LED + "59 a deposed;" + B_WINS, "a lost leadership at 10:00:59; b took over after 3.00 s."),
-        (LED + "59 a looks;" + B_WINS, "a lost leadership at 10:00:59; b took over after at least 3.00 s."),
+        (LED + B_WINS, "a lost leadership at 10:01:00; b took over after at least 2.0 s."),
+        (LED + "59 a deposed;" + B_WINS, "a lost leadership at 10:00:59; b took over after 3.0 s."),
+        (LED + "59 a looks;" + B_WINS, "a lost leadership at 10:00:59; b took over after at least 3.0 s."),
         (
             LED + "59 a transfer; 59 a looks; 62 a follows b 8",
-            "a lost leadership at 10:00:59; b took over after at most 3.00 s.",
+            "a lost leadership at 10:00:59; b took over after at most 3.0 s.",
         ),
-        (LED + FLAPS, "Leadership flapped: the leader was lost 3 times in 21.00 s, starting at 10:00:10."),
+        (LED + FLAPS, "Leadership flapped: the leader was lost 3 times in 21.0 s, starting at 10:00:10."),
         (LED + FLAPS.replace("30 a looks; 31", "300 a looks; 302"), "a lost leadership at 10:05:00; it was reelected"),
         (LED + "60 b looks; 60 c looks; 99 b looks", "There was no leader from 10:01:00 until the end of the logs."),
         ("0 b looks; 9 b looks", "b had no leader from 10:00:00 until the end of the logs."),
         (LED, "a (term 7) is the only leader in the logs, starting at 10:00:00."),
         ("0 a starts", "The logs show no confirmed leader."),
-        (LED + "180000 a deposed; 180001 b leads 8", "a lost leadership at Mar 6 12:00:00; b took over after 1.00 s."),
+        (LED + "180000 a deposed; 180001 b leads 8", "a lost leadership at Mar 6 12:00:00; b took over after 1.0 s."),
         # The beginning of an excerpt, a start and a shutdown do not hide a short loss, unless they are long.
         ("0 b looks; 1 b follows a 7; 60 b looks; 60.1 b leads 8", "a lost leadership at 10:01:00; b took"),
         (LED + B_WINS + "70 b stops; 80 c looks", "a lost leadership at 10:01:00; b took"),
@@ -154,7 +154,7 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         ("0 c leader-timeout a; 0 c looks; 8 a deposed; 9 b leads 8", "a lost leadership at 10:00:08; b took"),
         (
             "0 c leader-timeout a; 0 c looks; 8 c follows a 7",
-            "c had no leader for at least 8.00 s, starting at 10:00:00;",
+            "c had no leader for at least 8.0 s, starting at 10:00:00;",
         ),
         ("0 a leads 7; 5 a looks; 9 a looks", "a stopped being leader at 10:00:05, and the logs show no successor."),
         ("0 b looks; 30 b follows a 8; 39 a led-before", "a became leader at 10:00:30"),
@@ -163,7 +163,7 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         ("0 b peer-closed a; 0 b peer-closed c; 0 b looks; 3 b leads 8", "b became leader"),
         ("0 b peer-refused a; 0 b looks; 3 b leads 8", "b became leader"),
         ("0 b peer-lost a; 12 b leader-timeout 10; 12 b looks; 13 b leads 8", "a lost leadership at 10:00:12; b took"),
-        ("0 b peer-closed a; 5 b leads 8", "a lost leadership at 10:00:00; b took over after at least 5.00 s."),
+        ("0 b peer-closed a; 5 b leads 8", "a lost leadership at 10:00:00; b took over after at least 5.0 s."),
         ("0 b peer-closed a; 50 b leads 8", "b (term 8) is the only leader"),
         ("0 c follows b 8; 0 b leads 8; 9 a looks", "a lost leadership at 10:00:00, and b took over."),
         ("0 b leads 8; 9 a looks", "b (term 8) is the only leader"),
@@ -207,13 +207,13 @@ def test_times_are_in_the_zone_of_the_logs(tmp_path: Path, zone: str, time: str)
 
 def test_only_a_gap_between_two_clocks_is_uncertain(tmp_path: Path) -> None:
     across, bounded, unbounded = LED + "59 a deposed;" + B_WINS, {"min_ns": -1, "max_ns": 1}, {"max_ns": 1}
-    assert "3.00 s ± 50 ms." in told(imported(tmp_path, across, clocks={"b": bounded}))
-    assert "3.00 s assuming that the clocks of a and b agree." in told(
+    assert "3.0 s ± 50 ms." in told(imported(tmp_path, across, clocks={"b": bounded}))
+    assert "3.0 s assuming that the clocks of a and b agree." in told(
         imported(tmp_path, across, clocks={"b": unbounded})
     )
     both_notice = LED + "59.99 c looks;" + B_WINS
-    assert "at least 2.00 s (at most 1 min 2 s). " in told(imported(tmp_path, both_notice, clocks={"b": unbounded}))
-    assert "at least 2.00 s (at most 1 min 2 s). b stopped following" in told(
+    assert "at least 2.0 s (at most 1 min 2 s). " in told(imported(tmp_path, both_notice, clocks={"b": unbounded}))
+    assert "at least 2.0 s (at most 1 min 2 s). b stopped following" in told(
         imported(tmp_path, LED + B_WINS, clocks={"b": unbounded})
     )
 
@@ -234,7 +234,7 @@ def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, f
         run_markdown(folder, verdict, incidents=INCIDENTS),
         page,
     ):
-        for fact in ("10:00:59.000", "at least 3.00 s", "Connections to a were closed", "no log from server a"):
+        for fact in ("10:00:59.000", "at least 3.0 s", "Connections to a were closed", "no log from server a"):
             assert fact in text
         assert "7 of 9 lines recognized" in text
         assert f"onethrone run --schedule {folder}" in text
@@ -340,8 +340,8 @@ def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners
     ("events", "cause", "fault_type", "length_s", "difference"),
     [
         ("59 a stops", "stopped", "stop", 3, ""),
-        ("59 a stops", "stopped", "stop", 0.3, "outage lasted 3.00 s, while this run's lasted 300 ms"),
-        ("59 a stops", "stopped", "stop", 30, "outage lasted 3.00 s, while this run's lasted 30.00 s"),
+        ("59 a stops", "stopped", "stop", 0.3, "outage lasted 3.0 s, while this run's lasted 300 ms"),
+        ("59 a stops", "stopped", "stop", 30, "outage lasted 3.0 s, while this run's lasted 30.0 s"),
         (
             "59 a looks",
             "isolated",
@@ -425,7 +425,7 @@ def test_the_page_of_days_opens_on_the_incident_in_wall_time(open_report: Open, 
     since, until = view(page)
     assert 179_990e6 < since < 180_000e6
     assert 180_002e6 < until < 180_010e6
-    assert {"Mar 6 12:00:01", "no log", "a · term 7", "no leader for at least 2.00 s"} <= drawn_labels(page)
+    assert {"Mar 6 12:00:01", "no log", "a · term 7", "no leader for at least 2.0 s"} <= drawn_labels(page)
     assert {"Mar 5 12:00", "Mar 7"} & drawn_labels(page, "0")
 
 

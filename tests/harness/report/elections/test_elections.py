@@ -194,7 +194,7 @@ def test_time_without_a_healthy_majority_is_told_apart_from_time_with_one(tmp_pa
     assert isinstance(election, Election)
     assert election.with_majority == [(5_000 * MS, 6_000 * MS), (10_000 * MS, 12_000 * MS)]
     assert election.no_majority_ns == 4_000 * MS
-    assert "healthy majority again, 5.00 s after" in str(view.explanation)
+    assert "healthy majority again, 5.0 s after" in str(view.explanation)
 
 
 def test_the_shutdown_is_no_loss_and_a_run_without_one_has_no_explanation(tmp_path: Path) -> None:
@@ -244,10 +244,10 @@ def test_a_long_stretch_says_what_each_server_waited_for(tmp_path: Path) -> None
     builder.wins("n3", 9, at=13.1, followers="n2")
     (stretch,) = elections(builder, tmp_path).long_outages
     assert [server.text for server in stretch.servers] == [
-        "n1 was down for 8.09 s (kill f1).",
-        "n2 was paused for 8.00 s (pause f2).",
+        "n1 was down for 8.1 s (kill f1).",
+        "n2 was paused for 8.0 s (pause f2).",
         "n3 followed n1 for 980 ms, unable to reach n1 (kill f1). "
-        "It requested votes (up to term 9) for 7.02 s, unable to reach n1 and n2 (kill f1, pause f2).",
+        "It requested votes (up to term 9) for 7.0 s, unable to reach n1 and n2 (kill f1, pause f2).",
     ]
 
 
@@ -261,8 +261,8 @@ def test_a_peer_answers_from_its_first_report_after_a_restart(tmp_path: Path) ->
     builder.wins("n3", 3, at=10.02)
     (stretch,) = elections(builder, tmp_path).long_outages
     assert stretch.servers[2].text == (
-        "n3 requested votes (up to term 3) for 2.00 s, unable to reach n1 and n2 (kill f1). "
-        "It requested votes (up to term 3) for 3.00 s, waiting for a majority."
+        "n3 requested votes (up to term 3) for 2.0 s, unable to reach n1 and n2 (kill f1). "
+        "It requested votes (up to term 3) for 3.0 s, waiting for a majority."
     )
 
 
@@ -275,7 +275,7 @@ def test_a_backoff_that_the_servers_did_without_is_not_blamed(tmp_path: Path) ->
     builder.says("n1", "LOOKING", 4)
     builder.wins("n2", 3, at=9)
     (stretch,) = elections(builder, tmp_path).long_outages
-    assert stretch.servers[1].text.endswith("for 3.98 s, waiting for a majority.")
+    assert stretch.servers[1].text.endswith("for 4.0 s, waiting for a majority.")
 
 
 @pytest.mark.parametrize(("falls", "figures"), [(9, []), (10, ["Median"]), (20, ["Median", "90th percentile"])])

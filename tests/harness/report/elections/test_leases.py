@@ -178,8 +178,8 @@ def test_a_shrunk_run_names_every_fault(tmp_path: Path, is_shrunk: bool, faults:
 
 
 def test_an_outage_has_the_length_that_the_lanes_show(tmp_path: Path) -> None:
-    assert "no leader for 50.00 s" in opening(scripts.failover_timeout(), tmp_path).why
-    assert "50.00 s" in check(tmp_path).headline
+    assert "no leader for 50.0 s" in opening(scripts.failover_timeout(), tmp_path).why
+    assert "50.0 s" in check(tmp_path).headline
 
 
 @pytest.mark.parametrize("rival_s", [3.1, 30])
@@ -246,7 +246,7 @@ def stale_for_good() -> Script:
         ),
         (
             Script(claimed=["lease-expiry"]).works("n2", 3, 33).isolate("n2", 20, 50).works("n3", 34),
-            "2.79 s after its lease had expired",
+            "2.8 s after its lease had expired",
             ["f1"],
         ),
     ],
@@ -276,7 +276,7 @@ def test_the_page_has_failovers_and_no_elections(tmp_path: Path) -> None:
     markup = re.sub(r"<(script|style)\b.*?</\1>", "", page, flags=re.DOTALL)
     text = " ".join(re.sub(r"<[^>]*>", "", markup).split())
     assert re.search(r"f1 n2 was isolated from the lock service\. [\d.]+ s no leader for [\d.]+ s n3, token 2", text)
-    assert "no leader for 4.00 s" in text
+    assert "no leader for 4.0 s" in text
     assert not re.findall(r"(?i)\b(?:epoch|term|quorum|vote|client|elections)s?\b", text.replace("previous term", ""))
 
 
@@ -362,8 +362,8 @@ def test_the_lanes_have_the_figures_of_the_headline(open_report: Open, tmp_path:
     page = open_report(begins_again().write(tmp_path), check(tmp_path))
     page.wait_for_function("() => performance.getEntriesByName('ready').length")
     labels = drawn_labels(page, "0")
-    assert {"7.00 s", "9.80 s"} <= {label[-6:] for label in labels}
-    assert "50.80 s" not in " ".join([*labels, page.locator(".figures").first.inner_text()]), "with the silences"
+    assert {"7.0 s", "9.8 s"} <= {label[-5:] for label in labels}
+    assert "50.8 s" not in " ".join([*labels, page.locator(".figures").first.inner_text()]), "with the silences"
 
 
 @pytest.mark.browser

@@ -32,7 +32,7 @@ def without_leader(since: int, until: int) -> Verdict:
 def test_a_violation_of_liveness_is_shown_whole_wherever_it_is_jumped_to(open_report: Open) -> None:
     page = open_report(a_minute(), without_leader(20, 33))
     box = page.locator(".violation")
-    for text in ("20.000 s to 33.000 s", "13.00 s", "n1 n2 n3", "deadline passed"):
+    for text in ("20.000 s to 33.000 s", "13.0 s", "n1 n2 n3", "deadline passed"):
         expect(box).to_contain_text(text)
     jumps: list[Callable[[], None]] = [
         lambda: page.locator("[data-violation]").click(),
