@@ -5,8 +5,8 @@ target has one shelf per failure and per kind of inconclusive run. So a common f
 When a shelf has more runs than the plan allows:
 
 1.  A run stays if the campaign report links to it: a target's slowest elections and longest times, the first run with
-    each error that its servers logged, and the first run of a failure with each impact. A run also stays if a shrink
-    or a rerun needs it.
+    each error that its servers logged, the first run of a failure with each impact, and the worst run of each warning.
+    A run also stays if a shrink or a rerun needs it.
 2.  Of the other runs, those with logged errors are deleted last.
 3.  Among equals, the run that is closest to its predecessor is deleted, so that the rest are spread over the campaign.
 
@@ -38,7 +38,7 @@ class Highlights(NamedTuple):
     target: str
     slowest_ms: list[float]
     longest_s: tuple[float | None, ...]
-    """The fields of `LongestTimes`, the longest unavoidable lease overlap, and the longest wait in `Misses`."""
+    """The fields of `LongestTimes`, and the longest wait in `Misses`."""
     errors: list[str]
     """The signatures of the errors that its servers reported."""
 
@@ -47,8 +47,7 @@ class Highlights(NamedTuple):
         """Extracts the highlights from the outcome of one run."""
         slowest_ms = [election.ms for election in outcome.coverage.slowest[:SLOWEST]]
         errors = [error.signature for error in outcome.reported_errors]
-        listed_s = (outcome.limited.longest_s, outcome.misses.longest_s)
-        return cls(target, slowest_ms, (*msgspec.structs.astuple(outcome.longest), *listed_s), errors)
+        return cls(target, slowest_ms, (*msgspec.structs.astuple(outcome.longest), outcome.misses.longest_s), errors)
 
 
 def overfull(totals: Totals, limits: Retention) -> list[Shelf]:
@@ -83,11 +82,11 @@ def _gaps(names: Collection[str]) -> dict[str, int]:
 
 
 def _needed_runs(totals: Totals) -> Iterator[str]:
-    """Yields the ids of runs that must be kept: examples of failures and unconfirmed violations, and inputs of other
-    jobs.
-    """
+    """Yields the ids of runs that must be kept: examples of all findings, and inputs of other jobs."""
     folders = [pending.job.run for pending in totals.pending.values()]
     folders += [runs.suspected.folder for runs in totals.by_target.values()]
+    for target in {target for target, _ in totals.by_target}:
+        folders += [count.folder for count in totals.of(target).warnings.values()]
     for group in totals.groups.values():
         folders += [failure.folder for seen in group.occurrences.values() for failure in seen.notable]
         folders += [result.get("source", "") for result in group.follow_ups.values()]

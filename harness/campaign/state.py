@@ -25,6 +25,7 @@ from onethrone.harness.campaign.analysis.totals import (
     PendingJob,
     Totals,
     read_totals,
+    shown_verdict,
 )
 from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs import outcome as outcomes
@@ -268,7 +269,7 @@ class CampaignState:
         label += f", rerun of {job.repeats}" if job.repeats else ""
         label += f", rerun of {job.confirms} with your normal timeouts" if job.confirms else ""
         label += f", replaces the aborted run {job.replaces}" if job.replaces else ""
-        verdict = "discarded" if outcome.lost else outcome.word
+        verdict = "discarded" if outcome.lost else shown_verdict(outcome.word)
         verdict += ", will be rerun" if job.id in self.totals.repeats else ""
         self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")
 

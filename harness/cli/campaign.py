@@ -499,12 +499,15 @@ def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = 
         summary: More fields for `--json`.
     """
     from onethrone.harness.campaign.analysis.results import read  # only now: the controller stays small
+    from onethrone.harness.campaign.outputs.summary_file import warning_fields
 
     results, report = read(folder), str(folder / "report.html")
     text = results.verdict.sentence
     if as_json:
         paths = {"campaign": str(folder), "folder": str(folder), "report": report}
-        click.echo(json.dumps((summary or {}) | {"valid": results.verdict.valid, "summary": text, **paths}))
+        verdict = {"valid": results.verdict.valid, "outcome": results.verdict.word, "summary": text}
+        warnings = [warning_fields(results, warning) for warning in results.verdict.warnings]
+        click.echo(json.dumps((summary or {}) | verdict | {"warnings": warnings} | paths))
     else:
         with warn_on_error(f"{folder}: cannot describe the failures"):
             text = terminal.result(results, verbose=current().verbose)

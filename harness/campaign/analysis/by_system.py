@@ -26,6 +26,7 @@ from onethrone.checker.summary import Untestable
 from onethrone.harness.campaign.analysis.related_groups import failures_among, origin, split
 from onethrone.harness.campaign.analysis.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
 from onethrone.harness.campaign.jobs.outcome import Failure
+from onethrone.harness.campaign.jobs.warning_counts import LOST_WRITE, WarningCount
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
 from onethrone.harness.systems.notation import FILE
 
@@ -133,6 +134,42 @@ class SystemFailure(NamedTuple):
         return sum(rate.failed for rate in self.rates)
 
 
+class SystemWarning(NamedTuple):
+    """The warnings with one code in the runs of one target."""
+
+    target: str
+    name: str
+    """The system's display name, as in `SystemResult`."""
+    code: str
+    counted: WarningCount
+    rate: Rate
+    """How many of the target's runs had this warning."""
+
+    @property
+    def worst(self) -> str:
+        """What happened in the worst run, as a sentence."""
+        title = catalog.title_of(self.code) or self.code
+        return self.counted.worst or f"{title[:1].upper()}{title[1:]}."
+
+    @property
+    def frequency(self) -> str:
+        """Says how many runs had this warning, and how many writes they lost in total."""
+        counted = self.counted
+        text = f"Seen in {self.rate.describe_for(self.name)}."
+        if counted.lost and (counted.runs > 1 or not counted.worst):
+            text += f" In total, {counted.lost:,} of their {counted.acknowledged:,} acknowledged writes were lost."
+        return text
+
+    def __str__(self) -> str:
+        return f"{self.code}: {self.worst} {self.frequency}"
+
+
+def warning_rank(warning: SystemWarning) -> tuple[object, ...]:
+    """Returns a sort key that puts the worst warning first."""
+    rank = catalog.impact_rank(catalog.guarantee_of(warning.code) or "", warning.code)
+    return rank, warning.rate.speedup, [-part for part in warning.counted.extent]
+
+
 class SystemResult(NamedTuple):
     """The verdict and run counts of one target."""
 
@@ -161,6 +198,20 @@ class SystemResult(NamedTuple):
         return Rate(failed, self.counts.completed, self.speedup)
 
     @property
+    def status(self) -> str:
+        """The verdict that people see: `word`, or "warnings" for a system that passed with warnings."""
+        return "warnings" if self.word == "passed" and self.counts.warnings else self.word
+
+    @property
+    def warnings(self) -> list[SystemWarning]:
+        """The warnings of the system's runs, one per code, the worst first."""
+        listed = (
+            SystemWarning(self.target, self.name, code, count, Rate(count.runs, self.counts.completed, self.speedup))
+            for code, count in self.counts.warnings.items()
+        )
+        return sorted(listed, key=warning_rank)
+
+    @property
     def checked(self) -> str:
         """A sentence that lists the guarantees that held. Empty unless the system passed and they were recorded."""
         runs, most = self.counts.checked, max(self.counts.checked.values(), default=0)
@@ -186,9 +237,9 @@ class SystemResult(NamedTuple):
     @property
     def writes_unchecked(self) -> bool:
         """True if the system passed, although no run checked for lost writes."""
-        looked_at = {*self.counts.checked, *self.counts.unenforced}
-        is_checked = self.checked_lease or self.counts.failover_cost or "durability" in looked_at
-        return bool(self.checked) and not is_checked
+        counts = self.counts
+        is_counted = counts.lost_writes_counted or LOST_WRITE in counts.warnings or LOST_WRITE in counts.accepted
+        return bool(self.checked) and not (self.checked_lease or is_counted or "durability" in counts.checked)
 
     @property
     def label(self) -> str:
@@ -329,6 +380,11 @@ def results(
             word, outcome = "failed", f"The servers logged errors in {quantity(runs.with_errors, 'run')}."
         elif reason := _why_inconclusive(runs, bool(bug) or expected, target in ours and canary_missed):
             word, outcome = "inconclusive", reason
+        elif runs.warnings:
+            word, outcome = (
+                "passed",
+                f"No violations were found, but {quantity(runs.with_warnings, 'run')} had warnings.",
+            )
         else:
             word, outcome = "passed", "No violations were found."
         if runs.with_errors and word != "failed":

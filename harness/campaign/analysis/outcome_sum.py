@@ -101,6 +101,8 @@ class SystemSum(msgspec.Struct):
         many.
         """
         verdicts = {word: runs for word in VERDICTS if (runs := getattr(counts, word))}
+        if counts.word == "warnings":
+            verdicts = {"warnings": counts.passed}
         add_counts(self.periods.setdefault(int(at / self.period_s), {}), verdicts)
         while len(self.periods) > PERIODS_MAX:
             shorter, self.periods, self.period_s = self.periods, {}, 2 * self.period_s

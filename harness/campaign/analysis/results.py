@@ -12,12 +12,13 @@ results: it reads no journal, and counts no runs.
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
 from onethrone.harness.campaign.analysis import by_system, failure_details, outcome_sum, previous, untested
-from onethrone.harness.campaign.analysis.by_system import SystemResult
+from onethrone.harness.campaign.analysis.by_system import SystemResult, SystemWarning
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
 from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
 from onethrone.harness.campaign.analysis.totals import Totals
@@ -25,6 +26,7 @@ from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.report.next_steps import KnownFinding
+from onethrone.harness.results.folder import resolve
 
 
 @dataclass
@@ -64,6 +66,16 @@ class CampaignResults:
     def elections(self, system: SystemResult) -> int:
         """Returns the number of leaderships that were established in a system's runs without a planted bug."""
         return self.outcomes.of(system.target).coverage.epochs
+
+    def run_with(self, warning: SystemWarning) -> str:
+        """Returns the folder of a warning's worst run, relative to the campaign, or "" if it is not on disk."""
+        return failure_details.kept(self.folder, warning.counted.folder)
+
+    def shrink_command(self, warning: SystemWarning) -> str:
+        """Returns the command that shrinks a warning's worst run, or "" if that run is not on disk."""
+        if not (run := self.run_with(warning)):
+            return ""
+        return shlex.join(["onethrone", "shrink", str(resolve(self.folder) / run), "--warning", warning.code])
 
     @cached_property
     def failures(self) -> list[FailureDetails]:

@@ -19,6 +19,7 @@ from onethrone.checker.scenarios import Reach
 from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.jobs import warning_counts
 from onethrone.harness.campaign.jobs.coverage import add_counts
 from onethrone.harness.campaign.jobs.fast_findings import Confirmations
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Tally
@@ -66,6 +67,16 @@ class RunCounts(Tally):
         self.harness += other.harness
         self.with_errors += other.with_errors
         super().add(other)
+
+
+def _counts_of(record: dict[str, Any]) -> RunCounts:
+    """Parses the journal's record of a run. The harm that release 0.5 recorded in other ways becomes warnings."""
+    runs = msgspec.convert(record, RunCounts)
+    if old_warnings := warning_counts.of_old_record(record):
+        runs.warnings, runs.with_warnings = old_warnings, runs.passed
+    if record.get("failover_cost"):
+        runs.lost_writes_counted = 1
+    return runs
 
 
 class CountedJob(NamedTuple):
@@ -165,6 +176,8 @@ class RepeatedRun(msgspec.Struct):
 
 def shown_verdict(word: str) -> str:
     """Returns the word that people see for a run's verdict. Saved files say "lost" or "repeated" if discarded."""
+    if word == "warnings":
+        return "passed with warnings"
     return "discarded" if word in ("lost", "repeated") else word
 
 
@@ -381,7 +394,7 @@ class Totals:
             job = self._pending_job(entry).job
             del self.pending[job.id]
             if job.is_run:
-                runs = msgspec.convert(entry["runs"], RunCounts)
+                runs = _counts_of(entry["runs"])
                 self._count(job, runs, at)
                 self._on_count(CountedJob(at, job, runs))
             elif job.kind == journal.OLD_BATCH:

@@ -8,6 +8,7 @@ The first of these that applies is the verdict:
     the self-test did not find its planted bug; a target that has a planted bug, or expects a violation, showed none;
     the harness has failed in self-test runs since the bug was last found; the campaign stopped early; or, with the
     default faults, no run of some system tested a failover.
+*   PASSED WITH WARNINGS: a run had a warning. The exit code is still 0.
 *   PASSED: none of the above.
 
 A target with `expect = "violation"` is meant to fail (a planted bug, a release with a known bug). Its violations do not
@@ -19,16 +20,17 @@ its rerun replaces it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from onethrone.checker.catalog import rank
-from onethrone.checker.failover_cost import FailoverCost
+from onethrone.checker.impact import name_cluster
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Valid, format_duration
-from onethrone.checker.summary import Summary, append_sentences, extend_headline
+from onethrone.checker.summary import Summary, append_sentences
+from onethrone.checker.verdict import Outcome
 from onethrone.harness.campaign.analysis import by_system
-from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult
+from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult, SystemWarning
 from onethrone.harness.campaign.analysis.totals import TIME_UP, FailureGroup, Totals, WorkerStats, quantity
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.process import exit_codes
@@ -46,7 +48,7 @@ class CampaignVerdict:
 
     valid: Valid
     result: str
-    """The verdict and what happened. The summary's headline adds the cost of failovers."""
+    """The verdict and what happened."""
     summary: Summary
     inconclusive: tuple[str, ...]
     """Why the campaign is inconclusive, or would be if no run had failed."""
@@ -71,9 +73,16 @@ class CampaignVerdict:
         return self.summary.text
 
     @property
-    def word(self) -> str:
-        """The verdict as "passed", "failed" or "inconclusive"."""
-        return {True: "passed", False: "failed", "unknown": "inconclusive"}[self.valid]
+    def warnings(self) -> tuple[SystemWarning, ...]:
+        """The warnings of all systems, the worst first. A campaign that did not pass can have them too."""
+        return _worst_first(self.systems)
+
+    @property
+    def word(self) -> Outcome:
+        """The verdict in one word, which tells a plain pass from a pass with warnings."""
+        if self.valid is True:
+            return "warnings" if self.warnings else "passed"
+        return "failed" if self.valid is False else "inconclusive"
 
     @property
     def exit_code(self) -> int:
@@ -233,6 +242,8 @@ def _summary(
     errors = _join_systems([_runs_of(system, system.counts.with_errors) for system in with_errors])
     unchecked = _join_systems([system.label for system in systems if system.writes_unchecked])
     failed = list(_describe_failed_systems(systems, failures))
+    untested = _join_systems(list(dict.fromkeys(system.name for system in systems if system.lacks_failover)))
+    warnings = _worst_first(systems)
     details = {
         "failed": " ".join(failed[1:NAMED_MAX]),
         "more": f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
@@ -249,24 +260,35 @@ def _summary(
     elif inconclusive:
         more = f" (and {quantity(len(inconclusive) - 1, 'more reason')})" if len(inconclusive) > 1 else ""
         headline = f"INCONCLUSIVE: {inconclusive[0]}{more}."
+    elif warnings:
+        headline = f"PASSED WITH WARNINGS: {_describe_worst(warnings[0])}"
+        details["untested"] = untested and f"No failover was tested for {untested}."
     else:
-        limited = sum(sum(system.counts.known_limits.values()) for system in systems)
-        caveats = []
-        if limited:
-            caveats.append(f"{quantity(limited, 'run')} hit a known limit")
-        if untested := _join_systems(list(dict.fromkeys(system.name for system in systems if system.lacks_failover))):
-            caveats.append(f"no failover was tested for {untested}")
         headline = f"PASSED: {_lower(details.pop('held') or details.pop('expected'))}"
-        if caveats:
-            headline = f"{headline.removesuffix('.')}, but {' and '.join(caveats)}."
-    head = extend_headline(Summary(headline, headline, ""), costs(systems))
-    return headline, append_sentences(head, *details.values())
+        if untested:
+            headline = f"{headline.removesuffix('.')}, but no failover was tested for {untested}."
+    summary = append_sentences(Summary(headline, headline, ""), *details.values())
+    if warnings:  # only for the single line: pages have a section for warnings
+        listed = " ".join(map(str, warnings[:NAMED_MAX]))
+        summary = summary._replace(text=f"{summary.text} Warnings: {listed}")
+    return headline, summary
 
 
-def costs(systems: Sequence[SystemResult], describe: Callable[[FailoverCost], str] = FailoverCost.describe) -> str:
-    """Describes the failover cost, such as lost writes, over all runs of each system that has one."""
-    texts = [(system.label, describe(cost)) for system in systems if (cost := system.counts.failover_cost)]
-    return " ".join(f"{label}: {text}" if len(systems) > 1 else text for label, text in texts[:NAMED_MAX] if text)
+def _worst_first(systems: Iterable[SystemResult]) -> tuple[SystemWarning, ...]:
+    """Returns the systems' warnings, the worst first. A system that is meant to fail has none that matter."""
+    warnings = (warning for system in systems if system.word != "expected" for warning in system.warnings)
+    return tuple(sorted(warnings, key=by_system.warning_rank))
+
+
+def _describe_worst(warning: SystemWarning) -> str:
+    """Describes the worst warning for the headline, such as "etcd lost 3 of 90 acknowledged writes (...)."."""
+    sentence = name_cluster(warning.worst, warning.code, warning.name) if warning.counted.worst else warning.worst
+    if sentence.split()[0].istitle() and not sentence.startswith(warning.name):  # not a name such as n1
+        sentence = _lower(sentence)
+    rate = warning.rate
+    runs = rate.phrase if warning.name in sentence else rate.describe_for(warning.name)
+    which = "the worst case; " if rate.failed > 1 and warning.counted.worst else ""
+    return f"{sentence.removesuffix('.')} ({which}seen in {runs})."
 
 
 def _lower(sentence: str) -> str:

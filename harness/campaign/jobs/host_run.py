@@ -29,7 +29,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
-from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem, UnavoidableOverlaps, failure_of
+from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem, failure_of
 from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
@@ -118,7 +118,6 @@ def _record_verdict(
     valid = verdict.valid_in_campaign
     outcome.count_verdict(valid if complete or valid is False else "unknown")
     outcome.note_checked(verdict)
-    outcome.limited = UnavoidableOverlaps.of(verdict, outcome.folder)
     outcome.misses, outcome.suspected = Misses.of(verdict, outcome.folder), Suspected.of(verdict, outcome.folder)
     outcome.reported_errors = verdict.reported_errors
     outcome.seconds, outcome.ops = verdict.run["length_s"], verdict.run["ops"]
@@ -155,7 +154,8 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     if not (run / "results.json").exists():
         with warn_on_error(f"{run}: cannot write results.json"):
             verdict_file.write(verdict, run / "results.json")
-    passed = bool(outcome.passed) and not job.bug and not outcome.reported_errors
+    # A run with warnings keeps its logs, because somebody may want to investigate or pack it.
+    passed = bool(outcome.passed) and not (job.bug or outcome.reported_errors or outcome.warnings)
     if passed or not (run / "report.html").exists():
         report_run(run, verdict, INCIDENTS, link_logs=not passed)
     if passed:

@@ -23,19 +23,19 @@ import msgspec
 from onethrone import _old_files, _old_names
 from onethrone.checker.catalog import legacy_name
 from onethrone.checker.dns_outages import name_cause
-from onethrone.checker.failover_cost import FailoverCost
-from onethrone.checker.gray_faults import name_limit
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.insufficient_testing import NO_CHANGE
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.reported_errors import LoggedError
 from onethrone.checker.results import DATA_FAULT, Valid
-from onethrone.checker.summary import LongestTimes, unenforced_violations
+from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.harness.campaign.jobs import warning_counts
 from onethrone.harness.campaign.jobs.coverage import Coverage, add_counts
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
 from onethrone.harness.campaign.planning.plan import VIOLATION, Target
 from onethrone.harness.filesystem import files
@@ -110,36 +110,6 @@ def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure
     return Failure(signature, first.message, seed, at_s, also, impact=texts, codes=codes, words=verdict.words)
 
 
-class UnavoidableOverlaps(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Runs with overlaps that no lease can prevent (`Verdict.limits`).  They are shown, but are not failures."""
-
-    runs: RunsOfJob = 0
-    longest_s: Measure = 0.0
-    folder: str = ""
-    """The folder of the run with the longest overlap, relative to the campaign."""
-
-    @classmethod
-    def of(cls, verdict: Verdict, folder: str) -> UnavoidableOverlaps:
-        """Returns the unavoidable overlaps of the single run in `folder`."""
-        lengths_s = [limit.numbers.get("overlap_s", 0.0) for limit in verdict.limits]
-        return cls(1, max(lengths_s), folder) if lengths_s else cls()
-
-    def __add__(self, other: UnavoidableOverlaps) -> UnavoidableOverlaps:
-        longer = max(self, other, key=lambda limited: (limited.longest_s, limited.runs))
-        return msgspec.structs.replace(longer, runs=self.runs + other.runs)
-
-    @property
-    def sentence(self) -> str:
-        """A description of these runs for the user, or an empty string if there are none."""
-        if not self.runs:
-            return ""
-        return (
-            f"In {plural(self.runs, 'run')}, two candidates worked as leader at once for up to {self.longest_s:.1f} s. "
-            "No lease can prevent this kind of overlap, so it does not count as a failure. "
-            "Use fencing tokens to protect the leader's work."
-        )
-
-
 class FaultImpactCounts(msgspec.Struct, frozen=True, omit_defaults=True):
     """Runs in which an injected data fault caused a violation (`Verdict.fault_impact`). They are not failures."""
 
@@ -201,18 +171,20 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """For each guarantee, the number of runs in which it applied, but was never exercised."""
     longest: LongestTimes = LongestTimes()
     """The longest times in the runs without a planted bug."""
-    failover_cost: FailoverCost | None = None
-    limited: UnavoidableOverlaps = UnavoidableOverlaps()
+    warnings: dict[str, WarningCount] = {}
+    """The runs that had a warning, by its code. They may have any verdict."""
+    with_warnings: RunsOfJob = 0
+    """Number of passed runs that had a warning."""
+    accepted: dict[str, RunsOfJob] = {}
+    """Number of runs with a warning that the user accepts, by its code."""
+    lost_writes_counted: RunsOfJob = 0
+    """Number of runs that counted lost writes, whether or not the system promises to lose none."""
     fault_impact: FaultImpactCounts = FaultImpactCounts()
     unconfirmed: RunsOfJob = 0
     misses: Misses = Misses()
     suspected: Suspected = Suspected()
-    known_limits: dict[str, RunsOfJob] = {}
-    """Number of runs with an outage that a known limit covers, by the fault of the longest outage."""
     dns_outages: dict[str, RunsOfJob] = {}
     """Number of runs with an outage that a DNS fault explains, by the fault type and DNS answer of the worst outage."""
-    unenforced: dict[str, RunsOfJob] = {}
-    """For each guarantee that is not enforced, the number of runs that violated it."""
     impact: dict[str, dict[str, RunsOfJob]] = {}
     """Key of a signature -> code of a violation -> number of its runs that had one."""
     kept_unsynced: RunsOfJob = 0
@@ -238,29 +210,25 @@ class Tally(msgspec.Struct, omit_defaults=True):
 
     @property
     def word(self) -> str:
-        """The verdict as a word, such as "passed" or "aborted", for a tally of a single run."""
+        """The verdict as a word, such as "passed", "warnings" or "aborted", for a tally of a single run."""
+        if self.with_warnings:
+            return "warnings"
         words = ("failed", "inconclusive", "unconfirmed", "aborted", "passed")
         return next((word for word in words if getattr(self, word)), "inconclusive")
 
     @property
-    def unenforced_text(self) -> str:
-        """A sentence that lists the violated guarantees that are not enforced. Empty if there are none."""
-        violated = [f"{name} in {plural(runs, 'run')}" for name, runs in self.unenforced.items()]
-        return f"Violated, but not enforced: {join_with_and(violated)}." if violated else ""
-
-    @property
     def remarks(self) -> str:
-        """Sentences about findings that do not count as failures, such as known limits. Empty if there are none."""
-        outages = [f"{plural(runs, 'run')} with {fault}" for fault, runs in sorted(self.known_limits.items())]
-        known = f"Outages covered by known limits: {join_with_and(outages)}." if outages else ""
-        listed = (self.limited, self.fault_impact, self.suspected, self.misses)
+        """Sentences about findings that are neither failures nor warnings. Empty if there are none."""
+        codes = [f"{code} in {plural(runs, 'run')}" for code, runs in self.accepted.items()]
+        accepted = f"Accepted warnings: {join_with_and(codes)}." if codes else ""
+        listed = (self.fault_impact, self.suspected, self.misses)
         outages = [f"{plural(runs, 'run')} with {fault}" for fault, runs in sorted(self.dns_outages.items())]
         names = f"Outages explained by DNS faults: {join_with_and(outages)}." if outages else ""
         kept = ""
         if self.kept_unsynced:
             runs = plural(self.kept_unsynced, "run")
             kept = f"In {runs}, unsynced data may have survived a power cut, so losing it was not tested."
-        return " ".join(filter(None, [self.unenforced_text, known, names, kept, *(each.sentence for each in listed)]))
+        return " ".join(filter(None, [accepted, names, kept, *(each.sentence for each in listed)]))
 
     def add(self, other: Self) -> None:
         """Merges the counts of other runs into this tally."""
@@ -272,7 +240,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
             "seconds",
             "ops",
             "bytes",
-            "limited",
+            "with_warnings",
+            "lost_writes_counted",
             "fault_impact",
         ):
             setattr(self, name, getattr(self, name) + getattr(other, name))
@@ -285,14 +254,12 @@ class Tally(msgspec.Struct, omit_defaults=True):
         self.why_no_failover = self.why_no_failover or other.why_no_failover
         self.suspected += other.suspected
         self.longest |= other.longest
-        if other.failover_cost:
-            self.failover_cost = other.failover_cost + self.failover_cost
+        warning_counts.add(self.warnings, other.warnings)
         add_counts(self.groups, other.groups)
         add_counts(self.checked, other.checked)
         add_counts(self.untried, other.untried)
-        add_counts(self.known_limits, other.known_limits)
         add_counts(self.dns_outages, other.dns_outages)
-        add_counts(self.unenforced, other.unenforced)
+        add_counts(self.accepted, other.accepted)
         for key, codes in other.impact.items():
             add_counts(self.impact.setdefault(key, {}), codes)
 
@@ -333,12 +300,12 @@ class JobOutcome(Tally):
         Call `count_verdict` first: guarantees count as checked only in a run that passed or failed.
         """
         self.fault_impact, self.kept_unsynced = FaultImpactCounts.of(verdict), int(bool(verdict.kept_unsynced))
-        self.failover_cost = verdict.failover_cost
-        self.known_limits = {name_limit(outage): 1 for outage in verdict.known_limits[:1]}
+        self.warnings = warning_counts.of_run(verdict, self.folder)
+        self.with_warnings = int(bool(self.passed and self.warnings))
+        self.accepted = {impact.code: 1 for impact in verdict.accepted_impact}
+        self.lost_writes_counted = int(any("lost" in result.stats for result in verdict.results))
         self.dns_outages = {name_cause(outage): 1 for outage in verdict.dns_outages[:1]}
-        if not verdict.failover_cost:  # otherwise the failover cost already reports what a primary lost
-            self.unenforced = {each.name: 1 for each in unenforced_violations({r.name: r for r in verdict.results})}
-        held = [result.name for result in verdict.results if result.status == "passed"]
+        held = [result.name for result in verdict.results if result.has_held]
         self.checked = dict.fromkeys(held, 1) if self.passed or self.failed else {}
         self.untried = {result.name: 1 for result in verdict.results if result.status == "not tested"}
         self.with_change = int(bool(verdict.counts.get("changes", {}).get("decided")))

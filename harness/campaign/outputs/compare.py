@@ -69,6 +69,22 @@ class FailureChange(msgspec.Struct, frozen=True):
     folder: str
 
 
+class WarningChange(msgspec.Struct, frozen=True):
+    """How many runs of one system had a warning, in each campaign. Warnings never make a campaign worse."""
+
+    system: str
+    code: str
+    runs_before: int
+    runs_after: int
+
+    def __str__(self) -> str:
+        if not self.runs_before:
+            return f"New warning: {self.code} in {quantity(self.runs_after, 'run')}."
+        if not self.runs_after:
+            return f"The {self.code} warning did not occur again."
+        return f"Still warns of {self.code}, in {quantity(self.runs_after, 'run')} ({self.runs_before:,} before)."
+
+
 class ElectionTimeChange(msgspec.Struct, frozen=True):
     """The times without a leader after one fault type, in both campaigns."""
 
@@ -108,6 +124,7 @@ class SystemChange(msgspec.Struct, frozen=True):
     times: list[ElectionTimeChange]
     coverage: tuple[CoverageSummary, CoverageSummary]
     """The coverage of the earlier campaign, and of the later one."""
+    warnings: list[WarningChange] = []
 
 
 class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
@@ -129,6 +146,19 @@ class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
     alpha: float
     """The significance level of each comparison of times."""
     coverage: tuple[CoverageSummary, CoverageSummary]
+
+    @property
+    def word(self) -> str:
+        """The verdict in one word. It is "warnings" if nothing got worse, but the later campaign has warnings."""
+        if self.valid is True:
+            return "warnings" if _later_warnings(self.systems) else "passed"
+        return "failed" if self.valid is False else "inconclusive"
+
+
+def _later_warnings(systems: Iterable[SystemChange]) -> list[WarningChange]:
+    """Returns the warnings that the later campaign has, the new ones first."""
+    warnings = (warning for system in systems for warning in system.warnings if warning.runs_after)
+    return sorted(warnings, key=lambda warning: warning.runs_before > 0)
 
 
 class _Key(NamedTuple):
@@ -152,6 +182,8 @@ class _Side(msgspec.Struct):
     """By code: the first run, and the number of runs."""
     codes: Counter[str] = msgspec.field(default_factory=Counter)
     """The number of runs with each violation, first or not."""
+    warnings: Counter[str] = msgspec.field(default_factory=Counter)
+    """The number of runs with each warning, the worst first."""
 
 
 class _Campaign:
@@ -197,6 +229,8 @@ class _Campaign:
             expected,
             covered,
         )
+        if not expected:
+            side.warnings.update({warning.code: warning.counted.runs for warning in system.warnings})
         for group in split(self.verdict.groups):
             if seen := group.occurrences.get(system.target):
                 code = group.failure.signature.code
@@ -272,9 +306,14 @@ def _compare_system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alp
     unchanged = "No change was seen." if inconclusive else "No change."
     if not (old.runs and new.runs):
         unchanged = f"Only the {'later' if new.runs else 'earlier'} campaign tested this system."
-    outcome = " ".join(_changes(failures, times, new.covered.election)) or unchanged
+    warnings = [
+        WarningChange(name, code, old.warnings[code], new.warnings[code])
+        for code in dict.fromkeys([*new.warnings, *old.warnings])
+        if new.warnings[code] or (new.runs and code not in new.codes)  # with --fail-on, it is now a failure
+    ]
+    outcome = " ".join([*_changes(failures, times, new.covered.election), *map(str, warnings)]) or unchanged
     coverage = (_coverage_summary(old, new), _coverage_summary(new, old))
-    return SystemChange(name, result, outcome, inconclusive, failures, times, coverage)
+    return SystemChange(name, result, outcome, inconclusive, failures, times, coverage, warnings)
 
 
 def _compare_failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> FailureChange:
@@ -348,6 +387,11 @@ def _summary(systems: list[SystemChange], inconclusive: list[str]) -> str:
         return f"INCONCLUSIVE: {failing}, and {inconclusive[0]}" if failing else f"INCONCLUSIVE: {inconclusive[0]}"
     rare = sum(failure.change == "new" and not failure.expected for system in systems for failure in system.failures)
     chance = f", except for {quantity(rare, 'new failure')} that may be due to chance" if rare else ""
+    if warnings := _later_warnings(systems):
+        first = warnings[0]
+        has = f"still has the {first.code} warning" if first.runs_before else f"has a new {first.code} warning"
+        remarks = join_with_and(list(filter(None, [failing, f"{first.system} {has}"])))
+        return f"PASSED WITH WARNINGS: no failure or election time got worse{chance}, but {remarks}"
     return f"PASSED: nothing got worse{chance}" + (f", but {failing}" if failing else "")
 
 

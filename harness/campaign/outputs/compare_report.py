@@ -57,7 +57,7 @@ def write(comparison: CampaignComparison, folder: Path) -> Path:
 
     view = {
         "comparison": comparison,
-        "word": {True: "passed", False: "failed", "unknown": "inconclusive"}[comparison.valid],
+        "word": comparison.word,
         "campaigns": [(f"{campaign.parent.name}/{campaign.name}", page(campaign)) for campaign in (before, after)],
         "page_of_run": lambda failure: page(after if _is_later(failure) else before, failure.folder),
         "changes": _CHANGES,
@@ -73,7 +73,9 @@ def write(comparison: CampaignComparison, folder: Path) -> Path:
 
 def result(comparison: CampaignComparison, page: str = "", *, verbose: bool = False) -> str:
     """Formats the comparison for the terminal: its verdict, the systems that changed, and what it could have missed."""
-    changed = [system for system in comparison.systems if system.failures or system.result == "worse"]
+    changed = [
+        system for system in comparison.systems if system.failures or system.warnings or system.result == "worse"
+    ]
     has_several = len(comparison.systems) > 1
     changes = [f"{system.name}: {system.outcome}" if has_several else system.outcome for system in changed[:SHOWN_MAX]]
     limits = [reason for reason in comparison.inconclusive if reason not in comparison.summary][:1]
@@ -85,7 +87,8 @@ def result(comparison: CampaignComparison, page: str = "", *, verbose: bool = Fa
         ("Before", "After"), (comparison.before, comparison.after), comparison.coverage, strict=True
     ):
         rows.append((label, f"{resolve(Path(folder))} ({_rate(side.failed, side.runs)} failed)"))
-    return with_rows(colored(f"{comparison.summary}.", comparison.valid), [*rows, ("Report", page)])
+    color = "unknown" if comparison.word == "warnings" else comparison.valid
+    return with_rows(colored(f"{comparison.summary}.", color), [*rows, ("Report", page)])
 
 
 def _details(comparison: CampaignComparison) -> list[str]:

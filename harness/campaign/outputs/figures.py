@@ -12,6 +12,7 @@ from typing import NamedTuple
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.results import CampaignResults
+from onethrone.harness.campaign.analysis.totals import shown_verdict
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outputs.summary_file import time_of_day
@@ -76,8 +77,8 @@ def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
         verdicts.setdefault(min(number - 1, max(0, index)), Counter()).update(runs)
     marks = []
     for index, counted in sorted(verdicts.items()):
-        worst = next((word for word in ("failed", "inconclusive", "passed") if counted[word]), "aborted")
-        title = ", ".join(f"{count:,} {word}" for word, count in counted.items())
+        worst = next((word for word in ("failed", "inconclusive", "warnings", "passed") if counted[word]), "aborted")
+        title = ", ".join(f"{count:,} {shown_verdict(word)}" for word, count in counted.items())
         word = "expected" if worst == "failed" and system.word == "expected" else worst
         title = f"{time_of_day(first + span_s * index / number)}: {title}"
         marks.append(Slot(round(100 * index / number, 2), round(85 / number, 2), word, title))

@@ -4,7 +4,8 @@
 
 A violated guarantee is a `failure`, unless its target expects it. With `fail_on_reported_errors`, so is a run whose
 servers logged errors. An inconclusive run or a harness failure is an `error`. A run that was aborted or rerun is
-`skipped`. A system's `system-out` has its elections, its longest times, and what was not tested.
+`skipped`, and so is a warning, which gets a test case of its own.
+A system's `system-out` has its elections, its longest times, and what was not tested.
 In a long campaign, only some runs of each verdict get their own test case.
 The first test case passes exactly when the campaign passed.
 """
@@ -17,7 +18,7 @@ from onethrone.harness.campaign.analysis import untested
 from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.analysis.totals import Totals, quantity
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
-from onethrone.harness.report.outputs.junit import add_case, add_result, document, xml_safe
+from onethrone.harness.report.outputs.junit import add_case, add_result, add_warning, document, xml_safe
 
 
 def junit(results: CampaignResults) -> bytes:
@@ -25,6 +26,7 @@ def junit(results: CampaignResults) -> bytes:
     suites = ET.Element("testsuites", name=results.plan.name)
     _add_verdict_suite(suites, results.verdict)
     _add_systems_suite(suites, results)
+    _add_warnings_suite(suites, results)
     _add_runs_suite(suites, results)
     _add_self_test_suite(suites, results.totals, results.verdict)
     return document(suites)
@@ -37,6 +39,8 @@ def _add_verdict_suite(suites: ET.Element, verdict: CampaignVerdict) -> None:
         add_result(case, "failure", verdict.sentence, "\n".join(verdict.inconclusive))
     elif verdict.valid == "unknown":
         add_result(case, "error", verdict.sentence, "\n".join(verdict.inconclusive), "inconclusive")
+    elif verdict.warnings:
+        ET.SubElement(case, "system-out").text = xml_safe(verdict.sentence)
 
 
 def _add_systems_suite(suites: ET.Element, results: CampaignResults) -> None:
@@ -53,6 +57,16 @@ def _add_systems_suite(suites: ET.Element, results: CampaignResults) -> None:
         facts = [*system.facts, f"{quantity(results.elections(system), 'election')}."]
         gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in labels]
         ET.SubElement(case, "system-out").text = xml_safe("\n".join([" ".join(facts), *gaps]))
+
+
+def _add_warnings_suite(suites: ET.Element, results: CampaignResults) -> None:
+    """Adds a test suite with one skipped test case for each warning of each system, if there are any warnings."""
+    if not results.verdict.warnings:
+        return
+    suite = ET.SubElement(suites, "testsuite", name="warnings")
+    for warning in results.verdict.warnings:
+        message = f"{warning.worst} {warning.frequency}"
+        add_warning(suite, warning.code, warning.target, message, results.shrink_command(warning))
 
 
 def _failures(results: CampaignResults, target: str) -> str:
@@ -86,6 +100,8 @@ def _add_runs_suite(suites: ET.Element, results: CampaignResults) -> None:
             add_result(case, "error", row.harness, row.folder, "harness")
         elif row.word == "inconclusive":
             add_result(case, "error", row.summary, row.folder, "inconclusive")
+        elif row.word == "warnings":
+            ET.SubElement(case, "system-out").text = xml_safe(f"{row.summary}\n{row.folder}")
         elif row.word in ("aborted", "unconfirmed"):
             reason = "the campaign was stopped during this run" if row.word == "aborted" else row.summary
             add_result(case, "skipped", reason, row.folder)

@@ -7,6 +7,7 @@ from pathlib import Path
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
 from onethrone.harness.campaign.analysis.results import CampaignResults
+from onethrone.harness.campaign.analysis.totals import shown_verdict
 from onethrone.harness.campaign.outputs.summary_file import date, latest_repeats
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.markdown import fenced, text
@@ -24,7 +25,8 @@ def markdown(results: CampaignResults) -> str:
     ]
     parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), text(str(results.changes or ""))]
     parts += [_failure(about, results.folder) for about in results.failures]
-    parts += ["### Systems" if results.failures else "", "\n".join(table)]
+    parts += _warnings(results)
+    parts += ["### Systems" if results.failures or verdict.warnings else "", "\n".join(table)]
     parts.append(text(f"{about} Checked by Onethrone {version.full()}."))
     parts += [text(f"{results.names[target]}: {known.sentence}") for target, known in results.known_errors.items()]
     parts += [text(f"{name}: {covered.sentence}") for name, covered in results.reached.items()]
@@ -39,10 +41,21 @@ def markdown(results: CampaignResults) -> str:
     return "\n\n".join(filter(None, parts)) + "\n"
 
 
+def _warnings(results: CampaignResults) -> list[str]:
+    """Returns the paragraphs that list the warnings, and the commands that shrink their worst runs."""
+    warnings = results.verdict.warnings
+    if not warnings:
+        return []
+    parts = ["### Warnings", "\n".join(f"- {text(str(warning))}" for warning in warnings)]
+    if commands := [f"$ {command}" for command in map(results.shrink_command, warnings) if command]:
+        parts += [text(where_to_run(results.folder)), fenced(commands, "console")]
+    return parts
+
+
 def _row(system: SystemResult, elections: int) -> str:
     """Formats one system's row of the Markdown table."""
     sentences = filter(None, [system.outcome, system.checked, *system.facts])
-    cells = (system.label, system.word, str(system.rate), f"{elections:,}", " ".join(sentences))
+    cells = (system.label, shown_verdict(system.status), str(system.rate), f"{elections:,}", " ".join(sentences))
     return f"| {' | '.join(map(text, cells))} |"
 
 

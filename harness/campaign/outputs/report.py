@@ -49,8 +49,6 @@ class SystemView(NamedTuple):
     by_target: figures.Matrix
     longest_runs: dict[str, str]
     """For each field of `LongestTimes`, the folder of the run on hosts that had that time, if it was kept."""
-    limited_run: str
-    """The same for the longest overlap that no lease can prevent."""
 
 
 def write(campaign: Path) -> None:
@@ -116,7 +114,6 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
         slowest[:SLOWEST],
         figures.by_target(covered, words),
         {name: failure_details.kept(campaign, folder) for name, (_, folder) in total.longest.items()},
-        failure_details.kept(campaign, system.counts.limited.folder),
     )
 
 

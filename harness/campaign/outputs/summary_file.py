@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.harness.campaign.analysis.by_system import SystemResult, impact
+from onethrone.harness.campaign.analysis.by_system import SystemResult, SystemWarning, impact
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails, SmallestCase
 from onethrone.harness.campaign.analysis.outcome_sum import PROBLEMS_MAX, OutcomeSum, RunProblem
 from onethrone.harness.campaign.analysis.previous import Changes
@@ -30,10 +30,12 @@ def summary(results: CampaignResults) -> dict[str, Any]:
     totals, aggregate = results.totals, results.outcomes
     return {
         "valid": verdict.valid,
+        "outcome": verdict.word,
         "summary": verdict.sentence,
         "inconclusive": list(verdict.inconclusive),
         "by_system": [system_fields(results, each) | _measured(aggregate, each) for each in verdict.systems],
         "failures": [failure_fields(each) | _advice(each) for each in results.failures],
+        "warnings": [warning_fields(results, warning) for warning in verdict.warnings],
         "changes": results.changes and _changes(results.changes),
         "not_tested": [gap._asdict() for gap in results.gaps],
         "name": plan.name,
@@ -78,7 +80,7 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "system": system.name,
         "target": system.target,
         "speedup": system.speedup,
-        "verdict": system.word,
+        "verdict": system.status,
         "outcome": system.outcome,
         **_counts(counts),
         "epochs": results.elections(system),
@@ -87,21 +89,35 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "longest": msgspec.to_builtins(counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
     }
-    if counts.failover_cost:
-        fields["failover_cost"] = msgspec.to_builtins(counts.failover_cost)
-    if counts.limited.runs:
-        fields["limits"] = msgspec.structs.asdict(counts.limited)
+    if counts.warnings:
+        fields["warnings"] = [warning_fields(results, warning) for warning in system.warnings]
+    if counts.accepted:
+        fields["accepted"] = counts.accepted
     if counts.misses.runs:
         fields["fast_misses"] = msgspec.structs.asdict(counts.misses)
     if counts.suspected.runs:
         fields["suspected"] = msgspec.structs.asdict(counts.suspected)
-    if counts.known_limits:
-        fields["known_limits"] = counts.known_limits
     if counts.dns_outages:
         fields["dns_outages"] = counts.dns_outages
     if counts.fault_impact.runs:
         fields["fault_impact"] = msgspec.structs.asdict(counts.fault_impact)
     return fields
+
+
+def warning_fields(results: CampaignResults, warning: SystemWarning) -> dict[str, Any]:
+    """Returns the JSON for the warnings with one code in one system. `text` and `folder` are about the worst run."""
+    counted = warning.counted
+    return {
+        "name": warning.name,
+        "target": warning.target,
+        "code": warning.code,
+        "runs": counted.runs,
+        "text": warning.worst,
+        "frequency": warning.frequency,
+        "folder": results.run_with(warning),
+        "shrink": results.shrink_command(warning),
+        **({"lost": counted.lost, "acknowledged": counted.acknowledged} if counted.lost else {}),
+    }
 
 
 def failure_fields(details: FailureDetails) -> dict[str, Any]:
@@ -275,6 +291,8 @@ def _counts(counts: RunCounts) -> dict[str, Any]:
     names = ["runs", "passed", "failed", "inconclusive", "aborted", "harness"]
     if counts.unconfirmed:
         names.append("unconfirmed")
+    if counts.with_warnings:
+        names.append("with_warnings")
     return {name: getattr(counts, name) for name in names} | {"seconds": round(counts.seconds, 1)}
 
 

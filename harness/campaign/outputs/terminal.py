@@ -13,15 +13,13 @@ FAILED: committed values were lost in 2 of 30 runs of pysyncobj 0.3.14.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import format_duration
 from onethrone.harness.campaign.analysis import by_system, untested
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
-from onethrone.harness.campaign.analysis.verdict import costs
 from onethrone.harness.formats import durations
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.terminal.printing import Row, colored, with_rows
@@ -38,6 +36,7 @@ def status(totals: Totals) -> str:
     """Returns a running campaign's status line, such as "6 runs, all passed" or "13 runs, 1 failed; shrinking g1"."""
     counts, jobs = totals.overall, [pending.job for pending in totals.pending.values() if pending.started]
     others = {word: getattr(counts, word) for word in ("failed", "inconclusive", "unconfirmed")}
+    others["with warnings"] = counts.with_warnings
     verdicts = ", ".join(f"{count:,} {word}" for word, count in others.items() if count)
     runs = f"{quantity(counts.completed, 'run')}, {verdicts or ('all passed' if counts.passed > 1 else 'passed')}"
     shrinking = join_with_and(list(dict.fromkeys(job.group for job in jobs if job.kind == "shrink")))
@@ -55,10 +54,9 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
     rows = [
         _verbose_failure_row(about, results) if verbose else _failure_row(about, shown) for about in shown[:SHOWN_MAX]
     ]
-    describe = FailoverCost.describe if verbose else FailoverCost.describe_briefly
     rows += [
         ("", f"See the report for {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
-        ("Impact", _other_impact(results, shown, describe)),
+        *_warning_rows(results),
         ("Outage", "" if shown else _outage(results)),
         ("Errors", "" if shown else _reported_errors(results)),
         ("Changes", str(results.changes or "")),
@@ -72,7 +70,7 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
         ("Report", str(resolve(results.folder) / "report.html")),
         ("Next", _next_command(results, shown)),
     ]
-    return with_rows(colored(verdict.result, verdict.valid), rows)
+    return with_rows(colored(verdict.result, "unknown" if verdict.word == "warnings" else verdict.valid), rows)
 
 
 def _failure_row(about: FailureDetails, shown: list[FailureDetails]) -> Row:
@@ -109,26 +107,15 @@ def _verbose_failure_row(about: FailureDetails, results: CampaignResults) -> Row
     return f"Failure {failure.id}", [f"{failure.name}, in {failure.rate}", *about.lines(results.folder), *commands]
 
 
-def _other_impact(
-    results: CampaignResults, shown: list[FailureDetails], describe: Callable[[FailoverCost], str]
-) -> str:
-    """Describes harm that violated no guarantee, such as the cost of failovers.
-
-    If failures are shown, it lists only harmful failovers, so that another failure does not hide a primary's lost
-    writes.
-    """
-    systems = results.verdict.systems
-    if not shown:
-        overall = results.totals.overall
-        return " ".join(filter(None, [costs(systems, describe), overall.unenforced_text, overall.limited.sentence]))
-    losers = {
-        target for about in shown if about.failure.impact[0].code == "lost-write" for target in about.failure.targets
-    }
-    harmed = [
-        each for each in systems if each.target not in losers and (cost := each.counts.failover_cost) and cost.is_harmed
-    ]
-    label = f"{harmed[0].label}: " if len(harmed) == 1 and len(systems) > 1 else ""
-    return label + costs(harmed, describe)
+def _warning_rows(results: CampaignResults) -> Iterator[Row]:
+    """Yields a row for each warning, and a row for the accepted warnings."""
+    warnings = results.verdict.warnings
+    for warning in warnings[:SHOWN_MAX]:
+        yield "Warning", str(warning)
+    if warnings[SHOWN_MAX:]:
+        yield "", f"See the report for {quantity(len(warnings) - SHOWN_MAX, 'more warning')}."
+    accepted = results.totals.overall.accepted
+    yield "Accepted", ", ".join(f"{code} in {quantity(runs, 'run')}" for code, runs in accepted.items())
 
 
 def _outage(results: CampaignResults) -> str:
@@ -193,7 +180,7 @@ def _details(results: CampaignResults) -> Iterator[Row]:
     for system in results.verdict.systems:
         known = results.known_errors.get(system.target)
         heading = f"{system.label}: {system.rate} failed. {system.outcome}"
-        yield system.word.capitalize(), [heading, system.checked, *system.facts, known.sentence if known else ""]
+        yield system.status.capitalize(), [heading, system.checked, *system.facts, known.sentence if known else ""]
     yield "Scenarios", (f"{name}: {covered.sentence}" for name, covered in results.reached.items())
     yield "Discarded", map(str, list(results.totals.repeats.values())[-SHOWN_MAX:])
     yield "Uncertain", results.verdict.inconclusive
@@ -201,8 +188,10 @@ def _details(results: CampaignResults) -> Iterator[Row]:
 
 
 def _next_command(results: CampaignResults, shown: list[FailureDetails]) -> str:
-    """Returns the command to suggest: the first next step of a failure, or else resuming the campaign."""
+    """Returns the command to suggest: a failure's first next step, shrinking a warning, or resuming the campaign."""
     if step := next((step for about in shown for step in about.steps), None):
         return step.command
+    if command := next(filter(None, map(results.shrink_command, results.verdict.warnings)), ""):
+        return command
     longer = ["--for", "8h"] if results.totals.stop_reason == TIME_UP else []
     return shlex.join(["onethrone", "campaign", "--resume", str(resolve(results.folder)), *longer])

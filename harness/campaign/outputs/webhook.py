@@ -84,6 +84,7 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
         "text": f"{plan.name} on {socket.gethostname()}: {sentence}",
         "campaign": str(campaign),
         "valid": verdict.valid,
+        "outcome": verdict.word,
         "summary": verdict.sentence,
         "ended": totals.stop_reason,
         "runs": totals.overall.runs,

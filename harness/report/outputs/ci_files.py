@@ -7,6 +7,7 @@ writes an error into it, so that a command that is killed never leaves the passi
 from __future__ import annotations
 
 import errno
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -42,10 +43,16 @@ class CiFiles(NamedTuple):
             run_summary(path, verdict, failure, incidents=incidents) if self.summary else "",
         )
 
-    def write_verdict(self, valid: Valid, text: str) -> None:
-        """Writes one overall result for many runs. The first line of `text` must state the verdict."""
+    def write_verdict(self, valid: Valid, text: str, warnings: Sequence[str] = ()) -> None:
+        """Writes one overall result for many runs. The first line of `text` must state the verdict.
+
+        `warnings` has the codes of the runs' warnings.
+        """
         word = {True: "passed", False: "failed", "unknown": "inconclusive"}[valid]
-        self.write(verdict_junit(self.name, valid, text), verdict_summary(f"{self.name}: {word}", text))
+        if valid is True and warnings:
+            word = "passed with warnings"
+        junit = verdict_junit(self.name, valid, text, warnings=warnings)
+        self.write(junit, verdict_summary(f"{self.name}: {word}", text))
 
     def write_error(self, error: str) -> None:
         """Writes an error result, for a command that ended without a verdict."""

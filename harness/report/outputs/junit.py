@@ -4,7 +4,8 @@
 
 A run has one test case for its verdict, which passes only if the run passed and Onethrone finished. Each guarantee has
 a test case too. A violated guarantee is a `failure`, and an inconclusive one is an `error`. A guarantee that was not
-tested, is not enforced, or hit a known limit is `skipped`. A data fault's impact goes into its guarantee's output.
+tested, is not enforced, or has a warning is `skipped`. A data fault's impact goes into its guarantee's output.
+Each type of warning adds a skipped test case, such as "warning: lost-write".
 
 Names do not depend on the seed, because CI compares the test cases of two pipelines by name. The text of a result
 repeats its message, because GitLab shows only the text.
@@ -13,9 +14,11 @@ repeats its message, because GitLab shows only the text.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
+from onethrone.checker import catalog
 from onethrone.checker.impact import describe_causes, worst_first
 from onethrone.checker.results import Result, Valid, ViolationRecord
 from onethrone.checker.verdict import Verdict
@@ -46,14 +49,24 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "", *, incidents: Inc
     for result in verdict.results:
         _add_guarantee(case := add_case(suite, result.name, name, 0.0), result)
         _add_fault_impact(case, [impact for impact in verdict.fault_impact if impact.guarantee == result.name])
+    for impact in verdict.warning_impact:
+        same = [warning for warning in verdict.warnings if warning.code == impact.code]
+        lines = [f"At {warning.time / 1e9:.3f} s: {warning.message}" for warning in same[:VIOLATIONS_SHOWN]]
+        hint = f"Add --fail-on {impact.code} to fail such runs, or --accept {impact.code} if this is expected."
+        add_warning(suite, impact.code, name, impact.text, "\n".join(filter(None, [*lines, impact.advice, hint])))
     return document(suites)
 
 
-def verdict_junit(name: str, valid: Valid, text: str, failure: str = "") -> bytes:
-    """Returns JUnit XML with a single test case, for a series of runs or a run that reached no verdict."""
+def verdict_junit(name: str, valid: Valid, text: str, failure: str = "", warnings: Sequence[str] = ()) -> bytes:
+    """Returns JUnit XML with a test case for the verdict, and one for each code in `warnings`.
+
+    This is for a series of runs, or a run that reached no verdict.
+    """
     suites = ET.Element("testsuites", name="onethrone")
-    case = add_case(ET.SubElement(suites, "testsuite", name=xml_safe(name)), VERDICT_CASE, name, 0.0)
-    _add_verdict(case, valid, failure, text)
+    suite = ET.SubElement(suites, "testsuite", name=xml_safe(name))
+    _add_verdict(add_case(suite, VERDICT_CASE, name, 0.0), valid, failure, text)
+    for code in warnings:
+        add_warning(suite, code, name, catalog.title_of(code) or code, text)
     return document(suites)
 
 
@@ -72,14 +85,14 @@ def _add_verdict(case: ET.Element, valid: Valid, failure: str, text: str) -> Non
 
 
 def _explanation(path: Path, verdict: Verdict, incidents: IncidentHooks) -> str:
-    """Returns what happened in a failed or imported run, or "" for any other run.
+    """Returns what happened in a run that has findings or was imported, or "" for any other run.
 
     If building the text fails, this prints a warning and returns "".
     """
     with warn_on_error(f"{path}: cannot explain what happened"):
         if incident := incidents.describe_imported_run(path, verdict):
             return f"\n{incident}"
-        return f"\n{make_briefing(path, verdict)}\n" if verdict.violations else ""
+        return f"\n{make_briefing(path, verdict)}\n" if verdict.findings else ""
     return ""
 
 
@@ -121,6 +134,17 @@ def add_case(suite: ET.Element, name: str, kind: str, seconds: float) -> ET.Elem
     """Adds and returns a test case of the class `onethrone.KIND`. It passes unless `add_result` is called on it."""
     classname = xml_safe(f"onethrone.{kind}")
     return ET.SubElement(suite, "testcase", name=xml_safe(name), classname=classname, time=f"{seconds:.3f}")
+
+
+def add_warning(suite: ET.Element, code: str, kind: str, message: str, details: str) -> None:
+    """Adds a skipped test case for a warning.
+
+    JUnit has no status for warnings. Jenkins and GitLab hide the output of a test that passed, but they count skipped
+    tests and show them in another color. pytest reports an expected failure in the same way.
+    """
+    case, text = add_case(suite, f"warning: {code}", kind, 0.0), f"WARNING: {message}\n{details}".strip()
+    add_result(case, "skipped", f"WARNING: {message}", text)
+    ET.SubElement(case, "system-out").text = xml_safe(text)
 
 
 def add_result(case: ET.Element, tag: str, message: str, text: str, kind: str = "guarantee") -> None:
