@@ -69,7 +69,7 @@ def try_fault(system: str, fault: dict[str, Any], results: Path) -> str:
     start, stop = (op.time for op in ops if op.process == "nemesis" and op.type == "ok")
     writes = [op.time for op in ops if (op.f, op.type) == ("create", "ok") and start < op.time < stop]
     gap_s = max(later - earlier for earlier, later in pairwise([start, *writes, stop])) / 1e9
-    violations = [*run.verdict.violations, *run.verdict.known_limits]
+    violations = [*run.verdict.violations, *run.verdict.warnings]
     if during := sorted({violation.guarantee for violation in violations if violation.time <= stop}):
         return f"**no**: {', '.join(during)}"
     after = f"; then {', '.join(run.verdict.violated)}" if violations else "" if run.valid else "; unknown"

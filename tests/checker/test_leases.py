@@ -32,7 +32,7 @@ def verdict_of(tmp_path: Path) -> VerdictOf:
             return " ".join(sorted({violation.code for violation in verdict.violations}))
         if verdict.valid == "unknown":
             return f"inconclusive: {' '.join(sorted({reason.code for reason in verdict.inconclusive}))}"
-        return " ".join(["passed", *sorted({str(limit.explained_by) for limit in verdict.limits})])
+        return " ".join(["passed", *sorted({str(limit.explained_by) for limit in verdict.allowed_overlaps})])
 
     return outcome
 

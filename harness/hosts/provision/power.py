@@ -74,14 +74,14 @@ def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
     `stopped_file` lists the processes that we stopped. So a process that a fault had already paused stays paused after
     a thaw. Raises OSError for "power-off" and "power-on".
     """
-    stopped = json.loads(stopped_file.read_text()) if stopped_file.exists() else []
+    stopped = _read_stopped(stopped_file)
     if verb == "freeze" and not stopped:
         until = time.monotonic() + STOP_DEADLINE_S
         while running := [pid for pid in _processes(init_pid) if _is_running(pid)]:
             if time.monotonic() > until:
                 raise OSError(f"process {running[0]} did not stop")
             stopped = sorted({*stopped, *running})
-            stopped_file.write_text(json.dumps(stopped))
+            _write_stopped(stopped_file, stopped)
             # A traced process stops only while its tracer runs (`nemesis.injector.disk.restarts`).
             traced = [pid for pid in running if _is_traced(pid)]
             _signal(traced or running, signal.SIGSTOP)
@@ -93,6 +93,21 @@ def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
     elif verb in ("power-off", "power-on"):
         raise OSError("this host cannot be powered off or on; use virtual machines (vms:3)")
     return "frozen" if stopped else "running"
+
+
+def _read_stopped(stopped_file: Path) -> list[int]:
+    """Returns the PIDs that we stopped. A concurrent thaw, such as the watchdog's, may remove the file."""
+    try:
+        return list(json.loads(stopped_file.read_text()))
+    except FileNotFoundError:
+        return []
+
+
+def _write_stopped(stopped_file: Path, pids: list[int]) -> None:
+    """Replaces the list of stopped PIDs atomically, so that a concurrent reader never sees half of it."""
+    draft = stopped_file.with_suffix(f".{os.getpid()}")
+    draft.write_text(json.dumps(pids))
+    draft.replace(stopped_file)
 
 
 def _processes(init_pid: int) -> list[int]:

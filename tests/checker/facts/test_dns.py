@@ -130,7 +130,7 @@ def test_a_known_limit_can_name_the_fault(tmp_path: Path) -> None:
     assert violation.message.endswith('known_limits = [{ type = "dns", role = "follower" }]')
     add_dns_fault(builder := outage(known_limits=[{"kind": "dns", "role": "follower"}]), {"n1": ["n2"]}, 2, 29)
     verdict = builder.check(tmp_path)
-    assert (verdict.valid, len(verdict.known_limits)) == (True, 1)
+    assert (verdict.valid, len(verdict.warnings)) == (True, 1)
     assert "n1 got NXDOMAIN for n2.lab" in verdict.details
 
 

@@ -507,5 +507,5 @@ def test_a_wiped_store_explains_an_overlap_only_if_it_may_have_lost_the_lease(
         builder.follow(wiped, "n1", 1, at=17)
     builder.works(new, 20, 90)
     verdict = check(builder.finish(90).write(tmp_path / "history.jsonl"))
-    assert [limit.explained_by for limit in verdict.limits] == allowances
+    assert [limit.explained_by for limit in verdict.allowed_overlaps] == allowances
     assert bool(verdict.violations) is not bool(allowances)

@@ -244,7 +244,7 @@ def test_a_known_limit_covers_it(tmp_path: Path) -> None:
     builder = refusing("n2", known_limits=[{"kind": "disk-slow", "role": "follower"}])
     builder.fault("f1", "disk-slow", [{"disk": ["n1"]}], begin=9, end=21, hosts=["n1"])
     verdict = builder.check(tmp_path)
-    assert (verdict.valid, [outage.code for outage in verdict.known_limits]) == (True, ["not-serving"])
+    assert (verdict.valid, [outage.code for outage in verdict.warnings]) == (True, ["not-serving"])
 
 
 @pytest.mark.parametrize(("served_at", "valid"), [(20, True), (28, "unknown")])
@@ -257,7 +257,7 @@ def test_the_outage_that_a_known_limit_covers_leaves_no_uncertainty_but_a_longer
         builder.state(host, at=10.1)
     builder.elect("n3", epoch=2, at=19.5)
     verdict = builder.check(tmp_path)
-    assert (verdict.valid, [outage.code for outage in verdict.known_limits]) == (valid, ["gray-outage"])
+    assert (verdict.valid, [outage.code for outage in verdict.warnings]) == (valid, ["gray-outage"])
 
 
 def test_a_write_through_any_server_ends_the_wait(tmp_path: Path) -> None:

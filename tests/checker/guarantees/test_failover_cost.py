@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.explanation import explanation_of
 from onethrone.harness.report.outputs.page import write_report
 from tests.checker.history_builder import partition
@@ -33,10 +34,22 @@ def split_brain(run: dict[str, Any] | None = None, until: int = 30, **replicatio
     return builder
 
 
-def test_both_stand_in_a_passing_headline(tmp_path: Path) -> None:
+def warning_codes(verdict: Verdict) -> list[str]:
+    return [warning.code for warning in verdict.warnings]
+
+
+def two_primaries_s(verdict: Verdict) -> float:
+    splits = [finding for finding in verdict.findings if finding.code == "two-primaries"]
+    return max((split.numbers["duration_s"] for split in splits), default=0)
+
+
+def test_both_are_warnings_and_the_headline_is_about_the_worse(tmp_path: Path) -> None:
     verdict = split_brain({"client_timeout_s": 2}).finish(n1=KEPT, n2=KEPT).check(tmp_path)
-    assert verdict.headline.startswith("PASSED WITH WARNINGS: Lost 20 of 76 ")
-    assert all(part in verdict.headline for part in ("19.01 s", "min-replicas", "Two primaries", "14.00 s", "watchdog"))
+    assert (verdict.outcome, warning_codes(verdict)) == ("warnings", ["lost-write", "two-primaries"])
+    assert verdict.headline == "PASSED WITH WARNINGS: Lost 20 of 76 acknowledged writes."
+    lost, split = verdict.warnings
+    assert ("min-replicas" in lost.advice, "watchdog" in split.advice) == (True, True)
+    assert (lost.numbers["window_s"], split.numbers["duration_s"]) == (19.01, 14)
     assert verdict.summary.startswith(verdict.headline)
     assert not {"durability", "unique-leader", "epochs"} & verdict.untestable.guarantees.keys()
     assert "durability" in PrimaryHistoryBuilder().finish().check(tmp_path).untestable.guarantees  # no clients
@@ -59,7 +72,7 @@ def test_a_guarantee_fails_the_run_beyond_its_limit(run: dict[str, Any], codes: 
     builder = split_brain(run).finish(n1=KEPT, n2=KEPT)
     verdict = builder.check(tmp_path)
     assert ([violation.code for violation in verdict.violations], verdict.valid) == (codes, not codes)
-    assert [verdict.headline.count(text) for text in ("Lost 20 of 76", "Two primaries accepted")] == [1, 1]
+    assert sorted([*codes, *warning_codes(verdict)]) == ["lost-write", "two-primaries"]
     assert "was lost" not in verdict.summary + verdict.unharmed
     page = write_report(tmp_path, verdict, tmp_path / "report.html", "").read_text()
     assert "Lost 20 of 76" in page
@@ -75,14 +88,14 @@ def test_a_diverged_member_is_named_and_the_loss_is_that_of_the_primary(tmp_path
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
     assert "Lost 20 of 76 acknowledged writes on the primary (the servers diverged)" in verdict.headline
-    assert "n1 did not rejoin after a failover (configure use_pg_rewind" in verdict.headline
+    (absent,) = [warning for warning in verdict.warnings if warning.code == "did-not-rejoin"]
+    assert (absent.servers, "use_pg_rewind" in absent.advice) == (["n1"], True)
 
 
-@pytest.mark.parametrize(("run", "valid"), [(None, True), (enforcing("durability"), "unknown")])
-def test_without_a_read_of_the_primary_nothing_is_counted(run: Any, valid: Any, tmp_path: Path) -> None:
+@pytest.mark.parametrize("run", [None, enforcing("durability")])
+def test_without_a_read_of_the_primary_the_run_is_inconclusive(run: Any, tmp_path: Path) -> None:
     verdict = split_brain(run).finish(n1=[[1, 29], [115, 161]]).check(tmp_path)
-    assert verdict.valid == valid
-    assert "could not be counted" in verdict.headline
+    assert (verdict.valid, "no-final-read" in [reason.code for reason in verdict.inconclusive]) == ("unknown", True)
 
 
 def test_a_replica_that_lacks_writes_has_lost_none_but_has_not_caught_up(tmp_path: Path) -> None:
@@ -90,7 +103,7 @@ def test_a_replica_that_lacks_writes_has_lost_none_but_has_not_caught_up(tmp_pat
     builder.read(1, "n1", 40, found=True)
     verdict = builder.finish(n1=[[1, 9]], n2=KEPT).check(tmp_path)
     assert [reason.guarantee for reason in verdict.inconclusive] == ["catch-up"]
-    assert "No acknowledged write was lost (56 checked)" in verdict.headline
+    assert "lost-write" not in [finding.code for finding in verdict.findings]
 
 
 def test_writes_through_a_proxy_count_for_loss_and_prove_no_second_primary(tmp_path: Path) -> None:
@@ -113,9 +126,7 @@ def test_a_paused_server_is_no_second_primary_until_it_resumes(
 ) -> None:
     builder = split_brain(agent="agent")
     builder.fault("f1", "pause", [{effect: ["n1"]}], 16.5, 25.5, process=process)
-    cost = builder.finish(n2=KEPT).check(tmp_path).failover_cost
-    assert cost is not None
-    assert cost.two_primaries_s == length_s
+    assert two_primaries_s(builder.finish(n2=KEPT).check(tmp_path)) == length_s
 
 
 def test_a_new_promotion_explains_a_write_even_if_it_is_reported_late(tmp_path: Path) -> None:
@@ -139,8 +150,7 @@ def test_writes_prove_two_primaries_whatever_the_old_one_reports(
     if forwards:
         builder.create(99, 2, server="n2")
     verdict = builder.finish(n1=KEPT, n2=KEPT).check(tmp_path)
-    assert verdict.failover_cost is not None
-    assert (verdict.failover_cost.two_primaries_s, "unique-leader" in verdict.violated) == (length_s, bool(length_s))
+    assert (two_primaries_s(verdict), "unique-leader" in verdict.violated) == (length_s, bool(length_s))
 
 
 def test_an_unreported_promotion_may_explain_a_write_once_the_primary_is_lost(tmp_path: Path) -> None:
@@ -170,17 +180,7 @@ def test_a_primary_that_restarts_empty_is_blamed_itself(tmp_path: Path) -> None:
     builder.writes("n1", 12, 12, 62)
     verdict = builder.finish(n1=[[12, 61]], n2=[[12, 61]]).check(tmp_path)
     assert "n1 became the leader again after a restart" in str(explanation_of(builder.ops, verdict))
-    assert verdict.failover_cost is not None
-    assert "check its persistence" in verdict.failover_cost.describe()
-
-
-def test_the_costs_of_runs_add_up(tmp_path: Path) -> None:
-    lossy, unread = (split_brain().finish(**lists).check(tmp_path).failover_cost for lists in ({"n2": KEPT}, {}))
-    assert lossy is not None
-    text = (lossy + lossy + unread).describe()
-    assert "Lost 40 of 152 acknowledged writes in 2 windows of up to 19.01 s" in text
-    assert "could not be counted in 1 run" in text
-    assert "3 times, for up to 14.00 s" in text
+    assert "Check its persistence" in verdict.violations[0].advice
 
 
 def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) -> None:
@@ -215,8 +215,7 @@ def test_an_application_that_does_not_find_the_primary_is_in_the_headline(
 
 
 @pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])
-def test_a_primary_that_is_left_without_its_replicas_is_in_the_headline(
-    required: int, is_named: bool, tmp_path: Path
-) -> None:
+def test_a_primary_that_is_left_without_its_replicas_is_named(required: int, is_named: bool, tmp_path: Path) -> None:
     builder = split_brain(rewinds=False, replicas_required=required)
-    assert ("too few replicas" in builder.finish(n2=KEPT).check(tmp_path).headline) == is_named
+    sentences = [impact.text for impact in builder.finish(n2=KEPT).check(tmp_path).warning_impact]
+    assert ("too few replicas" in " ".join(sentences)) == is_named

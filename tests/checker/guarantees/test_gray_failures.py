@@ -225,7 +225,7 @@ def test_a_violation_gives_the_line_to_add_and_that_line_covers_it(tmp_path: Pat
     assert builder.check(tmp_path).violations[0].message.endswith(line)
     deafen(builder := outage(known_limits=[DEAF_LEADER | {"port": 2888}]), "n3", port=2888)
     verdict = builder.check(tmp_path)
-    assert (verdict.valid, len(verdict.known_limits)) == (True, 1)
+    assert (verdict.valid, len(verdict.warnings)) == (True, 1)
     assert verdict.headline.startswith(
         "PASSED WITH WARNINGS: No leader for 26 s with a faulty port 2888 at n3 (a known"
     )

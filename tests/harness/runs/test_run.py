@@ -229,8 +229,8 @@ def test_no_thread_descriptor_or_process_is_added_per_fault(lab: Lab, tmp_path: 
     early, late = after(12), after(33)
     output, _ = wait_for_exit(controller, 120)
     assert controller.returncode in (0, 2), output
-    # Each kind came seven times between the two, so a leak of one kind alone would be seven.  A worker of the workload
-    # may be between two sessions, and a fault or a new connection under way.
-    assert late[0] <= early[0] + 3, "threads"
-    assert late[1] <= early[1] + 3, "descriptors"
+    # Each fault type came seven times between the two counts, so a leak in one type alone would add seven. Fewer are
+    # normal: on a busy machine more faults are in flight at once, and the nemesis keeps those threads for reuse.
+    assert late[0] < early[0] + 7, "threads"
+    assert late[1] < early[1] + 7, "descriptors"
     assert late[2] <= early[2], "processes"

@@ -105,7 +105,7 @@ def test_a_candidate_loses_its_lease_to_a_slow_api_server_and_the_report_says_so
 def test_an_unchanged_program_shows_only_limits(example: str, explained_by: str | None, tmp_path: Path) -> None:
     verdict = run_and_check(tmp_path, example, "--seed", 1)
     assert_not_blamed(verdict, 1)
-    assert explained_by is None or explained_by in {limit.explained_by for limit in verdict.limits}
+    assert explained_by is None or explained_by in {limit.explained_by for limit in verdict.allowed_overlaps}
 
 
 @pytest.mark.parametrize(
