@@ -38,13 +38,11 @@ from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, ViolationRecord
+from onethrone.checker.results import KNOWN_LIMIT, Reason, ViolationRecord
 from onethrone.checker.schema import KnownLimit, RunOp
 from onethrone.checker.waits import DutyWait
 
 REMOVED_SERVER = "removed server"
-KNOWN_LIMIT = "known-limit"
-"""The `explained_by` of a violation that a known limit covers. The matching fault comes first in `faults`."""
 
 TOO_OLD = Reason("old-history", "this history was recorded before Onethrone checked gray failures")
 MAY_BE_LIMIT = Reason(

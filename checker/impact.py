@@ -23,7 +23,7 @@ from typing import NamedTuple
 from onethrone.checker import catalog
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Result, ViolationRecord
+from onethrone.checker.results import KNOWN_LIMIT, Result, ViolationRecord
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import Phrases, describe_cluster, name_servers
 
@@ -136,4 +136,6 @@ def _sentence(phrases: Phrases) -> str:
         text += f" in {phrases.at_least}{plural(len(groups), phrases.words.group)}"
     elif groups:
         text += f" ({phrases.words.group} {worst.group})"
+    if worst.explained_by == KNOWN_LIMIT:
+        text += " (a known limit)"
     return f"{text}. {violation_type.details(phrases)}".rstrip()

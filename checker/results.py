@@ -21,6 +21,9 @@ Severity = Literal["critical", "high", "medium"]
 DATA_FAULT = "data-fault"
 """The `explained_by` of a finding that a data fault explains, and the code of the resulting reason."""
 
+KNOWN_LIMIT = "known-limit"
+"""The `explained_by` of an outage that one of the run's known limits covers. The fault comes first in `faults`."""
+
 NOT_TESTED = "not-tested"
 """The reason code of a guarantee that the run never exercised."""
 
@@ -67,7 +70,7 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     explained_by: str | None = None
     """Why the finding does not count as a violation, if there is such an explanation.
 
-    `DATA_FAULT` for the impact of a data fault, with the causes in `faults`. "known-limit" for a known limit.
+    `DATA_FAULT` for the impact of a data fault, with the causes in `faults`. `KNOWN_LIMIT` for a known limit.
     "dns-fault" for a DNS outage. A key of `checker.leases.allowances.ALLOWANCES` for an overlap that no lease could
     have prevented.
     """

@@ -16,7 +16,7 @@ The rules:
     duplicates are a violation only if most of those writes may have been retried, because they got a late answer or
     none. Otherwise the result is inconclusive.
 7.  With `replication`, only the primary's final read counts (`checker.failover_cost`), and the run is inconclusive
-    without one. A loss within the run's limits is only a warning.
+    if only other servers answer. A loss within the run's limits is only a warning.
 """
 
 from __future__ import annotations
@@ -77,8 +77,9 @@ def check(table: Table) -> Result:
     result = findings.result(
         stats | run_stats.write_stats(table.written), reasons, None if exposed or reasons else UNEXPOSED
     )
-    # Counting lost writes is the point of testing a primary, even if its settings allow it to lose some.
-    if unread and known.acknowledged and (table.run.replication or findings.would_fail(LOST_WRITE)):
+    # A primary's lost writes are counted even if its settings allow them, provided that its clients can list them.
+    is_counted = table.run.replication and values.final_reads(table)
+    if unread and known.acknowledged and (is_counted or findings.would_fail(LOST_WRITE)):
         result.needs_proof = True
     return result
 

@@ -225,6 +225,8 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     for name, text in _MAIN_GUARANTEES.items():
         if name in unchecked and name not in seen:
             yield f"{text.format(leaders=verdict.words.leaders)} ({unchecked[name]})"
+    if any(reason.code == "no-final-read" for result in verdict.results for reason in result.inconclusive):
+        yield "lost writes (there was no final read)"
     if verdict.kept_unsynced:
         yield f"loss of unsynced data in {next(iter(verdict.kept_unsynced))}"
     yield from (

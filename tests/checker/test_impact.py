@@ -26,14 +26,15 @@ def results(*violations: ViolationRecord) -> list[Result]:
 
 
 def sentences(*violations: ViolationRecord, words: Vocabulary = ZAB) -> list[str]:
-    return [impact.text for impact in impact_of(results(*violations), words)]
+    return [impact.text for impact in impact_of(violations, results(*violations), words)]
 
 
 def test_every_code_has_a_sentence_and_they_are_in_the_order_of_severity() -> None:
     codes = list(catalog.violation_types())
     severities = [kind.severity for kind in catalog.violation_types().values()]
     assert severities == sorted(severities, key=["critical", "high", "medium"].index)
-    assert [impact.code for impact in impact_of(results(*map(violation, reversed(codes))), ZAB)] == codes
+    findings = [violation(code) for code in reversed(codes)]
+    assert [impact.code for impact in impact_of(findings, results(*findings), ZAB)] == codes
 
 
 def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
@@ -43,7 +44,8 @@ def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
         violation("lost-write", "n2", 9, lost=4, acknowledged=9),
     )
     assert worst_first(results(early, few, many)) == [many, few, early]
-    assert [(impact.text, impact.violation) for impact in impact_of(results(early, few, many), ZAB)] == [
+    impacts = impact_of([early, few, many], results(early, few, many), ZAB)
+    assert [(impact.text, impact.violation) for impact in impacts] == [
         ("Lost 4 of 9 acknowledged writes.", 1),
         ("n1 went back to an earlier epoch.", 3),
     ]
@@ -88,7 +90,7 @@ def test_the_epochs_of_different_groups_are_not_listed_together() -> None:
     assert sentences(*both) == ["Two leaders in 2 groups."]
 
 
-def test_a_guarantee_that_is_not_checked_has_no_impact() -> None:
-    (result,) = results(violation("no-evidence"))
-    result.checked = False
-    assert impact_of([result], ZAB) == []
+def test_a_real_violation_comes_before_a_warning_that_was_promoted() -> None:
+    promoted, late = violation("lost-write", lost=4), violation("no-leader")
+    promoted.is_promoted = True
+    assert worst_first(results(promoted, late)) == [late, promoted]

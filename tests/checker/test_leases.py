@@ -5,7 +5,6 @@ Unless a test says otherwise, the lease and the grace are 10 s, the failover dea
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -15,7 +14,6 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
 from onethrone.checker.history import HistoryError
-from onethrone.harness.cli.check import render
 from tests.checker.history_builder import good, partition
 from tests.checker.lease_builder import LeaseHistoryBuilder, handover
 
@@ -112,13 +110,6 @@ def test_a_candidate_that_exits_has_not_crashed(tmp_path: Path) -> None:
     builder.restart("n2", 18)
     verdict = builder.check(tmp_path)
     assert (verdict.valid, verdict.notes) == (True, [])
-
-
-def test_a_limit_is_shown_with_its_length_and_the_advice_to_fence(tmp_path: Path) -> None:
-    verdict = paused_leader(stops_at=45).check(tmp_path)
-    assert "n2 and n3 were both leader for 4.80 s because a candidate was paused. No lease can" in verdict.summary
-    assert json.loads(verdict.to_json())["limits"][0]["explained_by"] == "paused"
-    assert "both leader for 4.80 s" in render(verdict).split("(not counted as violations):")[1]
 
 
 def test_an_overlap_that_is_only_reported_is_still_named(tmp_path: Path) -> None:

@@ -83,7 +83,7 @@ def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last()
     known, later = (
         ViolationRecord("epochs", "", [], ["n1"], [], 1, code=code) for code in ("epoch-decreased", "from-0-9")
     )
-    impact = impact_of([Result("epochs", False, [later, known])], ZAB)
+    impact = impact_of([later, known], [Result("epochs", False, [later, known])], ZAB)
     assert [each.text for each in impact] == ["n1 went back to an earlier epoch.", "The epochs guarantee was violated."]
     assert (catalog.guarantee_of("from-0-9"), catalog.severity_of("from-0-9")) == (None, None)
 

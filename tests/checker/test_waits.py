@@ -525,7 +525,8 @@ def test_the_first_line_says_what_was_violated_although_it_is_not_enforced(tmp_p
     builder.state("n2", at=10.1)
     verdict = checked(builder, tmp_path)
     assert verdict.valid is True
-    assert verdict.headline.startswith("PASSED WITH WARNINGS: Two leaders in epoch 1. No leader for 60 s")
+    assert verdict.headline == "PASSED WITH WARNINGS: Two leaders in epoch 1."
+    assert [warning.code for warning in verdict.warnings] == ["two-leaders", "no-leader"]
 
 
 @pytest.mark.parametrize(

@@ -53,7 +53,7 @@ def test_a_dry_run_is_short_unless_it_is_verbose(command: str) -> None:
 
 def test_what_a_primary_lost_is_shown_although_it_passes() -> None:
     runs = [KINDS[kind]() for kind in ("primary", "primary with Sentinels")]
-    harmed = [run for run in runs if (cost := check(run).failover_cost) and cost.lost]
+    harmed = [run for run in runs if any(finding.code == "lost-write" for finding in check(run).findings)]
     assert harmed
     for run in harmed:
         output = onethrone("check", run).stdout

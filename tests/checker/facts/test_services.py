@@ -164,9 +164,7 @@ def test_without_a_deadline_a_cluster_must_still_recover(
         (["chart1", "chart2"], {"uses_servers": False}, True),
     ],
 )
-def test_a_restart_loop_is_in_the_headline(
-    names: list[str], differs: dict[str, Any], valid: Any, tmp_path: Path
-) -> None:
+def test_a_restart_loop_is_a_warning(names: list[str], differs: dict[str, Any], valid: Any, tmp_path: Path) -> None:
     loop = {"restarts": 3, "longest_up_s": 2, "succeeded": True, "uses_servers": True} | differs
     verdict = checked(good(), tmp_path, services={name: {"loop": loop} for name in names})
     assert (verdict.valid, [one.code for one in verdict.inconclusive]) == (
@@ -176,5 +174,5 @@ def test_a_restart_loop_is_in_the_headline(
     assert verdict.headline.startswith(
         f"PASSED WITH WARNINGS: {names[0]}" if valid is True else f"INCONCLUSIVE: {names[0]}"
     )
-    assert f"in a restart loop ({3 * len(names)} restarts)" in verdict.headline
+    assert f"in a restart loop ({3 * len(names)} restarts)" in verdict.warning_impact[0].text
     assert verdict.summary.startswith(verdict.headline)

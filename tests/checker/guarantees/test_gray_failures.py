@@ -244,7 +244,7 @@ def test_a_limit_covers_no_more_than_the_deadline_after_its_fault(end: float, va
     deafen(builder, "n3", "f2", port=2)
     verdict = builder.check(tmp_path)
     assert verdict.valid is valid
-    assert ("no known limit covers a faulty port 2 " in verdict.summary) is valid
+    assert ("no known limit covers a faulty port 2 " in verdict.findings[0].message) is valid
 
 
 def test_no_limit_explains_an_outage_after_the_fault_or_a_second_leader(tmp_path: Path) -> None:

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.failover_cost import FailoverCost
 from onethrone.checker.history import read
-from onethrone.checker.verdict import check
+from onethrone.checker.verdict import Verdict, check
+from tests.checker.verdicts import largest
 from tests.harness.systems.compose.runs import RESULTS, elsewhere, members, run, run_op, write
 from tests.support import conda_images, images, patroni
 from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone
@@ -26,18 +26,17 @@ ISOLATE_PRIMARY = KILL_PRIMARY.replace("kill", "partition")
 FREEZE_PATRONI = '[[fault]]\ntype = "pause"\ntargets = "leader"\nprocess = "patroni"\nfor = "45s"\n'
 
 
-def cost_of(schedule: str, system: str = "compose.yaml") -> FailoverCost:
-    """Of a passed run, in which some write was acknowledged, and whose folder has no password."""
+def passed_run(schedule: str, system: str = "compose.yaml") -> Verdict:
+    """Returns the verdict on a passed run, in which some write was acknowledged, and whose folder has no password."""
     Path("schedule.toml").write_text(schedule)
     hosts = () if system.endswith(".yaml") else ("--hosts", "lab:2")
     result = onethrone("run", "--system", system, "--schedule", "schedule.toml", *hosts, timeout_s=900)
     print(result.stderr, result.stdout)
     assert_passed_unless_starved(result, RESULTS)
     assert [path for path in RESULTS.rglob("*") if path.is_file() and SECRET.encode() in path.read_bytes()] == []
-    cost = check(latest_run(RESULTS)).failover_cost
-    assert cost is not None
-    assert cost.acknowledged
-    return cost
+    verdict = check(latest_run(RESULTS))
+    assert any(result.stats.get("acknowledged") for result in verdict.results if result.name == "durability")
+    return verdict
 
 
 def servers(store: dict[str, Any], count: int = 2, **dcs: Any) -> dict[str, dict[str, Any]]:
@@ -58,20 +57,20 @@ def secret(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.catalog
 def test_an_isolated_primary_loses_writes_unless_the_mode_is_strict() -> None:
-    assert cost_of(ISOLATE_PRIMARY, "patroni").lost
-    assert cost_of(ISOLATE_PRIMARY, "patroni/synchronous_mode=strict").lost == 0
+    assert largest(passed_run(ISOLATE_PRIMARY, "patroni"), "lost-write", "lost")
+    assert largest(passed_run(ISOLATE_PRIMARY, "patroni/synchronous_mode=strict"), "lost-write", "lost") == 0
 
 
 @pytest.mark.catalog
 def test_a_frozen_patroni_leaves_two_primaries() -> None:
-    assert cost_of(FREEZE_PATRONI, "patroni").two_primaries_s
+    assert largest(passed_run(FREEZE_PATRONI, "patroni"), "two-primaries", "duration_s")
 
 
 @pytest.mark.compose
 def test_the_example_is_written_to_through_its_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
     shutil.copytree(ROOT / "examples/compose/patroni", ".", dirs_exist_ok=True)
     monkeypatch.setenv("PATRONI_IMAGE", str(patroni.image().archive()))
-    cost_of(KILL_PRIMARY)
+    passed_run(KILL_PRIMARY)
     assert (members(), run_op()["replication"]["deciders"]) == (["pg1", "pg2"], ["etcd"])
     acknowledgements = [op for op in read(latest_run(RESULTS)) if op.f == "create" and op.type == "ok"]
     assert {op.via for op in acknowledgements} == {None, "haproxy:5001"}
@@ -95,7 +94,7 @@ def test_spilo_with_zookeeper_on_other_ports_guarantees_no_loss_in_strict_mode()
     variables |= {"APIPORT": "8118", "SPILO_CONFIGURATION": json.dumps({"bootstrap": {"dcs": dcs}})}
     server = {"image": str(patroni.spilo().archive()), "environment": variables, "restart": "always"}
     write({"keeper": {"image": str(images.zookeeper().archive())}, "one": server, "two": server, "three": server})
-    assert cost_of(ISOLATE_PRIMARY).lost == 0
+    assert largest(passed_run(ISOLATE_PRIMARY), "lost-write", "lost") == 0
     assert (members(), run_op()["replication"]["deciders"]) == (["one", "three", "two"], ["keeper"])
     assert "durability" not in run_op()["unjudged"]
 
@@ -108,7 +107,7 @@ def test_consul_is_the_store_of_a_superuser_that_needs_the_socket() -> None:
         own["postgresql"]["authentication"]["superuser"] = {"username": "postgres"}
     agent = "agent -server -bootstrap-expect=1 -client=0.0.0.0 -hcl=disable_update_check=true"
     write_inline(configurations, {"mesh": {"image": str(conda_images.consul().archive()), "command": agent}})
-    cost_of(KILL_PRIMARY)
+    passed_run(KILL_PRIMARY)
     assert (run_op()["replication"]["deciders"], run_op()["replication"]["failsafe"]) == (["mesh"], True)
 
 
@@ -119,5 +118,5 @@ def test_members_that_are_their_own_store_decide() -> None:
         partners = [f"{other}:2222" for other in configurations if other != name]
         own["raft"] = {"self_addr": f"{name}:2222", "partner_addrs": partners, "data_dir": "/var/lib/postgresql/raft"}
     write_inline(configurations, {})
-    cost_of(KILL_PRIMARY)
+    passed_run(KILL_PRIMARY)
     assert run_op()["replication"]["deciders"] == ["pg1", "pg2", "pg3"]

@@ -14,6 +14,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision.lab import Lab
+from tests.checker.verdicts import largest
 from tests.harness.runs import attached_zookeeper as attached
 from tests.support import images
 from tests.support.injectors import wait_for
@@ -82,9 +83,8 @@ def test_one_shard_of_a_compose_file_is_the_cluster_under_test(served: images.Re
     assert members == ["r1", "r5" if has_job else "r4"]
     assert (sorted([*members, *run["replication"]["deciders"]]), run["replication"]["quorum"]) == ([*ports], 4)
     assert 25 <= run["bounds"]["convergence_s"] <= 26
-    cost = check(latest_run(RESULTS)).failover_cost
-    assert cost is not None
-    assert cost.lost > 0, "an isolated primary takes writes until its timeout"
+    lost = largest(check(latest_run(RESULTS)), "lost-write", "lost")
+    assert lost > 0, "an isolated primary takes writes until its timeout"
 
 
 def test_a_shard_is_attached_without_the_others(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.systems.packages import conda
 from onethrone.harness.systems.packages.program_cache import Platform
+from tests.checker.verdicts import largest
 from tests.support import images
 from tests.support.lab_runs import latest_run, onethrone, uncertain_reasons
 from tests.support.paths import ROOT
@@ -84,10 +85,8 @@ def test_a_quorum_that_the_sentinels_cannot_reach_fails() -> None:
 
 def test_min_replicas_to_write_limits_the_window_of_lost_writes() -> None:
     write_example()
-    unlimited, limited = (run_and_check(ISOLATE, "--set", f"MIN_REPLICAS={count}").failover_cost for count in (0, 1))
-    assert unlimited is not None
-    assert limited is not None
-    assert 0 < limited.window_s < 10 < unlimited.window_s
+    unlimited, limited = (run_and_check(ISOLATE, "--set", f"MIN_REPLICAS={count}") for count in (0, 1))
+    assert 0 < largest(limited, "lost-write", "window_s") < 10 < largest(unlimited, "lost-write", "window_s")
 
 
 def test_two_servers_with_passwords_their_own_ports_and_a_proxy() -> None:
