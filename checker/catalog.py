@@ -148,7 +148,7 @@ def title_of(code: str) -> str:
 def impact_rank(guarantee: str, code: str) -> tuple[int, int]:
     """Returns a sort key that puts the worst type of violation first."""
     codes = list(violation_types())
-    return rank(guarantee), codes.index(code) if code in codes else len(codes)
+    return codes.index(code) if code in codes else len(codes), rank(guarantee)
 
 
 # ---- other names -----------------------------------------------------------------------------------------------------

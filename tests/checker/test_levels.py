@@ -78,7 +78,7 @@ def test_a_loss_that_nobody_counted_cannot_pass_a_run_that_fails_on_it(
     path = split_brain(until=10).finish().write(tmp_path / "history.jsonl")
     verdict = check(path, policy=WarningPolicy(fail_on))
     assert verdict.outcome == outcome
-    assert "final read" in conclusion(path, verdict)
+    assert ("Not tested  lost writes" if outcome == "passed" else "final read") in conclusion(path, verdict)
 
 
 @pytest.mark.parametrize(

@@ -202,7 +202,7 @@ def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path
 
 
 @pytest.mark.parametrize(("until", "servers", "is_named"), [(62, "ok", True), (18, "ok", False), (30, "fail", False)])
-def test_an_application_that_does_not_find_the_primary_is_in_the_headline(
+def test_an_application_that_does_not_find_the_primary_is_a_warning(
     until: int, servers: str, is_named: bool, tmp_path: Path
 ) -> None:
     builder = PrimaryHistoryBuilder()
@@ -210,8 +210,8 @@ def test_an_application_that_does_not_find_the_primary_is_in_the_headline(
     for second in range(1, 62):
         builder.add(9, "invoke", "create", 100 + second, at=second, via="proxy")
         builder.add(9, "fail" if 10 <= second < until else "ok", "create", 100 + second, at=second + 0.1, via="proxy")
-    headline = builder.finish().check(tmp_path).headline
-    assert ("The application could not write for 51" in headline, "application" in headline) == (is_named,) * 2
+    slow = [warning for warning in builder.finish().check(tmp_path).warnings if warning.code == "slow-reconnect"]
+    assert [round(warning.numbers["duration_s"]) for warning in slow] == ([51] if is_named else [])
 
 
 @pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])
