@@ -33,10 +33,11 @@ from typing import Any, NamedTuple
 import pytest
 
 from onethrone import _old_api
-from onethrone.api import Run
+from onethrone.api import Run, describe_warnings
+from onethrone.checker.levels import WarningPolicy
 from onethrone.cluster import Cluster, describe_inconclusive
-from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, UsageError, WaitTimeout
-from onethrone.harness.plan import candidate_options, supplies
+from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, RunWarning, UsageError, WaitTimeout
+from onethrone.harness.plan import candidate_options, supplies, warning_policy
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.systems import notation
@@ -83,6 +84,8 @@ class Use:
     violated: bool = False
     reported: set[str] = field(default_factory=set)
     """The codes of the reasons for an inconclusive verdict that a test has already reported."""
+    warned: set[str] = field(default_factory=set)
+    """The codes of the warnings that a test has already reported. A shared cluster's history keeps them all."""
 
     def raise_caught_violation(self) -> None:
         """Raises the cluster's last violation if no test has failed for it, because the user's code caught it."""
@@ -212,6 +215,7 @@ class Clusters:
                 raise
         use.raise_caught_violation()
         if was_running and not use.violated:
+            _report_warnings(use, use.cluster.result)
             self.report_inconclusive(use, use.cluster.result)
 
     def end_shared(self) -> None:
@@ -253,22 +257,22 @@ class Clusters:
                 verdict.fault_impact_text,
             )
             held = " ".join(filter(None, ["No guarantee was violated.", *facts]))
-            state.verdict = run.summary if run.valid is False or run.warnings else held
+            state.verdict = run.summary if run.valid is False or run.uncertainties or run.verdict.warnings else held
             use.violated = run.valid is False
+            _report_warnings(use, run)
             self.report_inconclusive(use, run)
             use.broken = use.violated
 
     def report_inconclusive(self, use: Use, run: Run) -> None:
         """Warns, or fails the test if so configured, about new reasons why the run is inconclusive."""
-        reasons = [reason for reason in run.warnings if reason.code not in use.reported]
+        reasons = [reason for reason in run.uncertainties if reason.code not in use.reported]
         use.reported.update(reason.code for reason in reasons)
         if not reasons:
             return
         message = describe_inconclusive(reasons, _report(use.cluster.folder))
         if self.fail_inconclusive:
             pytest.fail(message, pytrace=False)
-        line = use.owner.location[1] if isinstance(use.owner, pytest.Item) else None
-        warnings.warn_explicit(message, InconclusiveWarning, str(use.owner.path), (line or 0) + 1)
+        _warn(use, message, InconclusiveWarning)
 
     def hand_over(self, item: pytest.Item, use: Use | None, nextitem: pytest.Item | None) -> None:
         """Heals the shared cluster if the next test can use it, and otherwise stops it. Teardowns can inject faults."""
@@ -313,7 +317,7 @@ class Clusters:
         """
         try:
             self.check_test(item)
-        except (*OUR_ERRORS, InconclusiveWarning, pytest.fail.Exception) as error:
+        except (*OUR_ERRORS, InconclusiveWarning, RunWarning, pytest.fail.Exception) as error:
             if error is failure:
                 return
             if isinstance(error, GuaranteeViolated) and item.get_closest_marker("xfail"):
@@ -393,6 +397,20 @@ class Clusters:
         self.interrupted = True
 
 
+def _report_warnings(use: Use, run: Run) -> None:
+    """Adds the run's warnings to pytest's warnings summary, unless an earlier test has reported them."""
+    for code, message in describe_warnings(run, _report(use.cluster.folder)).items():
+        if code not in use.warned:
+            use.warned.add(code)
+            _warn(use, message, RunWarning)
+
+
+def _warn(use: Use, message: str, category: type[Warning]) -> None:
+    """Issues a warning that points at the test or module that owns the cluster."""
+    line = use.owner.location[1] if isinstance(use.owner, pytest.Item) else None
+    warnings.warn_explicit(message, category, str(use.owner.path), (line or 0) + 1)
+
+
 def _recovers(cluster: Cluster) -> bool:
     """Heals the cluster and waits for it to converge. Returns False if that fails."""
     try:
@@ -448,7 +466,7 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
     options |= _keywords(config, given, config.invocation_params.dir)
     if config.getoption("onethrone_yes_i_own_these_hosts"):
         options["yes_i_own_these_hosts"] = True
-    options = _with_defaults(options, defaults)
+    options = _with_policy(_with_defaults(options, defaults), config)
     scope = options.pop("scope", "function")
     if scope not in tuple(SCOPES):
         raise UsageError(f"unknown scope {scope!r}", where=item.nodeid, remedy=f"Use one of: {', '.join(SCOPES)}.")
@@ -461,6 +479,24 @@ def _with_defaults(options: dict[str, Any], defaults: dict[str, Any]) -> dict[st
     if ":" in str(options.get("hosts")):  # hosts that are created bring their own config
         unfit.add("ssh_config")
     return {name: value for name, value in defaults.items() if name not in unfit} | options
+
+
+def _with_policy(options: dict[str, Any], config: pytest.Config) -> dict[str, Any]:
+    """Returns the options with `fail_on` and `accept` from the ini file, then the markers, then the command line.
+
+    Raises UsageError if a code is unknown.
+    """
+    keywords = warning_policy.KEYWORDS
+    from_ini = {name: config.getini(f"onethrone_{name}") for name in keywords}
+    from_command_line = {name: config.getoption(f"onethrone_{name}") for name in keywords}
+    if not (warning_policy.is_given(from_ini) or warning_policy.is_given(from_command_line)):
+        return options
+    policy = WarningPolicy()
+    for layer in (from_ini, options, from_command_line):
+        policy = warning_policy.overridden(policy, layer)
+    combined = {name: list(getattr(policy, name)) or [warning_policy.NONE] for name in keywords}
+    given = {name for layer in (from_ini, options, from_command_line) for name in keywords if layer.get(name)}
+    return options | {name: combined[name] for name in given}
 
 
 def _ini_folder(config: pytest.Config) -> Path:

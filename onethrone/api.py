@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import os
 import random
+import warnings
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from os import PathLike
@@ -31,9 +32,10 @@ from onethrone.checker.custom import GuaranteeFunction, NotTested, Violation, wi
 from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.custom import unprefixed
 from onethrone.checker.results import Reason, Valid
+from onethrone.errors import RunWarning
 from onethrone.harness import HarnessError, Message, Option, UsageError, as_keyword
 from onethrone.harness.incidents.report.hooks import INCIDENTS
-from onethrone.harness.plan import custom, written_schedule
+from onethrone.harness.plan import custom, warning_policy, written_schedule
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.keywords import check_keywords
 from onethrone.harness.plan.options import WEEK_S, Options, Repeat, RunOptions, ScheduleData, Seed, StrPath
@@ -110,10 +112,16 @@ class Run:
     def valid(self) -> Valid:
         """True if the run passed, False if it failed, or "unknown" if it was inconclusive.
 
-        The string "unknown" is falsy here, so `assert run.valid` succeeds only for a run that passed.
+        The string "unknown" is falsy here, so `assert run.valid` succeeds only for a run that passed, with or without
+        warnings.
         """
         valid = self.verdict.valid
         return valid if isinstance(valid, bool) else cast(Valid, _Inconclusive(valid))
+
+    @property
+    def outcome(self) -> str:
+        """The verdict in one word: "passed", "warnings" (passed with warnings), "failed" or "inconclusive"."""
+        return self.verdict.outcome
 
     @property
     def summary(self) -> str:
@@ -146,6 +154,16 @@ class Run:
         return with_ops(self.verdict.worst_first, self.ops())
 
     @cached_property
+    def warnings(self) -> list[Violation]:
+        """The harmful findings that do not fail the run, worst first. Pass `fail_on` to make them violations."""
+        return with_ops(self.verdict.warnings, self.ops())
+
+    @cached_property
+    def accepted(self) -> list[Violation]:
+        """The warnings that `accept` names, in time order."""
+        return with_ops([finding for finding in self.verdict.noted if finding.level == "accepted"], self.ops())
+
+    @cached_property
     def fault_impact(self) -> list[Violation]:
         """The consequences of faults that changed a server's data, in time order. They do not fail the run."""
         return with_ops(self.verdict.fault_impact, self.ops())
@@ -156,7 +174,7 @@ class Run:
         return list(self.verdict.inconclusive)
 
     @property
-    def warnings(self) -> list[Reason]:
+    def uncertainties(self) -> list[Reason]:
         """The reasons in `inconclusive`, except those that only mean something was not tried, such as `no-fault`."""
         return [reason for reason in self.verdict.inconclusive if reason.code not in _NOT_TRIED]
 
@@ -223,7 +241,7 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
         options: Any other keyword of `Options`.
 
     Returns:
-        The finished run, whether or not it passed.
+        The finished run, whether or not it passed. Its warnings are also issued as `RunWarning`.
 
     Raises:
         UsageError: An option is invalid, or the hosts do not support what you asked for.
@@ -247,7 +265,23 @@ def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
     if outcome.repair or outcome.exit_code == exit_codes.HARNESS_FAILED:
         problems = filter(None, [outcome.spelled_failure(as_keyword), outcome.repair, outcome.verdict.summary])
         raise HarnessError("\n".join(problems), remedy=where)
-    return Run(outcome.folder.path, outcome.verdict)
+    return _with_warnings_issued(Run(outcome.folder.path, outcome.verdict))
+
+
+def describe_warnings(finished: Run, report: Path) -> dict[str, str]:
+    """Returns the message of a `RunWarning` for each type of warning in a run, by code."""
+    return {
+        impact.code: f"{impact.code}: {impact.text}\nReport: {report}\n"
+        f'Pass fail_on="{impact.code}" to fail such runs, or accept="{impact.code}" if this is expected.'
+        for impact in finished.verdict.warning_impact
+    }
+
+
+def _with_warnings_issued(finished: Run) -> Run:
+    """Issues a `RunWarning` for each type of warning in a run, so that a test does not pass silently."""
+    for message in describe_warnings(finished, finished.report or finished.folder).values():
+        warnings.warn(message, RunWarning, stacklevel=3)
+    return finished
 
 
 class _ImportOptions(TypedDict):
@@ -272,6 +306,8 @@ class _SimulationOptions(TypedDict):
     time_limit_s: Annotated[float, Meta(ge=1, le=WEEK_S)]
     schedule: StrPath | ScheduleData
     repeat: Repeat
+    fail_on: str | Sequence[str]
+    accept: str | Sequence[str]
     results: StrPath
     name: str
 
@@ -285,6 +321,8 @@ def simulate(
     time_limit_s: float | None = None,
     schedule: StrPath | ScheduleData | None = None,
     repeat: Repeat | None = None,
+    fail_on: str | Sequence[str] | None = None,
+    accept: str | Sequence[str] | None = None,
     results: StrPath = "results",
     name: str = "simulated",
 ) -> Run:
@@ -302,6 +340,8 @@ def simulate(
         time_limit_s: The length of a generated schedule, in simulated seconds. Default: 60.
         schedule: The faults to inject, as for `run`. Default: generated from the seed.
         repeat: Pass "times" to reuse the wait times that a run recorded, instead of waiting for recovery again.
+        fail_on: The codes of the warnings that fail the run, or "all".
+        accept: The codes of the warnings that are expected, or "all".
         results: The folder in which runs are saved.
         name: The subfolder of `results` for this run.
 
@@ -334,7 +374,13 @@ def simulate(
             )
         if seed is None:
             seed = random.SystemRandom().randint(0, SEED_MAX) if source.seed is None else source.seed
-        world = source.overridden(servers=servers, observers=observers, time_limit_s=time_limit_s, bug=bug)
+        world = source.overridden(
+            servers=servers,
+            observers=observers,
+            time_limit_s=time_limit_s,
+            bug=bug,
+            policy_options={"fail_on": fail_on, "accept": accept},
+        )
         check_bug(world.bug, "")
         for difference in source.differences(world.bug):
             embedding.notify(f"{schedule}: {difference}")
@@ -342,16 +388,25 @@ def simulate(
         if recipe.schedule is None:  # a time limit that is too short must leave no folder
             schedule_for_seed(seed, recipe.servers, recipe.settings, generate_parameters(seed))
         simulated, folder = recipe.run_and_save(Path(results), name)
-    return Run(folder, simulated.verdict)
+    return _with_warnings_issued(Run(folder, simulated.verdict))
 
 
-def check(path: StrPath, *, guarantees: Sequence[GuaranteeFunction | str] = (), trust: bool = False) -> Run:
+def check(
+    path: StrPath,
+    *,
+    guarantees: Sequence[GuaranteeFunction | str] = (),
+    fail_on: str | Sequence[str] | None = None,
+    accept: str | Sequence[str] | None = None,
+    trust: bool = False,
+) -> Run:
     """Check a saved run again, like `onethrone check`. The run's files are not modified.
 
     Args:
         path: A run's folder, a pack, or a history file. A pack is unpacked next to its zip file.
         guarantees: Custom guarantees to check in addition to the run's own. If the run has one with the same name,
             yours replaces it.
+        fail_on: The codes of the warnings that fail the run, or "all". Default: the same as in the run.
+        accept: The codes of the warnings that are expected, or "all". Default: the same as in the run.
         trust: Load the run's custom guarantees even if the run is untrusted, which executes their code.
 
     Returns:
@@ -360,12 +415,13 @@ def check(path: StrPath, *, guarantees: Sequence[GuaranteeFunction | str] = (), 
     Raises:
         UsageError: The history at `path` is missing or corrupt, or one of `guarantees` cannot be loaded.
     """
-    check_keywords({"guarantees": guarantees, "trust": trust}, Options)
+    options = {"guarantees": guarantees, "fail_on": fail_on, "accept": accept, "trust": trust}
+    check_keywords(options, Options)
     with as_library():
         located = run_path(Path(path))
-        return Run(
-            located, checker.check(located, guarantees=custom.guarantees_of_run(located, guarantees, trusted=trust))
-        )
+        policy = warning_policy.of_run(located, options)
+        functions = custom.guarantees_of_run(located, guarantees, trusted=trust)
+        return Run(located, checker.check(located, guarantees=functions, policy=policy))
 
 
 def import_logs(

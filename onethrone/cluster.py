@@ -32,7 +32,7 @@ from onethrone import _old_api, _old_names, api
 from onethrone.checker import history, synonyms
 from onethrone.checker.custom import with_ops
 from onethrone.checker.results import Reason, ViolationRecord
-from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, UsageError, WaitTimeout
+from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, RunWarning, UsageError, WaitTimeout
 from onethrone.harness.plan import custom
 from onethrone.harness.plan.keywords import check_keywords
 from onethrone.harness.plan.options import Options, RunOptions, StrPath, WorkloadPlan
@@ -272,10 +272,13 @@ class Cluster:
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
         self.close(error)
-        if error is None and (run := self._result) and run.valid is not False and run.warnings:
-            warnings.warn(
-                describe_inconclusive(run.warnings, run.report or run.folder), InconclusiveWarning, stacklevel=2
-            )
+        if error is not None or (run := self._result) is None:
+            return
+        report = run.report or run.folder
+        for message in api.describe_warnings(run, report).values():
+            warnings.warn(message, RunWarning, stacklevel=2)
+        if run.valid is not False and run.uncertainties:
+            warnings.warn(describe_inconclusive(run.uncertainties, report), InconclusiveWarning, stacklevel=2)
 
     def _call(self, do: str, /, **arguments: Any) -> Any:
         """Runs the command `do` in the controller process and returns the result. Raises if the process has ended."""

@@ -47,6 +47,10 @@ _SETTINGS = {
     "keep_runs": ("N", "For each test, keep the last N failed runs and the last N other runs. Default: 3."),
     "inconclusive": ("warn|fail", "Whether an inconclusive run causes a warning or fails the test. Default: warn."),
 }
+_POLICY = {
+    "fail_on": "Fail a test if its run has a warning with one of these codes, or with `all`, any warning.",
+    "accept": "Do not report the warnings with these codes, because they are expected.",
+}
 _OLD_OPTIONS = {old: new for old, new in _old_names.OPTIONS.items() if old.startswith("--onethrone-")}
 _UPLOAD = "For a test from a packed run: supply a file or folder that `onethrone pack` left out. Can be repeated."
 _CONSENT = "Allow faults on hosts that Onethrone did not create. This confirms that you have the owner's permission."
@@ -62,6 +66,9 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
             f"--onethrone-{name.replace('_', '-')}", metavar=metavar, help=text.format("the marker's value, or ")
         )
         parser.addini(f"onethrone_{name}", text.format(""))
+    for name, text in _POLICY.items():
+        group.addoption(f"--onethrone-{name.replace('_', '-')}", action="append", metavar="CODES", help=text)
+        parser.addini(f"onethrone_{name}", text, type="linelist")
     group.addoption("--onethrone-yes-i-own-these-hosts", action="store_true", help=_CONSENT)
     group.addoption("--onethrone-upload", action="append", metavar="PATH", help=_UPLOAD)
     for option in _OLD_OPTIONS:

@@ -29,7 +29,7 @@ from onethrone.harness.shrink.case_file import SavedCase, parse
 if TYPE_CHECKING:
     from onethrone.api import Run
 
-__all__ = ["CaseRun", "FailingCase", "failing_case", "find_project", "held"]
+__all__ = ["CaseRun", "FailingCase", "failing_case", "find_project", "held", "is_free_of"]
 
 
 @dataclass(frozen=True)
@@ -140,12 +140,28 @@ def held(run: Run, guarantee: str) -> bool:
         guarantee: The name of a guarantee, such as "durability".
 
     Returns:
-        False if the guarantee was violated or not checked, or if there is uncertainty about it or about the whole run.
+        False if the guarantee was violated or not measured, or if there is uncertainty about it or about the whole run.
     """
     from onethrone.harness.series.record import outcome_of
 
     names = [result.name for result in run.verdict.results]
     return outcome_of(run.verdict, synonyms.resolve(guarantee, names)) == "held"
+
+
+def is_free_of(run: Run, code: str) -> bool:
+    """Check whether a run shows that one warning does not occur. `shrink` and `bisect` use the same rule.
+
+    Args:
+        run: A finished run.
+        code: The code of a warning, such as "lost-write".
+
+    Returns:
+        False if the run has a finding with this code, or could have missed one.
+    """
+    from onethrone.harness.series import goals
+    from onethrone.harness.series.record import outcome_of
+
+    return outcome_of(run.verdict, goals.for_warning(code)) == "held"
 
 
 _old_api.add_aliases(globals())

@@ -5,6 +5,7 @@ Exit codes: 0 there is an answer, 2 the runs do not give one, 254 wrong input, 2
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shlex
 from datetime import UTC, datetime
@@ -15,9 +16,11 @@ import click
 import msgspec
 
 from onethrone.checker import catalog
+from onethrone.checker.history import HistoryError
 from onethrone.harness import Option, UsageError
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
+    POLICY,
     QUIET,
     RESULTS,
     SAFETY,
@@ -25,11 +28,12 @@ from onethrone.harness.cli.options import (
     VERBOSE,
     RunPath,
     WholeNumber,
+    complete_warning,
     flags,
     jobs_option,
 )
 from onethrone.harness.formats.toml import did_you_mean
-from onethrone.harness.plan import checks, supplies, system_option, trust
+from onethrone.harness.plan import checks, supplies, system_option, trust, warning_policy
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import HOSTS_HELP, Options
@@ -45,6 +49,7 @@ from onethrone.harness.runs.options import (
     with_start_timeout,
     within_limits,
 )
+from onethrone.harness.series import goals
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Profile, System, Versioned
 from onethrone.harness.terminal.printing import colored, with_rows
@@ -61,7 +66,7 @@ RUNS, RUNS_MAX = 3, 1000
 @click.command(
     cls=GroupedCommand,
     headings={
-        "Search": ["--versions", "--install", "--guarantee", "--runs", "--jobs", "--resume"],
+        "Search": ["--versions", "--install", "--guarantee", "--warning", "--runs", "--jobs", "--resume"],
         "Packed runs": ["--upload", "--set"],
     },
 )
@@ -84,9 +89,16 @@ RUNS, RUNS_MAX = 3, 1000
     metavar="NAME",
     help="The guarantee that a bad release violates. Default: the first one that RUN violated.",
 )
+@click.option(
+    "--warning",
+    metavar="CODE",
+    shell_complete=complete_warning,
+    help="The warning that a bad release has. Default: the worst warning of RUN, if it violated no guarantee.",
+)
 @flags(
     "start_timeout_s",
     *SAFETY,
+    *POLICY,
     system="The system under test. Default: the same as in RUN.",
     hosts=f"{HOSTS_HELP} Default: the same as in RUN.",
     **SUPPLIES,
@@ -105,13 +117,14 @@ def bisect(
     runs: int | None,
     jobs: int | None,
     guarantee: str | None,
+    warning: str | None,
     options: Options,
     resume: bool,
     results: Path,
     as_json: bool,
     quiet: bool,
 ) -> int:
-    """Find the release that introduced or fixed a bug, by repeating a failed run on different releases.
+    """Find the release that introduced or fixed a bug, by repeating a run on different releases.
 
     \b
     Examples:
@@ -126,7 +139,7 @@ def bisect(
     together with --system, --hosts and --guarantee.
     """
     if resume:
-        fixed = {"versions": versions, "install": install, "guarantee": guarantee}
+        fixed = {"versions": versions, "install": install, "guarantee": guarantee, "warning": warning}
         may_change = (*SAFETY, "start_timeout_s")
         fixed |= {keyword: str(value) for keyword, value in options.items() if keyword not in may_change}
         if conflicts := [Option(keyword) for keyword, value in fixed.items() if value]:
@@ -141,7 +154,8 @@ def bisect(
             raise UsageError(
                 "bisect needs a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`."
             )
-        plan, bisection = _new_bisection(folders.resolve(run), versions, install, guarantee, options)
+        goal = goals.of_option(warning, guarantee) if warning else guarantee
+        plan, bisection = _new_bisection(folders.resolve(run), versions, install, goal, options)
         bisection.runs_per_release = runs or RUNS
         plan = within_limits(with_consent(with_start_timeout(plan, options), options), options)
         run_folder = _create_folder(plan, bisection, results)
@@ -210,7 +224,6 @@ def _new_bisection(
     from onethrone.harness.series.bisect.bisection import BisectedRelease, Bisection
     from onethrone.harness.series.bisect.runner import release_plan
     from onethrone.harness.series.bisect.versions import PLACEHOLDER, Installer
-    from onethrone.harness.simulator.source_run import violated_guarantees
 
     file = schedule_file(run)
     supplied = supplies.Supplies.of(options)
@@ -219,23 +232,27 @@ def _new_bisection(
     original_mix = plan.hosts.systems
     plan = system_option.apply(plan, str(options["system"])) if "system" in options else plan
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), faults=()))
+    plan = warning_policy.with_options(plan, options)
     under_test = system_of(checks.check(plan, ""))
     if install is not None and PLACEHOLDER not in install:
         raise UsageError(f"the command must contain {PLACEHOLDER}, as in './get {PLACEHOLDER}'", where="--install")
     names = _versions(versions, under_test, install)
-    violated = violated_guarantees(file.with_name("results.json")) or ()
+    violated = _reproduced_by(file.parent, plan, options)
     if not guarantee and not violated:
         raise UsageError(
-            f"{run}: found no saved result with a violated guarantee", remedy="Choose the guarantee with --guarantee."
+            f"{run}: found no saved result with a violated guarantee or a warning",
+            remedy="Choose what to look for with --guarantee or --warning.",
         )
     custom_names = [custom.name_of(reference) for reference in plan.guarantees or ()]
     (guarantee, *_) = catalog.current_names([(guarantee or violated[0]).replace("_", "-")], custom_names)
+    if guarantee not in violated:  # a guarantee that only has warnings stands for the worst of them
+        guarantee = next((goal for goal in violated if goals.guarantee_of(goal) == guarantee), guarantee)
     if guarantee in violated and guarantee in custom_names:
         require_repeatable_violation(file.parent, guarantee, "bisect")
     profile = under_test.profile()
     plan = custom.for_search(plan, guarantee)
     guarantees = (*catalog.guarantees_of(profile.election), *map(custom.name_of, plan.guarantees or ()))
-    if guarantee not in guarantees:
+    if goals.guarantee_of(guarantee) not in guarantees:
         raise UsageError(f"unknown guarantee {guarantee!r}{did_you_mean(guarantee, guarantees)}", where="--guarantee")
     load_schedule(plan)
     if not install:
@@ -255,6 +272,20 @@ def _new_bisection(
         failed=getattr(settings, "version", "") if has_failed else "",
         installer=Installer(install, str(Path.cwd())) if install else None,
     )
+
+
+def _reproduced_by(run: Path, plan: Plan, options: Options) -> tuple[str, ...]:
+    """Returns the goals that the run in this folder reproduced: violated guarantees, earliest first, then warnings."""
+    from onethrone.harness.results import verdict_file
+    from onethrone.harness.simulator.source_run import violated_guarantees
+
+    violated = violated_guarantees(run / "results.json") or ()
+    with contextlib.suppress(HistoryError):  # a schedule file has no history
+        verdict = verdict_file.recheck(run, policy=warning_policy.of_plan(plan))
+        if warning_policy.is_given(options):
+            violated = tuple(dict.fromkeys(violation.guarantee for violation in verdict.violations))
+        return (*violated, *(goals.for_warning(impact.code) for impact in verdict.warning_impact))
+    return violated
 
 
 def _software_name(profile: Profile) -> str:

@@ -19,6 +19,7 @@ import msgspec
 
 from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.levels import NO_POLICY
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
@@ -34,6 +35,7 @@ from onethrone.harness.campaign.remote import mirror
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     JSON,
+    POLICY,
     QUIET,
     RESULTS,
     SAFETY,
@@ -50,7 +52,7 @@ from onethrone.harness.filesystem import provenance
 from onethrone.harness.formats import durations, toml
 from onethrone.harness.formats.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.plan import candidate_options, system_option, trust
+from onethrone.harness.plan import candidate_options, system_option, trust, warning_policy
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED
 from onethrone.harness.plan.file import copy_system
 from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, Options, TimePlan
@@ -167,6 +169,7 @@ class _Options:
     "start_timeout_s",
     *SAFETY,
     *_LIMIT_OPTIONS,
+    *POLICY,
     time_limit_s="The length of each run. Default: 120 s, or longer for systems with slow failovers.",
     speedup="Spend 80% of the campaign with the system's timeouts divided by N, to test more elections. Use 1 to "
     "test only your normal timeouts. Default: the highest factor that the system allows.",
@@ -231,7 +234,15 @@ def _check_options(options: _Options) -> None:
             "--resume cannot change a campaign's systems, hosts or seeds",
             remedy="Remove the options that change them, or start a new campaign.",
         )
-    if not options.systems and (options.changes or options.target_limits or (options.init and options.plan_keys())):
+    has_policy = warning_policy.is_given(options.run_options)
+    if options.resume and has_policy:
+        raise UsageError(
+            "--resume cannot change --fail-on or --accept, because all runs of a campaign follow the same rules",
+            remedy="Pass these options to `onethrone check FOLDER` afterward, or start a new campaign.",
+        )
+    warning_policy.overridden(NO_POLICY, options.run_options)  # report a mistake before anything boots
+    shapes_template = options.init and (options.plan_keys() or has_policy)
+    if not options.systems and (options.changes or options.target_limits or shapes_template):
         raise UsageError("these options need --system", remedy=_NAME_YOUR_SYSTEM)
     if options.systems and options.path and not options.init:
         raise UsageError(
@@ -253,6 +264,7 @@ def _check_hosts(options: _Options) -> None:
 def _start(options: _Options) -> int:
     """Plans and runs a new campaign, or only prints its forecast with --dry-run. Returns the exit code."""
     plan = plans.with_limits(_new_plan(options), limits_of(options.run_options))
+    plan = warning_policy.with_options(plan, options.run_options)
     plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options))
     expected = forecast.forecast(plan, plan.length_s)
     forecast.refuse_if_too_short(expected)
@@ -417,6 +429,7 @@ def _document(options: _Options) -> Document:
     name = f"{label}-campaign" if len(label) <= 30 else "campaign"
     targets = [_target_table(run, sorted({len(spec.names) for spec in specs})) for run in runs]
     targets = [target | {"limits": options.target_limits} if options.target_limits else target for target in targets]
+    keys |= msgspec.to_builtins(warning_policy.overridden(NO_POLICY, options.run_options))
     return {"name": name, "length": "8h", "seed": seed, **keys, "hosts": hosts, "targets": targets}
 
 
@@ -492,16 +505,19 @@ def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resume
     return print_results(folder, options.as_json, _summary(folder))
 
 
-def print_results(folder: Path, as_json: bool, summary: dict[str, Any] | None = None) -> int:
+def print_results(
+    folder: Path, as_json: bool, summary: dict[str, Any] | None = None, options: Options | None = None
+) -> int:
     """Prints a campaign's verdict so far, based on its journal, and returns its exit code. Raises UsageError.
 
     Args:
         summary: More fields for `--json`.
+        options: `fail_on` and `accept`, to apply to the campaign's warnings.
     """
     from onethrone.harness.campaign.analysis.results import read  # only now: the controller stays small
     from onethrone.harness.campaign.outputs.summary_file import warning_fields
 
-    results, report = read(folder), str(folder / "report.html")
+    results, report = read(folder, options), str(folder / "report.html")
     text = results.verdict.sentence
     if as_json:
         paths = {"campaign": str(folder), "folder": str(folder), "report": report}

@@ -18,6 +18,7 @@ import msgspec
 
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.impact import worst_first
+from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.plural import plural
 from onethrone.checker.reported_errors import LoggedError
 from onethrone.checker.results import Result, ViolationRecord
@@ -25,7 +26,9 @@ from onethrone.checker.summary import label
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.cli import ci_options
-from onethrone.harness.cli.options import TRUST, VERBOSE, RunPath, flag
+from onethrone.harness.cli.options import POLICY, TRUST, VERBOSE, RunPath, flag, flags
+from onethrone.harness.plan import warning_policy
+from onethrone.harness.plan.options import Options
 from onethrone.harness.process import exit_codes
 from onethrone.harness.results import run_op, verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
@@ -42,25 +45,30 @@ VIOLATIONS_SHOWN = 10
 @click.command("check")
 @click.argument("path", type=RunPath(or_campaign=True))
 @flag("guarantees")
+@flags(*POLICY)
 @TRUST
 @click.option("--json", "as_json", is_flag=True, help="Print the full result as one JSON object.")
 @VERBOSE
 @ci_options.add_options
-def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: bool, ci: CiFiles | None) -> None:
+def command(
+    path: Path, guarantees: tuple[str, ...], options: Options, trusted: bool, as_json: bool, ci: CiFiles | None
+) -> None:
     """Check a saved run again, and print its verdict. This starts no cluster.
 
     \b
     Examples:
       # Show the last run's verdict in full detail
       onethrone check -v results/latest
+      # Fail if the run has any warning
+      onethrone check results/latest --fail-on all
       # Also check a guarantee that you wrote
       onethrone check results/latest --guarantee checks.py:no_lost_puts
 
     PATH is a run's folder or a history.jsonl file. For a campaign's folder, this prints the campaign's verdict without
     checking its runs again.
 
-    Exits with 0 if the run passed, 1 if it violated a guarantee, 2 if it was inconclusive, and 254 for bad usage or
-    input.
+    Exits with 0 if the run passed (with or without warnings), 1 if it failed, 2 if it was inconclusive, and 254 for bad
+    usage or input.
     """
     if is_campaign(path):
         from onethrone.harness.campaign.analysis import results
@@ -71,13 +79,15 @@ def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: boo
             raise UsageError(
                 "this option works only on a single run", where="--guarantee", remedy="Pass one of the campaign's runs."
             )
-        code = print_results(resolve(path), as_json)
+        code = print_results(resolve(path), as_json, options=options)
         if ci:
-            campaign = results.read(resolve(path))
+            campaign = results.read(resolve(path), options)
             ci.write(junit.junit(campaign), markdown.markdown(campaign))
         sys.exit(code)
     try:
-        verdict = check_with_progress(path, guarantees, trusted, run_custom=True)
+        verdict = check_with_progress(
+            path, guarantees, trusted, run_custom=True, policy=warning_policy.of_run(path, options)
+        )
     except HistoryError as error:
         message = str(UsageError(str(error)))  # shortens a path of any length
         click.echo(f"onethrone: {message}", err=True)
@@ -98,20 +108,25 @@ def command(path: Path, guarantees: tuple[str, ...], trusted: bool, as_json: boo
 
 
 def check_with_progress(
-    path: Path, guarantees: tuple[str, ...] = (), trusted: bool = False, *, run_custom: bool = False
+    path: Path,
+    guarantees: tuple[str, ...] = (),
+    trusted: bool = False,
+    *,
+    run_custom: bool = False,
+    policy: WarningPolicy | None = None,
 ) -> Verdict:
     """Checks a saved run and returns its verdict, showing progress if the history is large.
 
     The run's custom guarantees are executed again if `run_custom` is set or more `guarantees` are given. Otherwise
-    their saved results are reused.
+    their saved results are reused. `policy` replaces the run's own.
     """
     with working("checking the history") as work:
         if not guarantees and not (run_custom and run_op.custom_guarantees(path)):
-            return verdict_file.recheck(path, work.advance)
+            return verdict_file.recheck(path, work.advance, policy)
         from onethrone.harness.plan import custom  # slow to import
 
         with contextlib.redirect_stdout(sys.stderr):  # what a guarantee prints must not get into our JSON
-            return check(path, work.advance, custom.guarantees_of_run(path, guarantees, trusted=trusted))
+            return check(path, work.advance, custom.guarantees_of_run(path, guarantees, trusted=trusted), policy)
 
 
 def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
@@ -132,14 +147,14 @@ def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
 
 
 def _explainer(path: Path, verdict: Verdict) -> Callable[[ViolationRecord], Explanation] | None:
-    """Reads the history again, and returns a function that explains a violation. Returns None if there are none."""
-    if not verdict.violations:
+    """Reads the history again, and returns a function that explains a finding. Returns None if there are none."""
+    if not verdict.findings:
         return None
     from onethrone.harness.report.causes.record import RunEvidence  # slow to import, and rarely needed
     from onethrone.harness.report.explanation import explain_violation
 
     with working("looking for causes"):
-        return partial(explain_violation, RunEvidence.of(read(path), verdict.worst_first))
+        return partial(explain_violation, RunEvidence.of(read(path), verdict.findings))
 
 
 def render(verdict: Verdict, explain: Callable[[ViolationRecord], Explanation] | None = None) -> str:
@@ -159,8 +174,8 @@ def render(verdict: Verdict, explain: Callable[[ViolationRecord], Explanation] |
     results = {result.name: result for result in verdict.results}
     for guarantee in dict.fromkeys(violation.guarantee for violation in verdict.worst_first):
         lines += ["", *_violations(results[guarantee], explain)]
+    lines += _warnings(verdict.warnings, explain)
     for title, cases in {
-        "Warnings": verdict.warnings,
         "Findings that do not count (accepted, harmless or unproven)": verdict.noted,
         "Waits that missed only the deadline for shortened timeouts": verdict.fast_misses,
         "Impact of data faults": verdict.fault_impact,
@@ -209,8 +224,25 @@ def _stats(result: Result) -> str:
 
 def _violations(result: Result, explain: Callable[[ViolationRecord], Explanation] | None) -> list[str]:
     """Returns the lines that list a guarantee's worst violations, with their causes if `explain` is given."""
-    lines = [f"{result.name}: violated {plural(result.violation_count, 'time')}"]
-    for position, violation in enumerate(worst_first([result])[:VIOLATIONS_SHOWN]):
+    heading = f"{result.name}: violated {plural(result.violation_count, 'time')}"
+    return [heading, *_findings(worst_first([result]), result.violation_count, explain)]
+
+
+def _warnings(warnings: list[ViolationRecord], explain: Callable[[ViolationRecord], Explanation] | None) -> list[str]:
+    """Returns the lines that list the warnings by code, with their causes if `explain` is given."""
+    lines = []
+    for code in dict.fromkeys(warning.code for warning in warnings):
+        same = [warning for warning in warnings if warning.code == code]
+        lines += ["", f"Warning {code}: seen {plural(len(same), 'time')}", *_findings(same, len(same), explain)]
+    return lines
+
+
+def _findings(
+    findings: list[ViolationRecord], count: int, explain: Callable[[ViolationRecord], Explanation] | None
+) -> list[str]:
+    """Returns the lines that list the first of `count` findings, with their causes if `explain` is given."""
+    lines = []
+    for position, violation in enumerate(findings[:VIOLATIONS_SHOWN]):
         lines.append(f"  {violation.time / 1e9:.3f} s  {violation.message}")
         ops, servers = ", ".join(map(str, violation.ops)), ", ".join(violation.servers)
         lines.append(f"      ops {ops}; servers {servers or 'none'}")
@@ -219,6 +251,8 @@ def _violations(result: Result, explain: Callable[[ViolationRecord], Explanation
             lines.append(f"      why: {why}")
             if position == 0:
                 lines += [f"      {event}" for event in events]
-    if result.violation_count > VIOLATIONS_SHOWN:
-        lines.append(f"  ... and {result.violation_count - VIOLATIONS_SHOWN} more")
+        if position == 0 and violation.advice:
+            lines.append(f"      advice: {violation.advice}")
+    if count > VIOLATIONS_SHOWN:
+        lines.append(f"  ... and {count - VIOLATIONS_SHOWN} more")
     return lines

@@ -14,6 +14,7 @@ import msgspec
 from onethrone.harness import Option, UsageError
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
+    POLICY,
     QUIET,
     RESULTS,
     SAFETY,
@@ -57,7 +58,7 @@ BUDGET_MIN_S = 120.0
 FAULTS, LEASE_FAULTS = "kill,pause,isolate,one-way", "kill,stop,pause,isolate,refuse"
 HOSTS = 3
 
-_FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
+_FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh", *POLICY)
 """Options that cannot change when a measurement is resumed, like --faults."""
 
 
@@ -97,6 +98,7 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh")
     "ssh",
     "start_timeout_s",
     *SAFETY,
+    *POLICY,
     hosts=f"{HOSTS_HELP} Default: lab:3 (for a lock test, the lock service and three candidates).",
 )
 @click.option(

@@ -22,6 +22,7 @@ SHARED: Headings = {
         "--max-loss-window",
         "--max-two-primaries",
     ],
+    "Warnings": ["--fail-on", "--accept"],
     "Programs that hold a lock": [
         "--candidate",
         "--store",

@@ -1,4 +1,4 @@
-"""`onethrone list`: the names that --system, --store, --faults, --bug, --guarantee and --workload take."""
+"""`onethrone list`: the names that --system, --store, --faults, --bug, --guarantee, --fail-on and --workload take."""
 
 from __future__ import annotations
 
@@ -80,6 +80,21 @@ def _guarantees() -> Iterator[Row]:
     yield from _installed("guarantee")
 
 
+def _warnings() -> Iterator[Row]:
+    """Yields a row for each code of a finding, worst first, with its levels."""
+    from onethrone.checker import catalog, levels
+
+    for code, violation_type in catalog.violation_types().items():
+        title = violation_type.title
+        yield {
+            "name": code,
+            "description": f"{title[:1].upper()}{title[1:]}.",
+            "guarantee": catalog.guarantee_of(code) or "",
+            "if_ruled_out": levels.level_of(code, is_ruled_out=True),
+            "otherwise": levels.level_of(code, is_ruled_out=False),
+        }
+
+
 def _workloads() -> Iterator[Row]:
     """Yields rows for the workloads `default` and `none`, and then for each installed workload."""
     yield {"name": "default", "description": "The built-in clients, which write and read unique values."}
@@ -99,6 +114,11 @@ _LISTS = {
         _guarantees,
         "Add an installed guarantee with --guarantee NAME, or your own with --guarantee FILE.py:NAME.",
     ),
+    "warnings": (
+        _warnings,
+        "A guarantee rules a finding out if it is enforced, and no limit tolerates the case (docs/warnings.md).\n"
+        "Use --fail-on CODE to fail a run that has a warning, or --accept CODE if the warning is expected.",
+    ),
     "workloads": (_workloads, "Choose one with --workload NAME, or use your own with --workload FILE.py:CLASS."),
 }
 
@@ -107,7 +127,7 @@ _LISTS = {
 @click.argument("topic", type=click.Choice(list(_LISTS)))
 @JSON
 def list_command(topic: str, as_json: bool) -> None:
-    """List the available systems, lock services (stores), fault types, planted bugs, guarantees or workloads.
+    """List the available systems, lock services (stores), fault types, bugs, guarantees, warnings or workloads.
 
     \b
     Examples:
@@ -128,6 +148,10 @@ def list_command(topic: str, as_json: bool) -> None:
 def _describe(row: Row) -> str:
     """Returns a row's description, followed by notes such as "[default]"."""
     notes = [f"{fact} {row[fact]}" for fact in ("needs", "violates") if row.get(fact)]
+    if row.get("otherwise") and row["otherwise"] == row["if_ruled_out"]:
+        notes.append(f"always a {row['otherwise']}")
+    elif row.get("otherwise"):
+        notes.append(f"{row['if_ruled_out']} if {row['guarantee']} rules it out, otherwise {row['otherwise']}")
     if row.get("default"):
         notes.append("default")
     if row.get("built_in"):

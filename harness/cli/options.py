@@ -166,6 +166,14 @@ def complete_system(ctx: click.Context, param: click.Parameter, incomplete: str)
     return [incomplete[:last] + name for name in registry.names() if name.startswith(incomplete[last:])]
 
 
+def complete_warning(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Completes the code of a warning, also after a comma."""
+    from onethrone.harness.plan.warning_policy import warning_codes
+
+    last = incomplete.rfind(",") + 1
+    return [incomplete[:last] + code for code in warning_codes() if code.startswith(incomplete[last:])]
+
+
 def _complete_store(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Completes the name of a lock service."""
     from onethrone.harness.systems.lease import stores
@@ -221,6 +229,8 @@ _ONLY_IN_A_SHELL: dict[str, dict[str, Any]] = {
     "plan": {"type": NamedPath(path_type=Path)},
     "ssh_config": {"type": NamedPath(resolve_path=True, path_type=Path)},
     "results": {"type": NamedPath(path_type=Path), "default": Path("results"), "is_eager": True},
+    "fail_on": {"multiple": True, "shell_complete": complete_warning},
+    "accept": {"multiple": True, "shell_complete": complete_warning},
     "trust": {"allow_from_autoenv": False},
 }
 """Extra arguments of `click.option` for some options, by keyword."""
@@ -340,5 +350,7 @@ SUPPLIES = {
     "settings": "Supply a secret that `onethrone pack` left out.",
 }
 """The options of commands that repeat a pack without changing it, each with its help there."""
+POLICY = ("fail_on", "accept")
+"""The options of every command that gives a verdict."""
 SAFETY = ("yes_i_own_these_hosts", "trust", "max_down", "never")
 """The options of every command that injects faults on hosts."""

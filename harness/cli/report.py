@@ -14,9 +14,11 @@ import click
 from onethrone.checker.history import HistoryError, locate, read
 from onethrone.harness import UsageError
 from onethrone.harness.cli.check import check_with_progress
-from onethrone.harness.cli.options import RunPath
+from onethrone.harness.cli.options import POLICY, RunPath, flags
 from onethrone.harness.filesystem import files
 from onethrone.harness.incidents.report.hooks import INCIDENTS
+from onethrone.harness.plan import warning_policy
+from onethrone.harness.plan.options import Options
 from onethrone.harness.report.edn import checked_ops, edn
 from onethrone.harness.report.outputs.junit import run_junit
 from onethrone.harness.report.outputs.markdown import run_markdown, run_summary
@@ -45,7 +47,8 @@ FORMATS = ("html", *TEXT_FORMATS, "edn")
     "Default: the group of the first violation.",
 )
 @click.option("--json", "as_json", is_flag=True, help="For html and md: print the result as one JSON object.")
-def report(path: Path, form: str, out: Path | None, group: str | None, as_json: bool) -> None:
+@flags(*POLICY)
+def report(path: Path, form: str, out: Path | None, group: str | None, as_json: bool, options: Options) -> None:
     """Write a run's report, or export the run to another tool.
 
     \b
@@ -64,15 +67,17 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
     campaign's folder. The exit code shows whether the report was written, not whether the run passed.
     """
     _check_options(form, group, as_json)
+    if form == "edn" and options:
+        raise UsageError("--to edn exports the history, which has no verdict", remedy="Remove --fail-on and --accept.")
     try:
         if form == "edn":
             _export(path, out)
         elif form in TEXT_FORMATS:
-            _write_text_report(path, form, out, as_json)
+            _write_text_report(path, form, out, as_json, options)
         elif folders.is_campaign(path):
-            _campaign_page(path, out, group, as_json)
+            _campaign_page(path, out, group, as_json, options)
         else:
-            _run_page(path, out, group, as_json)
+            _run_page(path, out, group, as_json, options)
     except HistoryError as error:
         remedy = "`onethrone run` writes the history. See docs/history.md for its format."
         raise UsageError(str(error), remedy=remedy) from None
@@ -100,19 +105,20 @@ def _check_options(form: str, group: str | None, as_json: bool) -> None:
             )
 
 
-def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool) -> None:
+def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool, options: Options) -> None:
     """Checks a run again, writes its HTML report, and prints the report's path."""
-    verdict = check_with_progress(path)
+    verdict = check_with_progress(path, policy=warning_policy.of_run(path, options))
     if group is not None and group not in verdict.groups:
         remedy = "The report lists the groups." if verdict.groups else "The run has no groups. Remove --group."
         raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
     page = write_report(
         path, verdict, out or report_path(path), rerun_command(folders.resolve(path)), group=group, incidents=INCIDENTS
     )
-    click.echo(json.dumps({"report": str(page), "valid": verdict.valid}) if as_json else str(page))
+    result = {"report": str(page), "valid": verdict.valid, "outcome": verdict.outcome}
+    click.echo(json.dumps(result) if as_json else str(page))
 
 
-def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: bool) -> None:
+def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: bool, options: Options) -> None:
     """Rewrites the HTML report in a campaign's folder, and prints its path. Raises UsageError or OSError."""
     from onethrone.harness.campaign.outputs.report import write
 
@@ -122,20 +128,21 @@ def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: b
             where=str(folder),
             remedy="Remove --out and --group.",
         )
-    write(folder.resolve())
-    valid = json.loads(files.read(folder / "summary.json"))["valid"]
-    click.echo(json.dumps({"report": str(report_path(folder)), "valid": valid}) if as_json else report_path(folder))
+    write(folder.resolve(), options)
+    summary = json.loads(files.read(folder / "summary.json"))
+    result = {"report": str(report_path(folder)), "valid": summary["valid"], "outcome": summary["outcome"]}
+    click.echo(json.dumps(result) if as_json else report_path(folder))
 
 
-def _render(path: Path, form: str) -> str:
+def _render(path: Path, form: str, options: Options) -> str:
     """Returns the report of a run or a campaign in a text format: "md", "summary" or "junit"."""
     from onethrone.harness.campaign.analysis import results
     from onethrone.harness.campaign.outputs import junit, markdown
 
     if folders.is_campaign(path):
-        campaign = results.read(path)
+        campaign = results.read(path, options)
         return junit.junit(campaign).decode() if form == "junit" else markdown.markdown(campaign)
-    verdict = check_with_progress(path)
+    verdict = check_with_progress(path, policy=warning_policy.of_run(path, options))
     if form == "junit":
         return run_junit(folders.resolve(path), verdict, incidents=INCIDENTS).decode()
     return (
@@ -145,9 +152,9 @@ def _render(path: Path, form: str) -> str:
     )
 
 
-def _write_text_report(path: Path, form: str, out: Path | None, as_json: bool) -> None:
+def _write_text_report(path: Path, form: str, out: Path | None, as_json: bool, options: Options) -> None:
     """Prints a Markdown or JUnit report, or writes it to `out`. Raises HistoryError, UsageError or OSError."""
-    text = _render(path, form)
+    text = _render(path, form, options)
     if out is not None:
         files.write_atomically(out, text.encode())
     if as_json:

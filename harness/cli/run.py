@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Iterator
 from contextlib import ExitStack, nullcontext, redirect_stdout
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
@@ -34,6 +35,7 @@ from onethrone.harness.runs.options import (
 from onethrone.harness.terminal.progress import Progress, current
 
 if TYPE_CHECKING:
+    from onethrone.checker.verdict import Verdict
     from onethrone.harness.report.outputs.ci_files import CiFiles
     from onethrone.harness.runs.run import RunOutcome
 
@@ -61,8 +63,8 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
       # Repeat the last run with the same faults and settings
       onethrone run --schedule results/latest
 
-    Exits with 0 if the run passed, 1 if it failed, 2 if it was inconclusive, 254 for bad usage, bad input or unusable
-    hosts, and 255 if Onethrone itself failed.
+    Exits with 0 if the run passed (with or without warnings), 1 if it failed, 2 if it was inconclusive, 254 for bad
+    usage, bad input or unusable hosts, and 255 if Onethrone itself failed.
     """
     from onethrone.harness.runs.run import execute
 
@@ -83,6 +85,9 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
         progress.announce(line)
     with redirect_stdout(sys.stderr) if as_json else nullcontext():  # the user's guarantees and clients may print
         outcome = execute(plan, results_of(options), progress, keep="keep" in options)
+    if schedule and not (as_json or outcome.failure):
+        for sentence in _describe_original_warnings(schedule, outcome.verdict):
+            click.echo(f"\n{sentence}")
     _print_outcome(outcome, as_json, progress)
     if as_json and outcome.repair:
         click.echo(f"onethrone: {outcome.repair}", err=True)
@@ -93,6 +98,22 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
             outcome.folder.path, outcome.verdict, INCIDENTS, "\n".join(filter(None, [outcome.failure, outcome.repair]))
         )
     return outcome.exit_code
+
+
+def _describe_original_warnings(original: Path, verdict: Verdict) -> Iterator[str]:
+    """Yields a sentence for each warning of the run that was repeated, which says whether it came back."""
+    from onethrone.harness.results import shrink_file, verdict_file
+    from onethrone.harness.series import goals
+    from onethrone.harness.series.record import outcome_of
+
+    run = (shrink_file.failing_run(original) or original) if original.is_dir() else None
+    saved = verdict_file.read(run / "results.json") if run else None
+    if saved is None:
+        return
+    for code in dict.fromkeys(each.code for each in saved.findings if each.is_promoted or each.level == "warning"):
+        outcome = outcome_of(verdict, goals.for_warning(code))
+        ending = {"violated": "came back", "held": "did not come back", "unknown": "could not be checked this time"}
+        yield f"The original run's {code} warning {ending[outcome]}."
 
 
 def _print_outcome(outcome: RunOutcome, as_json: bool, progress: Progress) -> None:

@@ -21,11 +21,13 @@ import click
 import msgspec
 
 from onethrone.checker import catalog, synonyms
+from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     JSON,
+    POLICY,
     QUIET,
     RESULTS,
     SAFETY,
@@ -34,13 +36,14 @@ from onethrone.harness.cli.options import (
     Duration,
     RunPath,
     WholeNumber,
+    complete_warning,
     flags,
     jobs_option,
 )
 from onethrone.harness.formats import durations
 from onethrone.harness.formats.toml import did_you_mean
 from onethrone.harness.plan import schema as plans
-from onethrone.harness.plan import supplies
+from onethrone.harness.plan import supplies, warning_policy
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.process import exit_codes, signals
@@ -53,11 +56,13 @@ from onethrone.harness.runs.options import (
     with_start_timeout,
     within_limits,
 )
+from onethrone.harness.series import goals
 from onethrone.harness.terminal.printing import Row, colored, with_rows
 from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
 
 if TYPE_CHECKING:
+    from onethrone.checker.verdict import Verdict
     from onethrone.harness.results.folder import RunFolder
     from onethrone.harness.results.shrink_file import ShrunkOnHosts
     from onethrone.harness.series.shrink_on_hosts.suspects import Suspects
@@ -73,6 +78,7 @@ class _Options:
     run: Path
     out: Path | None
     guarantee: str
+    """The goal that the user chose with --guarantee or --warning (`harness.series.goals`), or "" for none."""
     bug: str | None
     budget: float
     runs_max: int
@@ -93,7 +99,7 @@ class _Options:
 @click.command(
     cls=GroupedCommand,
     headings={
-        "Search": ["--guarantee", "--budget", "--runs", "--jobs", "--tries", "--failures"],
+        "Search": ["--guarantee", "--warning", "--budget", "--runs", "--jobs", "--tries", "--failures"],
         "Packed runs": ["--upload", "--set"],
     },
 )
@@ -110,6 +116,12 @@ class _Options:
     "first one in the simulator.",
 )
 @click.option(
+    "--warning",
+    metavar="CODE",
+    shell_complete=complete_warning,
+    help="The warning that the smaller run must still have. Default: the worst warning, if the run has no violation.",
+)
+@click.option(
     "--bug", metavar="NAME|none", help="The bug to plant in the built-in server. Default: the same as in RUN."
 )
 @click.option("--budget", metavar="10m", type=Duration(), default="10m", help="Stop starting new runs after this long.")
@@ -122,13 +134,13 @@ class _Options:
     default=1,
     help="On hosts: accept a smaller set of faults once N of its tries have failed.",
 )
-@flags("start_timeout_s", *SAFETY, **SUPPLIES)
+@flags("start_timeout_s", *SAFETY, *POLICY, **SUPPLIES)
 @RESULTS
 @JSON
 @QUIET
 @VERBOSE
-def shrink_command(options: Options, **values: Any) -> int:
-    """Reduce a failed run to the fewest faults that still cause the same violation, and save it as a test.
+def shrink_command(options: Options, warning: str | None, **values: Any) -> int:
+    """Reduce a run to the fewest faults that still cause the same violation or warning, and save it as a test.
 
     \b
     Examples:
@@ -149,6 +161,8 @@ def shrink_command(options: Options, **values: Any) -> int:
     from onethrone.harness.shrink import NotReproduced
 
     values["guarantee"] = values["guarantee"] and _known_guarantee(values["guarantee"].replace("_", "-"), values["run"])
+    if warning:
+        values["guarantee"] = goals.of_option(warning, values["guarantee"])
     given = _Options(of_run=options, **values)
     plan = _check_run(given)
     run_folder = None if given.out else folders.create(given.results, NAME)
@@ -208,6 +222,7 @@ def _check_run(options: _Options) -> Plan | None:
         return None
     if options.bug is not None:
         raise UsageError("--bug applies only in the simulator, but this run is shrunk on hosts", remedy="Remove --bug.")
+    plan = warning_policy.with_options(plan, options.of_run)
     return with_consent(with_start_timeout(plan, options.of_run), options.of_run)
 
 
@@ -217,6 +232,7 @@ def _in_simulator(options: _Options, folder: Path) -> int:
 
     jobs = options.jobs or len(os.sched_getaffinity(0))
     progress = Progress(quiet=options.quiet)
+    guarantee, policy = _simulated_goal(options, progress)
     progress.announce(f"shrinking {options.run} in the simulator")
     with (
         signals.handled(signals.TERMINATING, _Interrupt()),
@@ -231,7 +247,8 @@ def _in_simulator(options: _Options, folder: Path) -> int:
             jobs=jobs,
             log=progress.log,
             update=work.describe,
-            guarantee=options.guarantee,
+            guarantee=guarantee,
+            policy=policy,
             bug=options.planted_bug,
         )
     if options.as_json:
@@ -242,6 +259,25 @@ def _in_simulator(options: _Options, folder: Path) -> int:
         steps = [_pytest(str(shrunk.test)), again if progress.verbose else ""]
         _conclude(shrunk, shrunk.complete, folder, [], steps, options.quiet)
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.PASSED
+
+
+def _simulated_goal(options: _Options, progress: Progress) -> tuple[str, WarningPolicy | None]:
+    """Returns the guarantee that a simulated search aims at ("" for any), and the policy to use instead of the run's.
+
+    The simulator searches only for failures, so a search for a warning turns that warning into a failure.
+    """
+    from onethrone.checker.history import HistoryError
+    from onethrone.harness.results.verdict_file import recheck
+
+    goal, policy = options.guarantee, warning_policy.of_run(options.run, options.of_run)
+    with contextlib.suppress(HistoryError):  # a schedule file has no history
+        verdict = recheck(options.run, policy=policy)
+        if not verdict.violations:
+            goal = next(iter(goals.of_verdict(verdict, goal)), "")
+    if code := goals.warning_code(goal):
+        progress.announce(f"searching with --fail-on {code}, so the saved run and its test fail on this warning")
+        return goals.guarantee_of(goal), WarningPolicy(fail_on=(code,))
+    return goal, policy
 
 
 def _pytest(test: str) -> str:
@@ -258,22 +294,20 @@ def _conclude(
     `rows` are extra rows for the summary, and `steps` are commands to try next. `is_complete` is False if smaller cases
     remain untried.
     """
-    from onethrone.harness.report.next_steps import explanation_of
     from onethrone.harness.results import verdict_file
 
-    with warn_on_error(f"{run}: cannot explain what happened"):
-        if not quiet and (explanation := explanation_of(run, shrunk.guarantee)):
-            click.echo(explanation.replace("\n", "\n  ") + "\n")
     verdict = verdict_file.read(run / "results.json")
-    impacts = verdict.impact if verdict else []
-    impact = [entry.text for entry in impacts if catalog.guarantee_of(entry.code) == shrunk.guarantee]
+    with warn_on_error(f"{run}: cannot explain what happened"):
+        if verdict and not quiet and (explanation := goals.explain(run, verdict, shrunk.guarantee, is_shrunk=True)):
+            click.echo(str(explanation).replace("\n", "\n  ") + "\n")
     faults = f"{shrunk.faults} of {plural(shrunk.faults_before, 'fault')}"
+    verb = "has" if goals.warning_code(shrunk.guarantee) else "violates"
     headline = (
-        f"Shrunk to {faults} on {shrunk.servers} servers. The run still violates the {shrunk.guarantee} guarantee."
+        f"Shrunk to {faults} on {shrunk.servers} servers. The run still {verb} {goals.describe(shrunk.guarantee)}."
     )
     why = "the search was interrupted" if shrunk.interrupted else "increase --budget or --runs to try them"
     rows = [
-        ("Impact", impact[:1]),
+        ("Impact", goals.describe_impact(verdict, shrunk.guarantee) if verdict else ""),
         *rows,
         ("Tested", f"{plural(shrunk.runs, 'run')} in {durations.text(shrunk.took_s)}"),
         ("Not tested", "" if is_complete else f"smaller cases ({why})"),
@@ -341,7 +375,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.series.shrink_on_hosts.runner import CASES, Effort, shrink_on_hosts
 
     schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed, hosts_of_services(plan))
-    guarantees, suspects = _what_was_violated(options, schedule)
+    guarantees, suspects = _what_was_violated(options, plan, schedule)
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max, options.jobs)
     progress = Progress(quiet=options.quiet)
     progress.announce(
@@ -363,13 +397,16 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         others = f"cases that violate {join_with_and(list(cases))} are in {folder / CASES}" if cases else ""
         rows: list[Row] = [("Fails", shrunk.rates if progress.verbose else rate), ("Also", others)]
         again = _pytest(test) if test else f"onethrone run --schedule {shlex.quote(str(folder))}"
+        if code := goals.warning_code(shrunk.guarantee):
+            rows[0] = ("Occurs", rate)
+            rows.append(("Test", f"only warns, unless you run it with --onethrone-fail-on {code}" if test else ""))
         steps = [again, f"onethrone pack {shlex.quote(str(folder))}"]
         _conclude(shrunk, shrunk.whole, folder / "failing", rows, steps, options.quiet)
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.PASSED
 
 
-def _what_was_violated(options: _Options, schedule: schedules.Schedule) -> tuple[tuple[str, ...], Suspects]:
-    """Returns the guarantees that smaller runs must still violate, worst first, and the faults suspected as the cause.
+def _what_was_violated(options: _Options, plan: Plan, schedule: schedules.Schedule) -> tuple[tuple[str, ...], Suspects]:
+    """Returns the goals that smaller runs must still reproduce, worst first, and the faults suspected as the cause.
 
     There are no suspects if the run has no usable history. Raises UsageError.
     """
@@ -383,20 +420,28 @@ def _what_was_violated(options: _Options, schedule: schedules.Schedule) -> tuple
     named = catalog.current_names([options.guarantee], custom_guarantees(run))[:1] if options.guarantee else ()
     if schedule_file(options.run).name == "schedule.json":  # for any other file, the history has different faults
         with contextlib.suppress(HistoryError, InvalidValue):
-            verdict = recheck(run)
-            if named and verdict.violated and named[0] not in verdict.violated:
-                raise UsageError(
-                    f"{run}: this run did not violate {named[0]}; it violated {', '.join(verdict.violated)}"
-                )
-            if guarantees := named or tuple(dict.fromkeys(violation.guarantee for violation in verdict.worst_first)):
+            verdict = recheck(run, policy=warning_policy.of_plan(plan))
+            if guarantees := goals.of_verdict(verdict, *named):
+                _require_finding(run, verdict, guarantees[0])
                 return guarantees, find_suspects(run, verdict, schedule, guarantees[0])
     guarantees = named or violated_guarantees(run / "results.json") or ()
     if not guarantees:
         raise UsageError(
-            f"{options.run}: found no saved result with a violated guarantee",
-            remedy="Choose the guarantee with --guarantee.",
+            f"{options.run}: found no saved result with a violated guarantee or a warning",
+            remedy="Choose what to reproduce with --guarantee or --warning.",
         )
     return guarantees, Suspects()
+
+
+def _require_finding(run: Path, verdict: Verdict, goal: str) -> None:
+    """Raises UsageError if the run has findings, but not the one that the user chose."""
+    if goals.worst_finding(verdict, goal):
+        return
+    if (code := goals.warning_code(goal)) and verdict.findings:
+        codes = join_with_and(list(dict.fromkeys(finding.code for finding in verdict.findings)))
+        raise UsageError(f"{run}: this run has no {code} warning; its findings are {codes}")
+    if verdict.violated:
+        raise UsageError(f"{run}: this run did not violate {goal}; it violated {', '.join(verdict.violated)}")
 
 
 class _Interrupt:

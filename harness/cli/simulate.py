@@ -23,6 +23,7 @@ from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     JSON,
+    POLICY,
     QUIET,
     RESULTS,
     VERBOSE,
@@ -31,7 +32,9 @@ from onethrone.harness.cli.options import (
     WholeNumber,
     dask_workers,
     flag,
+    flags,
 )
+from onethrone.harness.plan.options import Options
 from onethrone.harness.process import exit_codes
 from onethrone.harness.report.conclusion import LISTED_MAX, REASON_CHARS_MAX, conclusion
 from onethrone.harness.report.formatting import truncate
@@ -84,6 +87,7 @@ class _Options:
     bug: str | None
     jobs: int | None
     scheduler: str | None
+    policy_options: Options
     results: Path
     ci: CiFiles | None
     as_json: bool
@@ -162,12 +166,13 @@ class _Options:
 )
 @click.option("--jobs", type=WholeNumber(1, 1024), help="Number of parallel processes. Default: one per core.")
 @click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster.")
+@flags(*POLICY)
 @RESULTS
 @ci_options.add_options
 @JSON
 @QUIET
 @VERBOSE
-def simulate_command(**values: Any) -> int:
+def simulate_command(options: Options, **values: Any) -> int:
     """Run the built-in test server in a deterministic simulator. A simulated minute takes less than a second.
 
     \b
@@ -182,7 +187,11 @@ def simulate_command(**values: Any) -> int:
       # Plant a bug, and search for a seed that exposes it
       onethrone simulate --bug half-quorum
     """
-    options = _Options(**values)
+    return _simulate(_Options(policy_options=options, **values))
+
+
+def _simulate(options: _Options) -> int:
+    """Runs one seed, a sweep or a search for bugs, as the options say, and returns the exit code."""
     options.check()
     schedule = folders.resolve(options.schedule) if options.schedule else None  # saving a run moves `latest`
     source = load_source_run(schedule, options.repeat) if schedule is not None else SourceRun()
@@ -191,7 +200,9 @@ def simulate_command(**values: Any) -> int:
     for difference in source.differences(spec.bug):
         click.echo(f"onethrone: {schedule}: {difference}", err=True)
     saver = _RunSaver(spec, source, options.results, schedule, options.repeat)
-    fixed_size = options.servers or source.schedule or spec.settings != source.settings
+    fixed_size = (
+        options.servers or source.schedule or spec.settings.with_policy(source.settings.policy) != source.settings
+    )
     sizes = (spec.servers,) if fixed_size else SIZES
     try:
         if seed is not None:
@@ -219,6 +230,7 @@ def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> Sweep
         weights=None if options.weights is None else _parse_weights(options.weights),
         time_limit_s=options.time_limit,
         bug=options.bug,
+        policy_options=options.policy_options,
     )
     bug = world.bug
     check_bug(bug, "", "all")
@@ -240,15 +252,21 @@ def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, pro
 
 
 def _conclude(
-    options: _Options, valid: Valid, headline: str, rows: Callable[[bool], list[Row]], result: dict[str, Any]
+    options: _Options,
+    valid: Valid,
+    headline: str,
+    rows: Callable[[bool], list[Row]],
+    result: dict[str, Any],
+    warnings: Sequence[str] = (),
 ) -> int:
     """Prints the result of many runs, writes the CI files, and returns the exit code.
 
-    `rows(verbose)` returns the rows of the summary, and `result` is the JSON output.
+    `rows(verbose)` returns the rows of the summary, and `result` is the JSON output. `warnings` are codes.
     """
-    click.echo(json.dumps(result) if options.as_json else with_rows(colored(headline, valid), rows(current().verbose)))
+    color = "unknown" if valid is True and warnings else valid
+    click.echo(json.dumps(result) if options.as_json else with_rows(colored(headline, color), rows(current().verbose)))
     if options.ci:
-        options.ci.write_verdict(valid, with_rows(headline, rows(True)))
+        options.ci.write_verdict(valid, with_rows(headline, rows(True)), warnings)
     return exit_codes.for_verdict(valid)
 
 
@@ -276,6 +294,8 @@ def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
     if options.as_json:
         result = {
             "valid": run.valid,
+            "outcome": run.verdict.outcome,
+            "warnings": [warning._asdict() for warning in run.verdict.warning_impact],
             "summary": run.verdict.summary,
             "seed": seed,
             "failovers": run.verdict.failovers,
@@ -349,6 +369,9 @@ class _RunSaver:
             argv += ["--weights", ",".join(f"{sid}={weight}" for sid, weight in settings.weights.items())]
         if spec.bug != self._source.bug:
             argv += ["--bug", spec.bug or "none"]
+        if settings.policy != source.policy:
+            argv += ["--fail-on", ",".join(settings.policy.fail_on) or "none"]
+            argv += ["--accept", ",".join(settings.policy.accept) or "none"]
         if self._repeat:
             argv += ["--repeat", self._repeat]
         return shlex.join(argv)
@@ -384,7 +407,7 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
         saved = _save_failing(saver, tally)
     result = _sweep_json(saver, source, tally, saved, workers)
     rows = functools.partial(_sweep_rows, tally, result, _next_command(saver, tally, saved, numbers))
-    return _conclude(options, tally.valid, _headline(tally), rows, result)
+    return _conclude(options, tally.valid, _headline(tally), rows, result, tally.warning_codes)
 
 
 def _show_tally(progress: Progress, total: int | None, until_s: float | None, tally: SweepTally) -> None:
@@ -446,6 +469,7 @@ def _sweep_json(
         "counts": {str(valid).lower() if valid != "unknown" else "unknown": n for valid, n in tally.counts.items()},
         "violated": dict(sorted(tally.violated.items())),
         "codes": dict(tally.codes.most_common()),
+        "warnings": {code: tally.warnings[code] for code in tally.warning_codes},
         "failing": [
             {
                 "seed": result.seed,
@@ -483,6 +507,9 @@ def _headline(tally: SweepTally) -> str:
     if tally.valid == "unknown":
         unknown = [f"{tally.counts['unknown']} of {seeds} neither passed nor failed"] if tally.counts["unknown"] else []
         return f"INCONCLUSIVE: {'; '.join([*tally.problems, *unknown]) or 'nothing was run'}."
+    if tally.warning_codes:
+        code = tally.warning_codes[0]
+        return f"PASSED WITH WARNINGS: {catalog.title_of(code)} in {tally.warnings[code]} of {seeds}."
     if not tally.failovers:
         return f"PASSED: no violations in {seeds}, but no failover was tested."
     return f"PASSED: no violations in {seeds} and {plural(tally.failovers, 'failover')}."
@@ -494,6 +521,8 @@ def _next_command(saver: _RunSaver, tally: SweepTally, saved: dict[int, Path], s
         first = tally.failing[0]
         can_shrink = first.valid is False and first.seed in saved
         return shlex.join(["onethrone", "shrink", str(saved[first.seed])]) if can_shrink else saver.command(first.seed)
+    if tally.warning_codes:
+        return saver.command(tally.first_with_warning[tally.warning_codes[0]])
     if tally.valid is True and isinstance(seeds, range) and seeds.stop + len(seeds) <= SEED_MAX:
         return saver.command(range(seeds.stop, seeds.stop + len(seeds)))
     return ""
@@ -511,6 +540,7 @@ def _sweep_rows(tally: SweepTally, result: dict[str, Any], next_command: str, ve
         ("Reason", [truncate(reason, REASON_CHARS_MAX) for reason in reasons] if tally.valid == "unknown" else ""),
         ("Impact", impact[:listed]),
         ("Also", tally.problems if tally.valid is False else ""),
+        ("Warning", [f"{code} in {plural(seeds, 'seed')}" for code, seeds in result["warnings"].items()]),
         ("Rate", [_rate(*item) for item in result["reproduced"].items()][:listed]),
         ("Outage", f"at most {format_duration(outage_s)} without a leader" if outage_s and not failing else ""),
         ("Tested", f"{plural(tally.runs, 'seed')}, {_format_length(tally.seconds)} of simulated time"),

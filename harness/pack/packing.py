@@ -198,4 +198,4 @@ def _verdict(folder: Path) -> Verdict | None:
 
 def _outcome(verdict: Verdict | None) -> object:
     """Returns the parts of a verdict that masking must not change: the overall result and that of each guarantee."""
-    return verdict and (verdict.valid, [(result.name, result.valid) for result in verdict.results])
+    return verdict and (verdict.outcome, [(result.name, result.status) for result in verdict.results])

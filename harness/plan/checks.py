@@ -20,7 +20,7 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import is_lab
-from onethrone.harness.plan import attach, custom, latency, left_out, speedup, thresholds
+from onethrone.harness.plan import attach, custom, latency, left_out, speedup, thresholds, warning_policy
 from onethrone.harness.plan.hosts import address_problems, host_spec
 from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
@@ -85,7 +85,7 @@ def problems(plan: Plan) -> list[Problem]:
         if name not in SCENARIOS
     ]
     result += [Problem("", "guarantees", message) for message in custom.name_problems(plan.guarantees or ())]
-    result += [*conformance.limit_problems(plan.known_limits), *_limit_problems(plan)]
+    result += [*conformance.limit_problems(plan.known_limits), *_limit_problems(plan), *warning_policy.problems(plan)]
     try:
         members, names = host_names(plan), all_hosts(plan)
     except UsageError as error:

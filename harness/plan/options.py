@@ -347,7 +347,7 @@ class RunOptions(TypedDict, total=False):
         LostWrites,
         Flag(
             "For a primary with asynchronous replication, which may lose writes in a failover: fail if it loses more "
-            "than N acknowledged writes. Default: only report the loss.",
+            "than N acknowledged writes. Default: any loss is a warning.",
             key="limits.lost_writes",
         ),
     ]
@@ -355,7 +355,7 @@ class RunOptions(TypedDict, total=False):
         LimitSeconds,
         Flag(
             "For a primary with asynchronous replication: fail if it loses more than this many seconds of writes. "
-            "Default: only report the loss.",
+            "Default: any loss is a warning.",
             "5s",
             key="limits.lost_writes_s",
         ),
@@ -363,9 +363,28 @@ class RunOptions(TypedDict, total=False):
     max_two_primaries_s: Annotated[
         LimitSeconds,
         Flag(
-            "Fail if two primaries both accept writes for longer than this. Default: only report the overlap.",
+            "Fail if two primaries both accept writes for longer than this. Default: any overlap is a warning.",
             "5s",
             key="limits.two_primaries_s",
+        ),
+    ]
+    fail_on: Annotated[
+        str | Sequence[str],
+        Flag(
+            "Fail the run if it has a warning with one of these codes (see `onethrone list warnings`). `all` means "
+            "every warning that is not accepted, and `none` clears the list of a plan or a saved run.",
+            "CODES|all",
+            key="fail_on",
+            data=ANY_TEXT,
+        ),
+    ]
+    accept: Annotated[
+        str | Sequence[str],
+        Flag(
+            "Accept the warnings with these codes. They are still listed, but the run counts as a plain pass.",
+            "CODES|all",
+            key="accept",
+            data=ANY_TEXT,
         ),
     ]
     guarantees: Annotated[

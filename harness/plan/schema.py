@@ -78,7 +78,11 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Custom guarantees to check, as FILE.py:NAME (`harness.plan.custom`)."""
     known_limits: tuple[KnownLimit, ...] | None = None
     """The gray failures, such as a one-way partition, that are known to cause an outage in this system. An outage
-    during a listed failure is reported, but does not fail the run."""
+    during a listed failure is a warning, and does not fail the run."""
+    fail_on: tuple[str, ...] | None = None
+    """The codes of the warnings that fail a run, or "all"."""
+    accept: tuple[str, ...] | None = None
+    """The codes of the warnings that are expected, or "all". They are listed, but do not change the verdict."""
     images: tuple[str, ...] | None = None
     """Pinned container images, as `NAME:TAG@sha256:HASH`. A run records them, so that a rerun uses the same images."""
     hosts: HostsPlan = HostsPlan()

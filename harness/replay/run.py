@@ -85,7 +85,7 @@ class Replay:
         if self.verdict is None:
             return []
         violations = f", with {plural(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
-        word = {True: "passed", False: "failed", "unknown": "inconclusive"}[self.verdict.valid]
+        word = "passed with warnings" if self.verdict.outcome == "warnings" else self.verdict.outcome
         same = "DIFFERENT from the recorded run" if self.verdict_same is False else "same as the recorded run"
         return [f"{same}: {word}{violations}", self.verdict.summary if verbose else ""]
 

@@ -79,14 +79,14 @@ def pack(run: Path, out: Path | None = None, paths: Mapping[str, Path] | None = 
 
 
 def name_of(folder: Path, verdict: Verdict | None = None) -> str:
-    """Returns the file name for a run's archive, from the system, its release, and the worst violation or verdict."""
+    """Returns the file name for a run's archive, from the system, its release, and the worst finding or verdict."""
     try:
         timeline, verdict = Timeline.of(islice(read(folder), STARTING_OPS)), verdict or recheck(folder)
     except (HistoryError, InvalidValue):
         return f"damaged-run{files.PACK_SUFFIX}"
     outcome = "passed" if verdict.valid is True else "inconclusive"
-    if violations := verdict.worst_first:
-        worst = violations[0]
+    if verdict.violations or verdict.outcome == "warnings":
+        worst = verdict.findings[0]
         outcome = worst.code if worst.code in catalog.violation_types() else worst.guarantee
     parts = (timeline.run.system if timeline.run else "", timeline.version, outcome)
     words = (re.sub(r"[^A-Za-z0-9.]+", "-", str(part or ""))[:60].strip("-.") for part in parts)

@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.filesystem import files
@@ -34,12 +35,14 @@ def read(file: Path) -> Verdict | None:
         return None
 
 
-def recheck(path: Path, on_progress: Callable[[float], None] | None = None) -> Verdict:
+def recheck(
+    path: Path, on_progress: Callable[[float], None] | None = None, policy: WarningPolicy | None = None
+) -> Verdict:
     """Checks a history again without running any user code, and returns the verdict. Raises HistoryError.
 
-    Custom guarantees keep the results that are saved in `results.json`.
+    Custom guarantees keep the results that are saved in `results.json`. `policy` replaces the run's own.
     """
-    return check(path, on_progress, saved_guarantees(path))
+    return check(path, on_progress, saved_guarantees(path), policy)
 
 
 def saved_guarantees(path: Path) -> dict[str, Result]:

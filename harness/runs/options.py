@@ -41,6 +41,7 @@ from onethrone.harness.plan import (
     system_option,
     toml_document,
     trust,
+    warning_policy,
     written_schedule,
 )
 from onethrone.harness.plan import schema as plans
@@ -246,7 +247,9 @@ def _with_service_names(plan: plans.Plan) -> plans.Plan:
 def overridden(plan: plans.Plan, options: Options) -> plans.Plan:
     """Returns the plan with the options applied to its keys, and their limits added to its own. Raises UsageError."""
     for keyword, value in _plan_overrides(options).items():
-        plan = plan.with_key(OPTIONS[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
+        if keyword not in warning_policy.KEYWORDS:
+            plan = plan.with_key(OPTIONS[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
+    plan = warning_policy.with_options(plan, options)
     if options.get("faults"):
         for name in plan.nemesis.faults:
             if name not in FAULT_TYPES:

@@ -9,9 +9,9 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.failovers import NO_DEADLINE, NO_FAILOVER
-from onethrone.checker.results import NOT_TESTED
+from onethrone.checker.results import NOT_TESTED, Result
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.series import pool
+from onethrone.harness.series import goals, pool
 
 Outcome = Literal["violated", "held", "unknown"]
 TOO_GENTLE = ("no-long-fault", "lead-never-moved")
@@ -36,6 +36,12 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """The guarantees that the run violated, and the guarantees that it showed to hold (see `outcome_of`)."""
     codes: tuple[str, ...] = ()
     """The codes of its violations."""
+    warnings: tuple[str, ...] = ()
+    """The codes of its warnings, worst first."""
+    accepted: tuple[str, ...] = ()
+    """The codes of the warnings that the user accepts."""
+    measured: tuple[str, ...] = ()
+    """The guarantees, enforced or not, that were checked without uncertainty. They had no warning that is unlisted."""
     impact: str = ""
     """The worst impact of the run's violations, as a sentence."""
     has_faults: bool = False
@@ -58,6 +64,9 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
             violated=tuple(verdict.violated),
             held=tuple(result.name for result in verdict.results if outcome_of(verdict, result.name) == "held"),
             codes=tuple(dict.fromkeys(violation.code for violation in verdict.violations)),
+            warnings=tuple(impact.code for impact in verdict.warning_impact),
+            accepted=tuple(impact.code for impact in verdict.accepted_impact),
+            measured=tuple(result.name for result in verdict.results if _is_measured(verdict, result)),
             impact=next((impact.text for impact in verdict.impact), ""),
             has_faults=bool(verdict.counts.get("faults_verified")),
             starved=pool.starved({reason.code for reason in verdict.inconclusive}),
@@ -74,7 +83,14 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         return "\n  ".join(filter(None, [self.failure, self.remedy]))
 
     def outcome(self, guarantee: str) -> Outcome:
-        """Returns whether the run violated the guarantee, showed that it held, or left that unknown."""
+        """Returns whether the run violated the guarantee, showed that it held, or left that unknown.
+
+        For a warning (`harness.series.goals`), "violated" means that the run had it.
+        """
+        if code := goals.warning_code(guarantee):
+            if code in (*self.codes, *self.warnings, *self.accepted):
+                return "violated"
+            return "held" if goals.guarantee_of(guarantee) in self.measured and not self.starved else "unknown"
         if guarantee in self.violated:
             return "violated"
         return "held" if guarantee in self.held and not self.starved else "unknown"
@@ -87,14 +103,30 @@ def outcome_of(verdict: Verdict, guarantee: str) -> Outcome:
     long as all of them took effect: the question is whether this schedule violates the guarantee, and a correct
     candidate may well keep its lease throughout.
     """
-    if guarantee in verdict.violated:
+    if goals.worst_finding(verdict, guarantee):
         return "violated"
-    general = {reason.code for reason in verdict.inconclusive if reason.guarantee is None} - {NO_FAILOVER, NO_DEADLINE}
-    result = next((result for result in verdict.results if result.name == guarantee and result.checked), None)
+    result = next((result for result in verdict.results if result.name == goals.guarantee_of(guarantee)), None)
     if result is None:
         return "unknown"
-    of_lease = catalog.election_of([guarantee]) == THROUGH_LEASE
+    if goals.warning_code(guarantee):
+        return "held" if _is_measured(verdict, result) else "unknown"
+    if result.checked:
+        return "held" if _is_certain(verdict, result) else "unknown"
+    # With --fail-on, a guarantee that is not enforced can fail a run. So a run must also be able to clear it.
+    return "held" if _is_measured(verdict, result) and not result.findings else "unknown"
+
+
+def _is_certain(verdict: Verdict, result: Result) -> bool:
+    """Returns True if there is no uncertainty that matters, about this result or about the whole run."""
+    general = {reason.code for reason in verdict.inconclusive if reason.guarantee is None} - {NO_FAILOVER, NO_DEADLINE}
+    of_lease = catalog.election_of([result.name]) == THROUGH_LEASE
     if of_lease and verdict.counts["faults"] == verdict.counts["faults_verified"]:
         reasons = general | {reason.code for reason in result.inconclusive}
-        return "unknown" if reasons - {*TOO_GENTLE, NOT_TESTED} else "held"
-    return "held" if result.valid is True and not general else "unknown"
+        return not reasons - {*TOO_GENTLE, NOT_TESTED}
+    return result.valid != "unknown" and not general
+
+
+def _is_measured(verdict: Verdict, result: Result) -> bool:
+    """Returns True if the run would have shown any warning of this guarantee."""
+    has_unproven = any(finding.level == "unproven" for finding in result.noted)
+    return bool(result.checked or result.stats) and _is_certain(verdict, result) and not has_unproven

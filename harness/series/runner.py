@@ -48,6 +48,7 @@ from onethrone.checker.schema import InvalidValue
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.filesystem import files
 from onethrone.harness.hosts.provision.registry import is_local
+from onethrone.harness.plan import warning_policy
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, system_of, time_limit_s
 from onethrone.harness.plan.trust import NO_TRUST, Trust
@@ -337,7 +338,8 @@ def program_hash(plan: Plan) -> str:
     tested = (plan.system, plan.system_settings, plan.hosts.systems, plan.ensemble, thresholds)
     custom = () if plan.workload.is_default else (plan.workload.client,)
     fast = (plan.time.speedup,) if plan.time.speedup > 1 else ()
-    return hashlib.sha256(msgspec.json.encode(tested + custom + fast)).hexdigest()[:16]
+    policy = (warning_policy.of_plan(plan),) if plan.fail_on or plan.accept else ()
+    return hashlib.sha256(msgspec.json.encode(tested + custom + fast + policy)).hexdigest()[:16]
 
 
 def _length_s(plan: Plan) -> float:

@@ -79,7 +79,7 @@ class CatalogRow:
     kind: str
     """ "run", "simulated", "shrunk", or a kind of series (a value of `_SERIES`)."""
     verdict: str
-    """ "passed", "failed", "inconclusive", "running", or "none"."""
+    """ "passed", "warnings", "failed", "inconclusive", "running", or "none"."""
     when: float
     """Seconds since 1970."""
     name: str = ""
@@ -118,6 +118,7 @@ class _Violation(msgspec.Struct):
 
     message: str = ""
     time: int = 0
+    is_promoted: bool = False
 
 
 class _Result(msgspec.Struct):
@@ -140,6 +141,7 @@ class _Results(msgspec.Struct):
     """The part of `results.json` that the table shows."""
 
     valid: bool | str
+    outcome: str = ""
     summary: str = ""
     run: dict[str, Any] = {}
     counts: dict[str, Any] = {}
@@ -151,6 +153,7 @@ class _Summary(msgspec.Struct):
     """The part of `summary.json` or `compare.json` that the table shows."""
 
     valid: bool | str
+    outcome: str = ""
     summary: str = ""
 
 
@@ -403,10 +406,20 @@ def _run_fields(tree: Tree, folder: Path, names: frozenset[str]) -> dict[str, An
     return {}
 
 
+def _verdict(valid: bool | str, has_warnings: bool) -> str:
+    """Returns the word for a row's verdict."""
+    return "warnings" if valid is True and has_warnings else VERDICTS.get(valid, "inconclusive")
+
+
+def _fails_run(result: _Result) -> bool:
+    """Returns True if the guarantee was violated, and is enforced or has a warning that `--fail-on` names."""
+    return result.valid is False and (result.checked or any(each.is_promoted for each in result.violations))
+
+
 def _results_fields(text: bytes) -> dict[str, Any]:
     """Returns the row fields from the contents of `results.json`."""
     results = _results.decode(_old_files.upgrade_saved(text, "results.json"))
-    violated = [result for result in results.results.values() if result.checked and result.valid is False]
+    violated = [result for result in results.results.values() if _fails_run(result)]
     violations = [violation for result in violated for violation in result.violations]
     first = min(violations, key=lambda violation: violation.time, default=None)
     unique, exclusive = (results.results.get(name) for name in ("unique-leader", "mutual-exclusion"))
@@ -419,7 +432,7 @@ def _results_fields(text: bytes) -> dict[str, Any]:
     numbers = verified.values() if isinstance(verified, dict) else ()
     named = {name: _text(results.run.get(name)) for name in ("system", "seed") if results.run.get(name) is not None}
     return named | {
-        "verdict": VERDICTS.get(results.valid, "inconclusive"),
+        "verdict": _verdict(results.valid, results.outcome == "warnings"),
         "sentence": results.summary,
         "length_s": _number(results.run.get("length_s")),
         "faults": sum(n for n in numbers if isinstance(n, int)) if verified is not None else None,
@@ -438,7 +451,11 @@ def _series_fields(kind: str, text: bytes) -> dict[str, Any]:
     """
     if kind == "failover":
         measured = decode_failover(text)
-        verdict = "none" if measured.remaining and not measured.violated else VERDICTS[measured.valid]
+        verdict = (
+            "none"
+            if measured.remaining and not measured.violated
+            else _verdict(measured.valid, bool(measured.warnings))
+        )
         return {"verdict": verdict, "sentence": headline(measured), "system": _text(", ".join(measured.systems))}
     if kind == "bisect":
         bisection = msgspec.json.decode(_old_files.upgrade_saved(text, "bisect.json"), type=Bisection)
@@ -452,7 +469,7 @@ def _series_fields(kind: str, text: bytes) -> dict[str, Any]:
         }
     summary = _summary.decode(text)
     return {
-        "verdict": VERDICTS.get(summary.valid, "inconclusive"),
+        "verdict": _verdict(summary.valid, summary.outcome == "warnings"),
         "sentence": summary.summary,
     } | (_campaign_fields(text) if kind == "campaign" else {})
 
@@ -494,7 +511,7 @@ def _count(value: object) -> int | None:
 # ---- queries -------------------------------------------------------------------------------------------------------
 
 SORTS: dict[str, Callable[[CatalogRow], Any]] = {
-    "verdict": lambda row: ("failed", "running", "none", "inconclusive", "passed").index(row.verdict),
+    "verdict": lambda row: ("failed", "running", "none", "inconclusive", "warnings", "passed").index(row.verdict),
     "when": lambda row: row.when,
     "name": lambda row: row.location,
     "system": lambda row: row.system or None,

@@ -17,6 +17,8 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker import catalog
+from onethrone.checker.history import HistoryError
+from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.plan.generated_schedule import recovery_phase_s
@@ -25,6 +27,7 @@ from onethrone.harness.report.explanation import explanation_of
 from onethrone.harness.report.incident_hooks import NO_INCIDENTS
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.shrink_file import EXPLANATION
+from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.shrink import passes, test_template
 from onethrone.harness.shrink.case_file import SavedCase
 from onethrone.harness.shrink.predicate import FailurePredicate
@@ -73,6 +76,7 @@ def shrink(
     update: Callable[[str], None] = lambda text: None,
     guarantee: str = "",
     bug: str | None = None,
+    policy: WarningPolicy | None = None,
 ) -> ShrinkResult:
     """Finds and saves the smallest case that violates the same guarantee as a run. Ctrl-C saves the best so far.
 
@@ -86,6 +90,7 @@ def shrink(
         update: Receives the state of the search after each run.
         guarantee: The guarantee that the case must violate. Default: the planted bug's, or the first one violated.
         bug: The planted bug ("" for none). Default: the run's.
+        policy: The warnings that count as failures. Default: the run's.
 
     Raises:
         UsageError: `run` is not a run, or violated no guarantee.
@@ -96,6 +101,8 @@ def shrink(
     source = load_source_run(run)
     if bug is not None:
         source = msgspec.structs.replace(source, bug=bug)
+    if policy is not None:
+        source = _with_policy(source, run, policy)
     _check_source(source, run, guarantee)
     with _empty_folder(out):
         case, predicate, search = smallest(
@@ -172,6 +179,14 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
 
 
 # ---- the initial case ------------------------------------------------------------------------------------------------
+
+
+def _with_policy(source: SourceRun, run: Path, policy: WarningPolicy) -> SourceRun:
+    """Returns the source with another policy, and with the guarantees that its run violates under that policy."""
+    violated = source.violated
+    with contextlib.suppress(HistoryError):  # a schedule file has no history
+        violated = tuple(dict.fromkeys(violation.guarantee for violation in recheck(run, policy=policy).violations))
+    return msgspec.structs.replace(source, settings=source.settings.with_policy(policy), violated=violated)
 
 
 def _check_source(source: SourceRun, run: Path, guarantee: str) -> None:

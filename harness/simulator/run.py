@@ -164,7 +164,10 @@ def generate_schedule(
 def run_value(seed: int, servers: int, bug: str, settings: SimulatorSettings) -> dict[str, Any]:
     """Returns the value of the history's first op, `run`, which describes the simulated cluster."""
     system, ensemble = _system(servers, bug, settings)
-    return run_op.run_value(NAME, seed, system, ensemble, simulated=True)
+    value = run_op.run_value(NAME, seed, system, ensemble, simulated=True)
+    if policy := msgspec.to_builtins(settings.policy):
+        value["warning_policy"] = policy
+    return value
 
 
 def _system(servers: int, bug: str, settings: SimulatorSettings) -> tuple[Onethrone, Ensemble]:

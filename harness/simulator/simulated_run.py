@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS, Op, describe_json_error, encode
+from onethrone.checker.levels import NO_POLICY, WarningPolicy
 from onethrone.checker.results import Valid
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
@@ -40,6 +41,17 @@ class SimulatorSettings(msgspec.Struct, frozen=True):
     """For hierarchical quorums, the weight of each server id. The default weight is 1."""
     swarm: bool = True
     """Whether a seed may turn some servers into observers, if it has no given schedule and no bug."""
+    warning_policy: WarningPolicy | msgspec.UnsetType = msgspec.UNSET
+    """Unset if it is empty, so that it is saved only with the runs that have one."""
+
+    @property
+    def policy(self) -> WarningPolicy:
+        """The warnings that fail a run, and those that the user accepts."""
+        return NO_POLICY if self.warning_policy is msgspec.UNSET else self.warning_policy
+
+    def with_policy(self, policy: WarningPolicy) -> SimulatorSettings:
+        """Returns a copy of the settings with this policy."""
+        return msgspec.structs.replace(self, warning_policy=msgspec.UNSET if policy == NO_POLICY else policy)
 
     def server_settings(self) -> ZooKeeperSettings:
         """Returns the equivalent configuration for a server on a real host."""

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import json
 import shlex
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -19,7 +21,7 @@ from onethrone.harness.filesystem import files
 from onethrone.harness.formats import toml
 from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan import schema as plans
-from onethrone.harness.plan import written_schedule
+from onethrone.harness.plan import warning_policy, written_schedule
 from onethrone.harness.plan.checks import voter_problems
 from onethrone.harness.plan.generated_schedule import check_events, with_recorded_times
 from onethrone.harness.results import run_op
@@ -74,10 +76,11 @@ class SourceRun(msgspec.Struct, frozen=True):
         weights: dict[int, int] | None = None,
         time_limit_s: float | None = None,
         bug: str | None = None,
+        policy_options: Mapping[str, Any] | None = None,
     ) -> SourceRun:
         """Returns a copy with the options that are not None applied. The bug "none" removes the planted bug.
 
-        Raises UsageError if the resulting cluster is invalid.
+        `policy_options` may have `fail_on` and `accept`. Raises UsageError if they or the cluster are invalid.
         """
         changes = {"observers": observers, "groups": groups, "weights": weights, "duration_s": time_limit_s}
         if observers is not None:
@@ -85,6 +88,7 @@ class SourceRun(msgspec.Struct, frozen=True):
         given = {key: value for key, value in changes.items() if value is not None}
         settings, servers = msgspec.structs.replace(self.settings, **given), servers or self.servers or 5
         check_ensemble(servers, settings)
+        settings = settings.with_policy(warning_policy.overridden(settings.policy, policy_options or {}))
         if bug is None:
             bug = self.bug
         else:
@@ -192,12 +196,17 @@ def violated_guarantees(path: Path) -> tuple[str, ...] | None:
     """Returns the violated guarantees in a results.json, earliest first, or None if it has no verdict."""
     try:
         results = json.loads(files.read_saved(path, "results.json"))["results"]
-        violated = {name: result for name, result in results.items() if result.get("checked", True)}
+        violated = {name: result for name, result in results.items() if _can_fail_run(result)}
         violated = {name: result for name, result in violated.items() if result.get("valid") is False}
         first = {name: min(v["time"] for v in result["violations"]) for name, result in violated.items()}
         return catalog.current_names(sorted(first, key=lambda name: (first[name], name)), first)
     except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
         return None
+
+
+def _can_fail_run(result: dict[str, Any]) -> bool:
+    """Returns True if a result in results.json is enforced, or has a warning that `--fail-on` made a failure."""
+    return result.get("checked", True) or any(each.get("is_promoted") for each in result.get("violations", ()))
 
 
 def check_ensemble(servers: int, settings: SimulatorSettings) -> None:
@@ -230,4 +239,4 @@ def settings_from_plan(plan: plans.Plan) -> SimulatorSettings:
         observers=len(ensemble.observers),
         groups=tuple(tuple(sid_of[name] for name in group) for group in ensemble.groups),
         weights={sid_of[name]: weight for name, weight in ensemble.weights.items()},
-    )
+    ).with_policy(warning_policy.of_plan(plan))

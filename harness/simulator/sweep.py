@@ -32,6 +32,7 @@ from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from onethrone.checker import catalog
 from onethrone.checker.group_results import combine
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
@@ -102,6 +103,8 @@ class SeedResult(NamedTuple):
     """The distinct codes of its violations."""
     longest: LongestTimes = LongestTimes()
     failovers: int = 0
+    warnings: tuple[str, ...] = ()
+    """The distinct codes of its warnings."""
 
 
 class Batch(NamedTuple):
@@ -157,6 +160,7 @@ def _run_seed(spec: SweepSpec, seed: int) -> SeedResult:
         codes=tuple(dict.fromkeys(violation.code for violation in run.verdict.violations)),
         longest=run.verdict.longest,
         failovers=run.verdict.failovers or 0,
+        warnings=tuple(impact.code for impact in run.verdict.warning_impact),
     )
 
 
@@ -171,6 +175,10 @@ class SweepTally:
     """For each guarantee, the number of runs that violated it."""
     codes: Counter[str] = field(default_factory=Counter)
     """For each violation code, the number of runs with such a violation."""
+    warnings: Counter[str] = field(default_factory=Counter)
+    """For each warning code, the number of runs with such a warning."""
+    first_with_warning: dict[str, int] = field(default_factory=dict)
+    """For each warning code, the lowest seed that had it."""
     seconds: float = 0.0
     messages: int = 0
     failovers: int = 0
@@ -198,6 +206,11 @@ class SweepTally:
             return "unknown"
         return verdict
 
+    @property
+    def warning_codes(self) -> list[str]:
+        """The codes of the runs' warnings, worst first."""
+        return [code for code in catalog.violation_types() if code in self.warnings]
+
     def add(self, batch: Batch, done: BatchResult) -> None:
         """Adds a batch's results to the totals. A canary batch counts only for the self-test and the CPU time."""
         self.core_s += done.took_s
@@ -213,6 +226,9 @@ class SweepTally:
             self.longest |= result.longest
             self.violated.update(result.violated)
             self.codes.update(result.codes)
+            self.warnings.update(result.warnings)
+            for code in result.warnings:
+                self.first_with_warning[code] = min(result.seed, self.first_with_warning.get(code, result.seed))
             if result.valid is not True:
                 self.failing.append(result)
         if len(self.failing) > LISTED_MAX:

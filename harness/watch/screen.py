@@ -321,6 +321,11 @@ def _findings_lines(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
     counts = f" · {leads} · {plural(status.verified, 'fault')} verified"
     if checker.error:
         return [[("so far   ", DIM), (checker.summary, YELLOW), (counts, "")]]
+    if not violations and not checker.suspected and (warnings := checker.warnings):
+        return [
+            [("so far   ", DIM), (f"no violations, but {plural(len(warnings), 'warning')}", YELLOW), (counts, "")],
+            [("         ", ""), (f"{warnings[0].code}: {warnings[0].message}", YELLOW)],
+        ]
     if not violations and not checker.suspected:
         return [[("so far   ", DIM), (all_clear, YELLOW if status.overlaps else GREEN), (counts, "")]]
     return [

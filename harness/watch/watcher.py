@@ -24,7 +24,7 @@ from typing import BinaryIO
 from onethrone.checker import catalog
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.history import JSON_ERRORS, LINE_BYTES_MAX, Op, decode
-from onethrone.checker.impact import worst_first
+from onethrone.checker.impact import by_badness, worst_first
 from onethrone.checker.loading import tabulate
 from onethrone.checker.parsing import parse_value
 from onethrone.checker.plural import plural
@@ -46,6 +46,7 @@ class LiveChecker:
         """Why the checker has stopped; empty while it runs."""
         self._record: HistoryRecord | None = None
         self._found: list[ViolationRecord] = []
+        self._warnings: list[ViolationRecord] = []
         self._checked_ops = 0
         self._due = 0.0
         """When the history may be checked again, by `time.monotonic`."""
@@ -68,6 +69,12 @@ class LiveChecker:
         """The violations that rest on missing reports, in the order of time."""
         return [violation for violation in self._find_violations() if _is_refutable(violation)]
 
+    @property
+    def warnings(self) -> list[ViolationRecord]:
+        """The warnings so far, worst first. Some, such as lost writes, appear only after the final reads."""
+        self._find_violations()
+        return self._warnings
+
     def _find_violations(self) -> list[ViolationRecord]:
         """Returns all violations found so far, by time. Checks again first if there are new ops and a check is due."""
         record = self._record
@@ -78,6 +85,7 @@ class LiveChecker:
                 guarantees = catalog.guarantees_of(record.run.election).values()
                 results, _ = check_guarantees(tabulate(record, record.run), guarantees)
                 self._found = sorted(worst_first(results.values()), key=lambda violation: violation.time)
+                self._warnings = by_badness(warning for result in results.values() for warning in result.warnings)
         return self._found
 
     @contextlib.contextmanager
@@ -100,6 +108,8 @@ class LiveChecker:
             text = "no violations found so far"
         if suspected:
             text += f"; {len(suspected)} suspected: {suspected[0].message}"
+        if warnings := self.warnings:
+            text += f"; {plural(len(warnings), 'warning')}: {warnings[0].message}"
         return text
 
 

@@ -75,6 +75,6 @@ def test_a_silent_run_is_healed_and_checked_before_ctrl_c_reaches_its_caller(tmp
     assert (caller.returncode, stderr) == (0, "")
     run = onethrone.load(tmp_path / "results/latest")
     assert stdout == f"Partial results are in {run.folder}.\n"
-    assert "ended-early" in [reason.code for reason in run.warnings]
+    assert "ended-early" in [reason.code for reason in run.uncertainties]
     assert [op.value["step"] for op in run.ops() if op.process == "nemesis" and op.type == "ok"] == ["start", "stop"]
     assert "f1 pause" in (run.folder / "controller.log").read_text()

@@ -55,7 +55,7 @@ def test_inconclusive_does_not_pass_an_assertion() -> None:
     run = onethrone.simulate(seed=1, servers=3, schedule=[])
     assert run.valid == "unknown"
     assert not run.valid
-    assert ("no-fault" in [reason.code for reason in run.inconclusive], run.warnings) == (True, [])
+    assert ("no-fault" in [reason.code for reason in run.inconclusive], run.uncertainties) == (True, [])
 
 
 def test_load_has_the_saved_verdict_and_check_a_new_one(killed: onethrone.Run) -> None:

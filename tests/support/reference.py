@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from onethrone.checker import catalog
+from onethrone.checker import catalog, levels
 from onethrone.checker.vocabulary import ZAB
 from onethrone.harness import Option
 from onethrone.harness.cli import commands
@@ -33,7 +33,7 @@ from tests.support.paths import ROOT
 
 PAGES = {
     name: ROOT / f"docs/{name}.md"
-    for name in ("commands", "faults", "checking", "plans", "scenarios", "schedules", "systems")
+    for name in ("commands", "faults", "checking", "plans", "scenarios", "schedules", "systems", "warnings")
 }
 WHEN_FIELDS = {
     "event": "the event to wait for",
@@ -65,6 +65,16 @@ def tables() -> dict[str, list[Row]]:
             (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS not in one.among
         ],
         "| guarantee | statement | violation codes |": list(_guarantees()),
+        "| code | what happened | guarantee | level if ruled out | level otherwise |": [
+            (
+                f"`{code}`",
+                kind.title,
+                f"`{catalog.guarantee_of(code)}`",
+                levels.level_of(code, is_ruled_out=True),
+                levels.level_of(code, is_ruled_out=False),
+            )
+            for code, kind in catalog.violation_types().items()
+        ],
         "| system | oldest supported release | why |": [
             (system, f"{oldest.product} {oldest.version}", oldest.reason)
             for system, declared in oldest_releases_by_system().items()

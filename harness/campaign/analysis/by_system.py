@@ -376,6 +376,8 @@ def results(
         elif runs.suspected.came_back:
             word = "expected" if expected else "failed"
             outcome = "These runs found a violation that was also reproduced with your normal timeouts."
+        elif runs.promoted and not expected:
+            word, outcome = "failed", f"Its runs had warnings that --fail-on names: {join_with_and(runs.promoted)}."
         elif runs.with_errors and plan.fail_on_reported_errors and not expected:
             word, outcome = "failed", f"The servers logged errors in {quantity(runs.with_errors, 'run')}."
         elif reason := _why_inconclusive(runs, bool(bug) or expected, target in ours and canary_missed):

@@ -13,10 +13,13 @@ results: it reads no journal, and counts no runs.
 from __future__ import annotations
 
 import shlex
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
+from typing import Any
 
+from onethrone.checker.levels import NO_POLICY
 from onethrone.harness.campaign.analysis import by_system, failure_details, outcome_sum, previous, untested
 from onethrone.harness.campaign.analysis.by_system import SystemResult, SystemWarning
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
@@ -25,6 +28,7 @@ from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.plan import warning_policy
 from onethrone.harness.report.next_steps import KnownFinding
 from onethrone.harness.results.folder import resolve
 
@@ -96,7 +100,14 @@ class CampaignResults:
         return {each.target: by_system.label(each.name, each.speedup) for each in self.verdict.systems}
 
 
-def read(folder: Path) -> CampaignResults:
-    """Read the campaign in this folder.  Raises UsageError."""
-    plan = plans.read(folder / plans.PLAN)
-    return CampaignResults(folder, plan, *outcome_sum.read(folder))
+def read(folder: Path, options: Mapping[str, Any] | None = None) -> CampaignResults:
+    """Reads the campaign in this folder. Raises UsageError.
+
+    The `options` `fail_on` and `accept` apply to the warnings that the campaign counted. Its runs are not checked
+    again, so its failures stay failures.
+    """
+    plan, policy = plans.read(folder / plans.PLAN), warning_policy.overridden(NO_POLICY, options or {})
+    totals, outcomes = outcome_sum.read(folder)
+    for counts in totals.by_target.values():
+        counts.apply_policy(policy)
+    return CampaignResults(folder, plan, totals, outcomes)

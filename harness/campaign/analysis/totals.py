@@ -15,6 +15,7 @@ from typing import Any, Literal, NamedTuple, Self
 
 import msgspec
 
+from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.scenarios import Reach
 from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.harness import UsageError
@@ -61,11 +62,24 @@ class RunCounts(Tally):
     """The job's scenarios for which the run had no time."""
     codes: list[str] = msgspec.field(default_factory=list)
     """The codes of the run's violations, if it is a confirmation with normal timeouts."""
+    promoted: list[str] = msgspec.field(default_factory=list)
+    """The codes in `warnings` that fail the campaign, because it is being read with `--fail-on`. Never saved."""
+
+    def apply_policy(self, policy: WarningPolicy) -> None:
+        """Applies `--fail-on` and `--accept` to the warnings of runs that have already been counted."""
+        for code in list(self.warnings):
+            level = policy.level_of_warning(code)
+            if level == "accepted":
+                self.accepted[code] = self.warnings.pop(code).runs
+            elif level == "failure":
+                self.promoted.append(code)
+        self.with_warnings = min(self.with_warnings, sum(count.runs for count in self.warnings.values()))
 
     def add(self, other: Self) -> None:
         """Merges the counts of other runs into these counts."""
         self.harness += other.harness
         self.with_errors += other.with_errors
+        self.promoted = list(dict.fromkeys([*self.promoted, *other.promoted]))
         super().add(other)
 
 

@@ -244,6 +244,8 @@ def _summary(
     failed = list(_describe_failed_systems(systems, failures))
     untested = _join_systems(list(dict.fromkeys(system.name for system in systems if system.lacks_failover)))
     warnings = _worst_first(systems)
+    promoted_codes = {code for system in systems for code in system.counts.promoted}
+    promoted = [warning for warning in warnings if warning.code in promoted_codes]
     details = {
         "failed": " ".join(failed[1:NAMED_MAX]),
         "more": f"{quantity(len(failed) - NAMED_MAX, 'more system')} failed." if len(failed) > NAMED_MAX else "",
@@ -255,6 +257,9 @@ def _summary(
     }
     if failed:
         headline = f"FAILED: {_lower(failed[0])}"
+    elif promoted:
+        headline = f"FAILED: {_describe_worst(promoted[0])}"
+        details["promoted"] = f"This warning fails the campaign because of --fail-on {promoted[0].code}."
     elif details["rule"]:
         headline = f"FAILED: {_lower(details.pop('errors'))}"
     elif inconclusive:

@@ -134,6 +134,8 @@ class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
     after: str
     valid: Valid
     """False: something got worse.  "unknown": the later campaign could not have shown it."""
+    outcome: str
+    """The verdict in one word. It is "warnings" if nothing got worse, but the later campaign has warnings."""
     summary: str
     systems: list[SystemChange]
     """The worse ones first."""
@@ -146,13 +148,6 @@ class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
     alpha: float
     """The significance level of each comparison of times."""
     coverage: tuple[CoverageSummary, CoverageSummary]
-
-    @property
-    def word(self) -> str:
-        """The verdict in one word. It is "warnings" if nothing got worse, but the later campaign has warnings."""
-        if self.valid is True:
-            return "warnings" if _later_warnings(self.systems) else "passed"
-        return "failed" if self.valid is False else "inconclusive"
 
 
 def _later_warnings(systems: Iterable[SystemChange]) -> list[WarningChange]:
@@ -263,14 +258,16 @@ def compare(before: Path, after: Path) -> CampaignComparison:
     failures = [failure for system in systems for failure in system.failures]
     old_total, new_total = _total(earlier.values()), _total(later.values())
     valid: Valid = True
+    outcome = "warnings" if _later_warnings(systems) else "passed"
     if any(system.result == "worse" for system in systems):
-        valid = False
+        valid, outcome = False, "failed"
     elif inconclusive:
-        valid = "unknown"
+        valid, outcome = "unknown", "inconclusive"
     return CampaignComparison(
         before=str(before),
         after=str(after),
         valid=valid,
+        outcome=outcome,
         summary=_summary(systems, inconclusive),
         systems=systems,
         inconclusive=inconclusive,

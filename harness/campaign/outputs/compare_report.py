@@ -57,7 +57,7 @@ def write(comparison: CampaignComparison, folder: Path) -> Path:
 
     view = {
         "comparison": comparison,
-        "word": comparison.word,
+        "word": comparison.outcome,
         "campaigns": [(f"{campaign.parent.name}/{campaign.name}", page(campaign)) for campaign in (before, after)],
         "page_of_run": lambda failure: page(after if _is_later(failure) else before, failure.folder),
         "changes": _CHANGES,
@@ -87,7 +87,7 @@ def result(comparison: CampaignComparison, page: str = "", *, verbose: bool = Fa
         ("Before", "After"), (comparison.before, comparison.after), comparison.coverage, strict=True
     ):
         rows.append((label, f"{resolve(Path(folder))} ({_rate(side.failed, side.runs)} failed)"))
-    color = "unknown" if comparison.word == "warnings" else comparison.valid
+    color = "unknown" if comparison.outcome == "warnings" else comparison.valid
     return with_rows(colored(f"{comparison.summary}.", color), [*rows, ("Report", page)])
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import shlex
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -51,12 +52,12 @@ class SystemView(NamedTuple):
     """For each field of `LongestTimes`, the folder of the run on hosts that had that time, if it was kept."""
 
 
-def write(campaign: Path) -> None:
-    """Writes the campaign's `report.html`, `summary.json` and `junit.xml`.
+def write(campaign: Path, options: Mapping[str, Any] | None = None) -> None:
+    """Writes the campaign's `report.html`, `summary.json` and `junit.xml`. See `results.read` for `options`.
 
     Raises UsageError if the campaign cannot be read, and OSError if a file cannot be written.
     """
-    results = read(campaign)
+    results = read(campaign, options)
     summary = summary_file.summary(results)
     page = _PAGE.render(_view(results, summary))
     files.write_atomically(campaign / "report.html", page.encode("utf-8", errors="replace"))

@@ -41,7 +41,7 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, custom, generated_schedule, run_length, toml_document, trust
+from onethrone.harness.plan import checks, custom, generated_schedule, run_length, toml_document, trust, warning_policy
 from onethrone.harness.plan.file import independent_problems
 from onethrone.harness.plan.hosts import address_problems, with_host_spec
 from onethrone.harness.plan.options import (
@@ -278,6 +278,10 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     """Seconds between updates of the report while the campaign runs."""
     fail_on_reported_errors: bool = False
     """Whether errors logged by the servers fail the campaign, even if no guarantee was violated."""
+    fail_on: tuple[str, ...] | None = None
+    """The codes of the warnings that fail a run, or "all"."""
+    accept: tuple[str, ...] | None = None
+    """The codes of the warnings that are expected, or "all". They are listed, but do not change the verdict."""
 
     @property
     def length_s(self) -> float:
@@ -562,6 +566,8 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         workload=target.workload,
         guarantees=target.guarantees,
         known_limits=target.known_limits,
+        fail_on=plan.fail_on,
+        accept=plan.accept,
         deadlines=target.deadlines,
         limits=target.limits,
     )
@@ -683,11 +689,11 @@ def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
                 f"the maximum is {COMBINATIONS_MAX}",
             )
         ]
-    problems = [*_top_level_problems(plan), *toml.out_of_range(plan)]
+    problems = [*_top_level_problems(plan), *toml.out_of_range(plan), *warning_policy.problems(plan)]
     for number, target in enumerate(plan.targets, 1):
         problems += _target_problems(plan, target, number)
     problems += _host_problems(plan)
-    if not of_runs:
+    if not of_runs or warning_policy.problems(plan):  # every target would repeat a mistake in the policy
         return problems
     for number, target in enumerate(plan.targets, 1):
         named = {problem.key_path for problem in problems}

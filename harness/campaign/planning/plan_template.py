@@ -65,6 +65,8 @@ heal_after_s = 30.0           # a host undoes its faults after this many seconds
 # low_thresholds = false      # lower the system's snapshot and batch thresholds; by default, half of the runs do
 report_s = 60.0               # seconds between updates of the report
 fail_on_reported_errors = false  # if true, errors logged by the servers fail the campaign
+# fail_on = ["lost-write"]    # warnings that fail a run, or ["all"]; see `onethrone list warnings`
+# accept = ["overlap"]        # warnings that are expected
 
 [hosts]                       # where the runs take place
 ensembles = ["lab:5"]         # host groups that run in parallel: "lab:N" for N local test hosts, or "n1,n2,n3"

@@ -21,7 +21,15 @@ from onethrone.checker.schema import CLIENT_TIMEOUT_S, LIMITS, RunOp
 from onethrone.checker.summary import Untestable
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.plan import custom, generated_schedule, latency, run_length, speedup, written_schedule
+from onethrone.harness.plan import (
+    custom,
+    generated_schedule,
+    latency,
+    run_length,
+    speedup,
+    warning_policy,
+    written_schedule,
+)
 from onethrone.harness.plan.checks import (
     MIN_PARTICIPANTS,
     has_changing_members,
@@ -657,6 +665,8 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     if upgrades:
         value["upgrades"] = [dict(profile.settings) for profile in profiles[1:]]
     value["known_limits"] += msgspec.to_builtins(list(plan.known_limits or ()))
+    if policy := msgspec.to_builtins(warning_policy.of_plan(plan)):
+        value["warning_policy"] = policy
     if lowered := low_thresholds(plan):
         value["low_thresholds"] = lowered
     if plan.guarantees:

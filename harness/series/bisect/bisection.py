@@ -15,6 +15,7 @@ from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.filesystem import files
+from onethrone.harness.series import goals
 from onethrone.harness.series.bisect.search import State, changes, miss_probability, next_to_try, releases_left
 from onethrone.harness.series.bisect.versions import Installer
 from onethrone.harness.series.record import Outcome
@@ -142,10 +143,16 @@ class Bisection(msgspec.Struct, kw_only=True):
             )
         behavior = "is violated" if fixed else "holds"
         finding = f"the {self.guarantee} guarantee {behavior} in {old}, but not in {new}"
+        if goals.warning_code(self.guarantee):
+            bad, good = (old, new) if fixed else (new, old)
+            finding = f"{goals.describe(self.guarantee)} occurs in {bad}, but not in {good}"
         return BisectAnswer(f"{self.system} {new} is the {kind} release: {finding}", new, kind, sure)
 
     def _unchanged(self, states: Sequence[State]) -> str:
         """Returns the result sentence for a bisection that did not find both a good and a bad release."""
+        if goals.warning_code(self.guarantee) and ("bad" in states or "good" in states):
+            which = "every" if "bad" in states else "no"
+            return f"No change found: {which} release with a conclusive result has {goals.describe(self.guarantee)}"
         if "bad" in states:
             return f"No change found: every release with a conclusive result violates the {self.guarantee} guarantee"
         if "good" in states:

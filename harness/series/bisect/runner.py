@@ -29,6 +29,7 @@ from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
 from onethrone.harness.runs.elections.first_work import NoWorkReported
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S, load_schedule
+from onethrone.harness.series import goals
 from onethrone.harness.series.bisect.bisection import FILE, BisectedRelease, Bisection, ReleaseRun
 from onethrone.harness.series.bisect.search import STATE_NAMES
 from onethrone.harness.series.record import RunRecord
@@ -128,8 +129,11 @@ class BisectRunner:
         if not is_counted:
             self._log(f"{release.version}: repeating a run in which the hosts were short of CPU time")
             return
-        subject = f"the {self.bisection.guarantee} guarantee"
-        messages = {"violated": f"{subject} was violated", "held": f"{subject} held"}
+        goal = self.bisection.guarantee
+        messages = {
+            "violated": goals.describe_outcome(goal, is_reproduced=True),
+            "held": goals.describe_outcome(goal, is_reproduced=False),
+        }
         number, last = f"run {len(release.runs)} of {self.bisection.runs_per_release}", release.runs[-1]
         self._log(f"{release.version}, {number}: {messages.get(last.outcome, f'inconclusive: {last.summary}')}")
 
@@ -158,6 +162,7 @@ class BisectRunner:
 def _release_run(record: RunRecord, guarantee: str) -> ReleaseRun:
     """Converts a record of the series into a `ReleaseRun` with the run's outcome for this guarantee."""
     outcome = record.outcome(guarantee)
+    guarantee = goals.guarantee_of(guarantee)
     needs_leader = catalog.is_liveness(guarantee) and guarantee in catalog.guarantees_of(AMONG_SERVERS)
     if record.failure and not record.has_faults and needs_leader:
         outcome = "unknown"  # servers that never came up say nothing about what the schedule does to them
@@ -172,6 +177,7 @@ def render(bisection: Bisection) -> str:
     return _PAGE.render(
         {
             "bisection": bisection,
+            "warning": goals.warning_code(bisection.guarantee),
             "answer": bisection.answer(),
             "state_names": STATE_NAMES,
             "complete": bisection.next() is None,

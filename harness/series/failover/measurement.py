@@ -286,6 +286,7 @@ class Measurement:
             rounds_per_fault=self._plan.rounds,
             rows=[self._row(measured, fault) for measured in self._plan.systems for fault in self._plan.faults],
             violated=[run for measured in self._plan.systems for run in self._violated(measured)],
+            warnings=self._warnings(),
             tolerances=[
                 self._tolerance(measured, fault) for measured in self._plan.systems for fault in self._plan.sized_faults
             ],
@@ -322,6 +323,14 @@ class Measurement:
             lease=profile.lease is not None,
             impossible=impossible or "",
         ).with_rounds(list(self._sized_rounds(measured, fault)))
+
+    def _warnings(self) -> dict[str, list[str]]:
+        """Returns the folders of the runs that had a warning, by its code."""
+        runs: dict[str, list[str]] = {}
+        for record in self._series.records:
+            for code in record.warnings:
+                runs.setdefault(code, []).append(record.run)
+        return runs
 
     def _violated(self, measured: MeasuredSystem) -> list[RunWithViolation]:
         """Returns this system's runs that violated a guarantee."""

@@ -166,6 +166,8 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     """The requested number of rounds for each system with each fault."""
     rows: list[FailoverRow]
     violated: list[RunWithViolation] = []
+    warnings: dict[str, list[str]] = {}
+    """For each warning code, the folders of the runs that had it, relative to the measurement's folder."""
     compared: BaselineComparison | None = None
     tolerances: list[Tolerance] = []
     budget_s: Seconds = 0.0

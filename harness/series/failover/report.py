@@ -70,7 +70,7 @@ def _comparison_headline(failover: Failover) -> str:
         subject = plural(few, "measurement has", "measurements have")
         return f"INCONCLUSIVE: {subject} too few rounds for a comparison with the baseline"
     if failover.valid is True:
-        return "PASSED: nothing got worse than the baseline"
+        return f"PASSED{' WITH WARNINGS' if failover.warnings else ''}: nothing got worse than the baseline"
     return "INCONCLUSIVE: nothing got worse than the baseline, but some faults could not be measured"
 
 
@@ -125,6 +125,13 @@ def ending(failover: Failover, folder: Path) -> str:
     command = ["check", str(folder / failover.violated[0].run)] if failover.violated else more
     rows: list[Row] = [
         ("Violation", [truncate(run.summary, IMPACT_CHARS_MAX) for run in failover.violated[:1]]),
+        (
+            "Warning",
+            [
+                f"{code} in {plural(len(runs), 'run')}, such as {folder / runs[0]}"
+                for code, runs in failover.warnings.items()
+            ],
+        ),
         ("Worse", _first_and_count(worse)),
         ("Tolerates", tolerance_report.tolerated(failover)),
         ("Medians", (_medians(failover, system) for system in failover.systems)),
@@ -135,7 +142,8 @@ def ending(failover: Failover, folder: Path) -> str:
         ("Report", str(folder / "report.html")),
         ("Next", shlex.join(["onethrone", *command])),
     ]
-    return with_rows(colored(f"{headline(failover)}.", failover.valid), rows)
+    color = "unknown" if failover.valid is True and failover.warnings else failover.valid
+    return with_rows(colored(f"{headline(failover)}.", color), rows)
 
 
 def _first_and_count(lines: list[str]) -> list[str]:

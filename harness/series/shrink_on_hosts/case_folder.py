@@ -13,16 +13,17 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from onethrone.checker.history import HistoryError, read
+from onethrone.checker.history import HistoryError
 from onethrone.checker.schema import InvalidValue
 from onethrone.harness.filesystem import files
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_of
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.shrink_file import ShrunkCase
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.dry_run import describe_fault
+from onethrone.harness.series import goals
 from onethrone.harness.series.runner import with_schedule
 from onethrone.harness.series.shrink_on_hosts import pytest_file
 from onethrone.nemesis.schedule import Schedule
@@ -66,10 +67,7 @@ def _violation(run: Path, guarantee: str) -> tuple[str, Explanation]:
     """
     try:
         verdict = recheck(run)
-        explanation = explanation_of(read(run), verdict, guarantee, is_shrunk=True) or NO_EXPLANATION
+        explanation = goals.explain(run, verdict, guarantee, is_shrunk=True) or NO_EXPLANATION
     except (HistoryError, InvalidValue):
         return "", NO_EXPLANATION
-    texts = (
-        impact.text for impact in verdict.impact if verdict.worst_first[impact.violation - 1].guarantee == guarantee
-    )
-    return next(texts, ""), explanation
+    return goals.describe_impact(verdict, guarantee), explanation

@@ -22,6 +22,7 @@ run takes minutes and does not fail every time, which leads to these rules:
 8.  With a lease, a case must show the same violation code, and faults are only removed, never changed. Every bug of a
     candidate ends in an overlap, so another fault type may well reveal a different bug: for example, refused
     connections may trigger one bug and dropped packets another.
+9.  A search for a warning (`harness.series.goals`) treats that warning like a violated guarantee, and ignores others.
 
 The folder contains:
 
@@ -42,6 +43,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from onethrone.checker import catalog
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness import UsageError
@@ -52,6 +55,7 @@ from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import CONFIRMATIONS, ShrunkOnHosts
 from onethrone.harness.runs.scheduling.run_schedule import impossible_faults, over_limits
+from onethrone.harness.series import goals
 from onethrone.harness.series.record import RunRecord
 from onethrone.harness.series.runner import JOURNAL, Series, SeriesRequest, program_hash
 from onethrone.harness.series.shrink_on_hosts import case_folder
@@ -159,7 +163,7 @@ class HostSearch:
             self._confirm()
             return
         for guarantee in dict.fromkeys([aim, *self._violated()]):
-            holds = [] if catalog.is_liveness(guarantee) else [passes.no_waits_for_recovery]
+            holds = [] if catalog.is_liveness(goals.guarantee_of(guarantee)) else [passes.no_waits_for_recovery]
             others = [] if self._lease else [*holds, passes.fewer_servers]
             self._shrink(guarantee, [passes.fewer_faults, *others], quick, always_condensed=True)
         self._shrink(aim, [passes.fewer_faults], thorough)
@@ -248,7 +252,7 @@ class HostSearch:
             ended = self._series.advance(requests())
         if ended is None:
             return False
-        record, self._round_s = ended.result(), ended.took_s
+        record, self._round_s = self._with_goal(ended.result()), ended.took_s
         if record.starved and guarantee not in record.violated:
             self._starved[record.schedule] += 1
         self.save()
@@ -258,10 +262,13 @@ class HostSearch:
     def _describe(self, record: RunRecord, guarantee: str) -> str:
         """Returns the log line for a finished run: its number, its size, and the guarantee's outcome."""
         schedule, violated = self._schedule_of(record), violated_alike(record, self._codes)
-        subject = f"the {guarantee} guarantee"
-        messages = {"violated": f"{subject} was violated", "held": f"{subject} held", "unknown": "inconclusive"}
+        messages = {
+            "violated": goals.describe_outcome(guarantee, is_reproduced=True),
+            "held": goals.describe_outcome(guarantee, is_reproduced=False),
+            "unknown": "inconclusive",
+        }
         if guarantee not in violated:
-            messages["violated"] = f"{subject} was violated, but in a different way"
+            messages["violated"] += ", but in a different way"
         if record.starved:
             messages["unknown"] = "not counted, because the hosts were short of CPU time"
         servers = f" on {schedule.servers} servers" if schedule.servers != self._original.servers else ""
@@ -325,7 +332,15 @@ class HostSearch:
     @property
     def _runs(self) -> list[RunRecord]:
         """The runs that count, which are those with a known schedule that ran to their end."""
-        return [run for run in self._series.records if run.program and not (run.interrupted or run.repair)]
+        runs = (run for run in self._series.records if run.program and not (run.interrupted or run.repair))
+        return [self._with_goal(run) for run in runs]
+
+    def _with_goal(self, run: RunRecord) -> RunRecord:
+        """Returns the record with the warning that the search is for listed as violated, if the run had it."""
+        goal = self._guarantees[0]
+        if goals.warning_code(goal) and run.outcome(goal) == "violated":
+            return replace(run, violated=(*run.violated, goal))
+        return run
 
     def _schedule_of(self, run: RunRecord) -> Schedule:
         """Returns the parsed schedule of a run. Raises UsageError if the journal is corrupt."""
@@ -516,8 +531,10 @@ def shrink_on_hosts(
     if not result.failing:
         often = "" if effort.failures == 1 else f" {effort.failures} times"
         starved = f"; the hosts were short of CPU time in {search.starved_runs} of them" if search.starved_runs else ""
+        goal = guarantees[0]
+        subject = goals.describe(goal) if goals.warning_code(goal) else f"the {goal} violation"
         raise NotReproduced(
-            f"could not reproduce the {guarantees[0]} violation{often} with {plural(len(schedule.faults), 'fault')} "
+            f"could not reproduce {subject}{often} with {plural(len(schedule.faults), 'fault')} "
             f"in {plural(result.runs, 'run')}{starved}",
             remedy="To keep trying, rerun with the same --out and increase --tries, --runs or --budget.",
         )

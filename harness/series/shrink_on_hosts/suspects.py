@@ -26,7 +26,7 @@ from onethrone.checker import history
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.explanation import explanation_of
+from onethrone.harness.series import goals
 from onethrone.harness.shrink.passes import replaced
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule
@@ -48,10 +48,12 @@ class Suspects(NamedTuple):
 
 def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, guarantee: str) -> Suspects:
     """Guesses which faults caused the violation of `guarantee` in the run folder `run`. Raises HistoryError."""
-    worst = next((violation for violation in verdict.worst_first if violation.guarantee == guarantee), None)
+    worst = goals.worst_finding(verdict, guarantee)
     if worst is None:
         return Suspects()
-    first, parts = verdict.violations[0], schedule.faults_by_part()
+    first = worst if goals.warning_code(guarantee) else verdict.violations[0]
+    first_goal = guarantee if first is worst else first.guarantee
+    parts = schedule.faults_by_part()
     began_ns: dict[str, int] = {}
     for op in history.read(run):
         if op.process == "nemesis" and isinstance(op.value, dict) and str(op.value.get("fault")) in parts:
@@ -60,9 +62,7 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, guarantee: st
     def before(violation: ViolationRecord) -> list[str]:
         return [fault for fault, time in began_ns.items() if time <= violation.time]
 
-    explanations = [
-        explanation_of(history.read(run), verdict, name) for name in dict.fromkeys([guarantee, first.guarantee])
-    ]
+    explanations = [goals.explain(run, verdict, goal) for goal in dict.fromkeys([guarantee, first_goal])]
     blamed = [
         frozenset(parts[part].id for part in explanation.faults if part in parts)
         for explanation in explanations

@@ -112,7 +112,7 @@ def test_after_a_signal_the_run_is_healed_and_checked_although_a_fork_holds_the_
     assert ("GuaranteeViolated" in errors) == (number == signal.SIGINT)
     assert [violation.message for violation in run.violations] == ["a pause"]
     assert [(op.type, op.value["step"]) for op in run.ops() if op.f == "pause"][-1] == ("ok", "stop")
-    assert "ended-early" in [reason.code for reason in run.warnings]
+    assert "ended-early" in [reason.code for reason in run.uncertainties]
     assert not [op for op in run.ops() if op.f == "create"]
 
 

@@ -1,0 +1,129 @@
+"""Turns `--fail-on` and `--accept`, and the plan keys `fail_on` and `accept`, into a `WarningPolicy`.
+
+Each option replaces the list of the same name in the plan or the saved run, and takes its codes off the other list.
+`--fail-on all` does not bring back a warning that is accepted by its code, so CI can add it to any plan.
+
+>>> saved = WarningPolicy(fail_on=("lost-write", "overlap"))
+>>> overridden(saved, {"accept": "lost-write"})
+WarningPolicy(fail_on=('overlap',), accept=('lost-write',))
+>>> overridden(saved, {"fail_on": ["warnings"]}), overridden(saved, {"fail_on": "none"})
+(WarningPolicy(fail_on=('all',), accept=()), WarningPolicy(fail_on=(), accept=()))
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, Protocol, TypeVar
+
+import msgspec
+
+from onethrone.checker import catalog
+from onethrone.checker.levels import ALL, NO_POLICY, WarningPolicy, can_be_warning
+from onethrone.checker.plural import join_with_and
+from onethrone.harness import Option, UsageError
+from onethrone.harness.formats.toml import Problem, did_you_mean
+
+KEYWORDS = ("fail_on", "accept")
+NONE = "none"
+"""Stands for no code at all, so that an option can clear the list in a plan or a saved run."""
+_SYNONYMS = {"warnings": ALL}
+
+
+class HasPolicy(Protocol):
+    """The plan of a run or of a campaign."""
+
+    @property
+    def fail_on(self) -> tuple[str, ...] | None:
+        """The codes of the warnings that fail a run."""
+
+    @property
+    def accept(self) -> tuple[str, ...] | None:
+        """The codes of the warnings that the user accepts."""
+
+
+_Plan = TypeVar("_Plan", bound=HasPolicy)
+
+
+def warning_codes() -> list[str]:
+    """Returns the codes that can be warnings, worst first."""
+    return [code for code in catalog.violation_types() if can_be_warning(code)]
+
+
+def of_plan(plan: HasPolicy) -> WarningPolicy:
+    """Returns the policy that a plan's keys describe."""
+    return WarningPolicy(_codes(plan.fail_on), _codes(plan.accept))
+
+
+def of_run(path: Path, options: Mapping[str, Any]) -> WarningPolicy | None:
+    """Returns a saved run's policy with the options applied, or None if they change nothing. Raises UsageError."""
+    from onethrone.harness.results.run_op import run_of  # slow to import
+
+    if not is_given(options):
+        return None
+    run = run_of(path)
+    return overridden(run.warning_policy if run else NO_POLICY, options)
+
+
+def with_options(plan: _Plan, options: Mapping[str, Any]) -> _Plan:
+    """Returns the plan with the options `fail_on` and `accept` applied to its keys. Raises UsageError."""
+    if not is_given(options):
+        return plan
+    policy = overridden(of_plan(plan), options)
+    struct: Any = plan
+    changed: _Plan = msgspec.structs.replace(struct, fail_on=policy.fail_on or None, accept=policy.accept or None)
+    return changed
+
+
+def is_given(options: Mapping[str, Any]) -> bool:
+    """Returns True if the options have `fail_on` or `accept`."""
+    return any(options.get(keyword) for keyword in KEYWORDS)
+
+
+def overridden(policy: WarningPolicy, options: Mapping[str, Any]) -> WarningPolicy:
+    """Returns the policy with the options `fail_on` and `accept` applied. Raises UsageError if they are invalid."""
+    given = WarningPolicy(_codes(options.get("fail_on")), _codes(options.get("accept")))
+    for keyword, message in _mistakes(given):
+        raise UsageError(message, where=Option(keyword))
+    fail_on, accept = given.fail_on, given.accept
+    if not options.get("fail_on") and ALL not in accept:
+        fail_on = tuple(code for code in policy.fail_on if code not in accept)
+    if not options.get("accept"):
+        accept = tuple(code for code in policy.accept if code not in fail_on)
+    return WarningPolicy(fail_on, accept)
+
+
+def problems(plan: HasPolicy) -> list[Problem]:
+    """Returns what is wrong with a plan's keys `fail_on` and `accept`."""
+    return [Problem("", key, message) for key, message in _mistakes(of_plan(plan))]
+
+
+def describe_mistake(code: str) -> str | None:
+    """Says why this is not the code of a warning, and what to write instead. Returns None if it is one."""
+    known = warning_codes()
+    if code in known:
+        return None
+    if code in catalog.violation_types():
+        return f"{code} is never a warning: it fails a run if its guarantee is enforced, and is harmless otherwise"
+    if its_codes := [other for other in known if catalog.guarantee_of(other) == code]:
+        return f"{code} is a guarantee, not the code of a warning; its codes are {join_with_and(its_codes)}"
+    hint = did_you_mean(code, known) if code else ""
+    return f"unknown warning code {code!r}{hint}; `onethrone list warnings` shows all codes"
+
+
+def _mistakes(policy: WarningPolicy) -> Iterator[tuple[str, str]]:
+    """Yields (keyword, message) for each unknown code, and for each code that is in both lists."""
+    for keyword, codes in zip(KEYWORDS, (policy.fail_on, policy.accept), strict=True):
+        for code in codes:
+            if code != ALL and (message := describe_mistake(code)):
+                yield keyword, message
+    for code in policy.accept:
+        if code in policy.fail_on:
+            yield "accept", f"{code} cannot be accepted and also fail the run; remove it from one of the two lists"
+
+
+def _codes(value: str | Iterable[str] | None) -> tuple[str, ...]:
+    """Returns the distinct codes in a comma-separated string, or in a list of such strings."""
+    texts = [value] if isinstance(value, str) else value or ()
+    words = (word.strip().replace("_", "-") for text in texts for word in text.split(","))
+    return tuple(dict.fromkeys(_SYNONYMS.get(word, word) for word in words if word != NONE))

@@ -1,0 +1,106 @@
+"""Names what `shrink` and `bisect` try to reproduce: the violation of a guarantee, or a warning.
+
+A *goal* is the name of a guarantee, or "warning:" followed by a code. Saved searches store it under `guarantee`.
+
+>>> [describe(goal) for goal in ("durability", for_warning("lost-write"))]
+['the durability guarantee', 'the lost-write warning']
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from onethrone.checker import catalog
+from onethrone.checker.history import read
+from onethrone.checker.results import ViolationRecord
+from onethrone.checker.verdict import Verdict
+from onethrone.harness import UsageError
+from onethrone.harness.plan import warning_policy
+
+if TYPE_CHECKING:
+    from onethrone.harness.report.explanation import Explanation
+
+_PREFIX = "warning:"
+
+
+def for_warning(code: str) -> str:
+    """Returns the goal of reproducing the warning with this code."""
+    return f"{_PREFIX}{code}"
+
+
+def warning_code(goal: str) -> str | None:
+    """Returns the code of the goal's warning, or None if the goal is a guarantee."""
+    return goal.removeprefix(_PREFIX) if goal.startswith(_PREFIX) else None
+
+
+def guarantee_of(goal: str) -> str:
+    """Returns the guarantee whose check decides whether a run reproduced the goal."""
+    return catalog.guarantee_of(warning_code(goal) or "") or goal
+
+
+def describe(goal: str) -> str:
+    """Names the goal for a sentence, such as "the durability guarantee"."""
+    code = warning_code(goal)
+    return f"the {code} warning" if code else f"the {goal} guarantee"
+
+
+def describe_outcome(goal: str, is_reproduced: bool) -> str:
+    """Says what a run showed, such as "the durability guarantee held" or "the lost-write warning came back"."""
+    if warning_code(goal):
+        return f"{describe(goal)} {'came back' if is_reproduced else 'did not come back'}"
+    return f"{describe(goal)} {'was violated' if is_reproduced else 'held'}"
+
+
+def of_option(code: str, guarantee: str | None) -> str:
+    """Returns the goal for `--warning CODE`. Raises UsageError if the code is unknown, or `guarantee` is also given."""
+    if guarantee:
+        raise UsageError("--warning cannot be combined with --guarantee", remedy="Remove one of them.")
+    code = code.replace("_", "-")
+    if mistake := warning_policy.describe_mistake(code):
+        raise UsageError(mistake, where="--warning")
+    return for_warning(code)
+
+
+def of_verdict(verdict: Verdict, named: str = "") -> tuple[str, ...]:
+    """Returns the goals of a search, worst first: the violated guarantees, or else the worst warning.
+
+    If the user has `named` a goal, that is the only one. A guarantee that only has warnings stands for the worst.
+    """
+    if named and named in verdict.violated:
+        return (named,)
+    if warning_code(named):
+        return (named,)
+    if not named and verdict.violations:
+        return tuple(dict.fromkeys(violation.guarantee for violation in verdict.worst_first))
+    for warning in verdict.warnings:
+        if named in ("", warning.guarantee):
+            return (for_warning(warning.code),)
+    return (named,) if named else ()
+
+
+def worst_finding(verdict: Verdict, goal: str) -> ViolationRecord | None:
+    """Returns the worst finding with which a run reproduced the goal, or None if it did not."""
+    if code := warning_code(goal):
+        accepted = (finding for result in verdict.results for finding in result.accepted)
+        return next((finding for finding in (*verdict.findings, *accepted) if finding.code == code), None)
+    return next((violation for violation in verdict.worst_first if violation.guarantee == goal), None)
+
+
+def describe_impact(verdict: Verdict, goal: str) -> str:
+    """Returns the impact of the worst finding with which a run reproduced the goal, or "" if it did not."""
+    finding = worst_finding(verdict, goal)
+    impacts = (*verdict.impact, *verdict.warning_impact, *verdict.accepted_impact)
+    return next((impact.text for impact in impacts if finding and impact.code == finding.code), "")
+
+
+def explain(run: Path, verdict: Verdict, goal: str, is_shrunk: bool = False) -> Explanation | None:
+    """Explains how the run in this folder reproduced the goal, or returns None. Raises HistoryError."""
+    from onethrone.harness.report.causes.record import RunEvidence  # slow to import
+    from onethrone.harness.report.explanation import explain_violation
+
+    finding = worst_finding(verdict, goal)
+    if finding is None:
+        return None
+    findings = verdict.findings if finding in verdict.findings else [finding]
+    return explain_violation(RunEvidence.of(read(run), findings, is_shrunk), finding)
