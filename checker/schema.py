@@ -79,6 +79,8 @@ class ServerEntry(msgspec.Struct):
     """For a service, the hosts that depend on it. None means all servers."""
     logged: bool = True
     """False for a server in an imported history that has no log, and is only mentioned by other servers."""
+    delay_s: Seconds = 0.0
+    """For a delayed replica, how long it waits before it applies a write."""
 
 
 class QuorumRule(msgspec.Struct):
@@ -427,6 +429,16 @@ class RunOp(msgspec.Struct):
         return sorted((h for h, s in self.ensemble.items() if s.role == "participant"), key=self.sid)
 
     @property
+    def learners(self) -> list[str]:
+        """The hosts of the members that do not vote at the start, in the order of their sids."""
+        return sorted((h for h, s in self.ensemble.items() if s.role == "observer"), key=self.sid)
+
+    @property
+    def delays_s(self) -> dict[str, float]:
+        """The delay of each delayed replica, by host."""
+        return {host: server.delay_s for host, server in self.ensemble.items() if server.delay_s}
+
+    @property
     def candidates(self) -> list[str]:
         """The hosts that compete for the lease, in the order of their sids."""
         return sorted((h for h, s in self.ensemble.items() if s.role == "candidate"), key=self.sid)
@@ -461,7 +473,7 @@ class RunOp(msgspec.Struct):
         """
         members = (self.groups or {})[group]
         ensemble = {
-            host: ServerEntry(server.sid, "participant" if host in members else "observer")
+            host: ServerEntry(server.sid, "participant" if host in members else "observer", delay_s=server.delay_s)
             for host, server in self.ensemble.items()
         }
         return msgspec.structs.replace(self, ensemble=ensemble, quorum=QuorumRule("majority"), groups=None)

@@ -25,7 +25,7 @@ from onethrone.harness.plan.hosts import address_problems, host_spec
 from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
 from onethrone.harness.systems.attached import SupportsAttach
-from onethrone.harness.systems.interface import System
+from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.fault_types.backends import HOST_CLOCK
 from onethrone.nemesis.fault_types.members import MembershipFaultType
 from onethrone.nemesis.faults import FAULT_TYPES, conflicts, fault_type_hint
@@ -354,14 +354,41 @@ def why_no_membership(system: System, host: str) -> str | None:
     return f"no membership commands are defined for {profile.name} (see docs/membership.md)"
 
 
+def _role_problems(profile: Profile, plan: Plan) -> Iterator[str]:
+    """Yields what is wrong with the system's witnesses, learners and delayed replicas on the plan's hosts."""
+    if profile.provisional:  # the members of a Compose file are only a guess until its first boot
+        return
+    roles, hosts = profile.roles, host_names(plan)
+    declared = {"witnesses": roles.witnesses, "learners": roles.learners, "delayed_replicas": list(roles.delays_s)}
+    remedy = "add it to `members`" if profile.fixed_hosts else "use more hosts"
+    for key, names in declared.items():
+        for name in names:
+            if name not in hosts:
+                yield f"`{key}` lists {name}, but the servers are {', '.join(hosts)}; correct the name, or {remedy}"
+    learners = {*roles.learners, *plan.ensemble.observers}
+    for host in roles.witnesses:
+        if host in learners:
+            yield f"{host} cannot be both a witness, which votes, and a learner, which does not; remove one of the two"
+        if host in roles.delays_s:
+            yield f"{host} cannot be both a witness, which has no data, and a delayed replica; remove one of the two"
+    voters, fewest = set(hosts) - learners, fewest_members(plan)
+    if len(voters) < fewest <= len(hosts) - len(plan.ensemble.observers):
+        yield f"`learners` leaves {plural(len(voters), 'voter')}, but an election needs {fewest}; use more hosts"
+    elif roles.witnesses and len(voters.difference(roles.witnesses)) < MIN_REPLICATED:
+        yield f"`witnesses` leaves fewer than {MIN_REPLICATED} voters with data, so no failover can be tested"
+
+
 def _system_problems(system: System, plan: Plan) -> list[Problem]:
     """Returns a problem for each feature that the plan asks for but the system lacks, such as observers."""
     profile, bug = system.profile(), plan.ensemble.bug
     result = [*latency.problems(plan.nemesis, profile), *speedup.problems(plan), *thresholds.problems(plan)]
     if plan.hosts.spares and (why := why_fixed_members(plan, system)):
         result.append(Problem("hosts", "spares", f"spare hosts cannot be used: {why}"))
-    if plan.ensemble.observers and not profile.features.observers:
+    # In the user's own system file, `start` decides who votes, so `observers` is a declaration like its `learners`.
+    is_own_file = registry.file_of(plan.system) and not (registry.in_catalog(plan.system) or profile.lease)
+    if plan.ensemble.observers and not (profile.features.observers or (is_own_file and not profile.replication)):
         result.append(Problem("ensemble", "observers", f"{profile.name} does not support observers"))
+    result += [Problem("", "system", message) for message in _role_problems(profile, plan)]
     if plan.ensemble.groups and not profile.features.groups:
         result.append(Problem("ensemble", "groups", f"{profile.name} supports only majority quorums"))
     if bug and not profile.features.bugs:

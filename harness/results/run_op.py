@@ -75,6 +75,7 @@ def run_value(
     timing = {"boot_s": profile.timing.boot_deadline_s, "detection_s": profile.timing.silence_s}
     if profile.timing.availability_s > timed_specs["convergence_s"].deadline_s and "convergence_s" not in overrides:
         timing["availability_s"] = profile.timing.availability_s
+    without_data = [*profile.roles.witnesses, *(clients.without if clients else ())]
     # These keys are part of the history format, so some keep older words: "bounds" are deadlines, "unjudged" lists the
     # guarantees that are not enforced, and "claimed" lists the opt-in guarantees that are.
     return {
@@ -97,7 +98,7 @@ def run_value(
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
         **({"read_mode": clients.read_mode} if clients and clients.read_mode and not simulated else {}),
         **({"leader_reads": True} if clients and clients.leader_reads else {}),
-        **({"without_data": list(clients.without)} if clients and clients.without else {}),
+        **({"without_data": without_data} if without_data else {}),
         **({"dirty_reads": True} if clients and not clients.committed_reads else {}),
         **({"must_recover": True} if profile.features.must_recover else {}),
         **({} if (strict := profile.features.strict_epochs) == profile.words.zab else {"strict_epochs": strict}),
@@ -142,7 +143,9 @@ def _server_entry(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, 
     node = ensemble.nodes[host]
     system = {"system": profile.systems[host]} if host in profile.systems else {}
     name = {"name": node.name} if node.name and node.address else {}
-    return {"sid": node.sid, **_role(host, ensemble, profile), "address": node.address or None, **name, **system}
+    delay = {"delay_s": profile.roles.delays_s[host]} if host in profile.roles.delays_s else {}
+    role = _role(host, ensemble, profile)
+    return {"sid": node.sid, **role, "address": node.address or None, **name, **system, **delay}
 
 
 def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
@@ -151,7 +154,8 @@ def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
         return {"role": "candidate", "uses": list(profile.candidates[host])}
     if host in ensemble.spares:
         return {"role": "spare"}
-    return {"role": "observer" if host in ensemble.observers else "participant"}
+    is_learner = host in ensemble.observers or host in profile.roles.learners
+    return {"role": "observer" if is_learner else "participant"}
 
 
 def _vocabulary(profile: Profile) -> dict[str, str]:

@@ -333,7 +333,7 @@ def _recognized(
 ) -> Recognized:
     """Queries the tier's servers for their settings, and returns the keys for the system file.
 
-    A server that turns out to have no vote becomes an observer.
+    A server that turns out to have no vote is left out, unless the file lists it in `members`. It is then a learner.
     """
     known_system = compose.described_by(file, tier.format.name)
     if known_system is None:
@@ -347,10 +347,10 @@ def _recognized(
     voters = [log for log in tier.voters if log not in observers]
     if len(voters) >= tier.members_min and not file.members:
         tier = dataclasses.replace(tier, voters=voters, observers=[*tier.observers, *observers])
-    elif observers:
-        answers[observers[0].name] = InForceAnswer(
-            no_deadlines=f"{observers[0].name} has no vote, so it cannot be a member"
-        )
+    else:
+        for name in (log.name for log in observers):
+            if not (file.members and (answers[name].is_learner or name in file.learners)):
+                answers[name] = InForceAnswer(no_deadlines=f"{name} has no vote, so it cannot be a member")
     return document.recognized_keys(tier, logs, in_force.combine_answers(known_system, answers, lab.aliases(project)))
 
 

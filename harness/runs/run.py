@@ -515,7 +515,7 @@ class _Run:
         monitor = ClusterMonitor(
             recorder,
             self.host_names,
-            setup.ensemble.observers,
+            run_op.learners,
             self.progress,
             setup.system.profile().words.epoch,
             run_op.candidates,
@@ -538,6 +538,15 @@ def _schedule_of(faults: Schedule | LiveFaults) -> Schedule:
     return faults if isinstance(faults, Schedule) else faults.schedule
 
 
+def _describe_roles(run_op: RunOp) -> list[str]:
+    """Returns a line for each witness, learner and delayed replica, which says how the run treats that server."""
+    return [
+        *(f"{host} is a witness: it votes, but gets no clients" for host in run_op.without_data),
+        *(f"{host} does not vote, so it never counts toward a quorum" for host in run_op.learners),
+        *(f"{host} is a delayed replica: it may lag by {delay_s:g} s" for host, delay_s in run_op.delays_s.items()),
+    ]
+
+
 def _announce_run(run_op: RunOp, progress: Progress) -> None:
     """Tells the user what is being tested, what the run assumes, and what it cannot test."""
     if run_op.candidates:
@@ -545,7 +554,7 @@ def _announce_run(run_op: RunOp, progress: Progress) -> None:
     else:
         size = plural(len(run_op.voters), "server")
     progress.announce(f"testing {run_op.cluster_under_test} ({size}) with seed {run_op.seed}")
-    for line in run_op.assumptions:
+    for line in (*run_op.assumptions, *_describe_roles(run_op)):
         progress.announce(line)
     for line in Untestable.of(run_op).reasons:
         progress.log(f"this run cannot test {line}")

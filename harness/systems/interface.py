@@ -361,7 +361,7 @@ class ClientSpec:
         lightweight: Whether operations are cheap, like one request on an open connection. By default, lightweight
             clients do 20 writes a second, and 15 reads a second on each server. Other clients do 10 operations.
         application: An extra client that finds the primary the way an application would.
-        without: The hosts of servers that hold no data, such as arbiters. No clients connect to them.
+        without: The hosts that get no clients, in addition to the witnesses in `Profile.roles`.
     """
 
     sessions: Clients
@@ -372,6 +372,21 @@ class ClientSpec:
     lightweight: bool = False
     application: Application | None = None
     without: Collection[str] = ()
+
+
+@dataclass(frozen=True, kw_only=True)
+class MemberRoles:
+    """The members that are not ordinary voters with up-to-date data, by host.
+
+    Attributes:
+        witnesses: They vote but store no data, like MongoDB's arbiters. They get no clients and no final read.
+        learners: They store data but do not vote. They count in addition to `Ensemble.observers`.
+        delays_s: For each delayed replica, how many seconds it waits before it applies a write.
+    """
+
+    witnesses: Sequence[str] = ()
+    learners: Sequence[str] = ()
+    delays_s: Mapping[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -403,6 +418,7 @@ class Profile:
         title: The display name in reports, such as "Apache ZooKeeper". Defaults to `name`.
         words: The system's own terminology for reports: `RAFT`, or for example `Vocabulary.of(leader="primary")`.
         features: What is unusual about the system's elections.
+        roles: The witnesses, learners and delayed replicas among the members.
         known_limits: The gray failures under which the system is known to lose its leader or to stop serving.
         settings: Settings to record in the `run` op.
         ports: The servers' ports. Before a run, the harness checks that they are free on every host, and that peers can
@@ -436,6 +452,7 @@ class Profile:
     title: str = ""
     words: Vocabulary = field(default_factory=Vocabulary.of)
     features: Features = field(default_factory=Features)
+    roles: MemberRoles = field(default_factory=MemberRoles)
     known_limits: Sequence[KnownLimit] = ()
     settings: Mapping[str, Any] = field(default_factory=dict)
     ports: Sequence[ServerPort] = ()

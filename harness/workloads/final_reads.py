@@ -11,6 +11,8 @@ the server is asked again. The list is accepted only when data loss is the only 
     leader is missing that value. A server that is merely behind gets no final read, and `catch-up` checks its attempts.
 4.  An empty list is accepted only if `read` works. A shell pipeline may print nothing and succeed after a failure.
 
+A delayed replica only has to list the values that are older than its delay, so nobody waits for the rest.
+
 In systems where only the leader serves reads, followers refuse (`fail`), and are not asked again after the leader's
 final read. If two servers answer, the system is not of that kind, and a refusal is an error like any other.
 
@@ -53,6 +55,7 @@ class FinalReads:
     Args:
         session: Opens a session on a host. Raises one of NO_SESSION.
         leader: The host that leads, if that is known.
+        due: Returns the committed values that a host must list now. By default, it must list all of them.
         leader_reads: Whether followers may refuse to list their values.
     """
 
@@ -62,6 +65,7 @@ class FinalReads:
         operations: RegisterOperations,
         session: Callable[[str], RegisterClient],
         leader: str | None,
+        due: Callable[[str], set[int]] | None = None,
         *,
         leader_reads: bool,
     ) -> None:
@@ -69,6 +73,7 @@ class FinalReads:
         self._operations = operations
         self._session = session
         self._leader = leader
+        self._due = due or (lambda _: operations.committed)
         self._leader_reads = leader_reads
         self._problems = dict.fromkeys(self._hosts, "there was no time left")
         """Why each host has no final read yet."""
@@ -135,10 +140,11 @@ class FinalReads:
         Raises `ClientError` if the read fails, or if values are missing that may not be lost.
         """
         try:
+            due = self._due(caller.host)
             listed = list(caller.client.read_all(deadline_s))
             values, repeated = set(listed), _repeats(listed)
             self._listed |= values
-            if missing := self._operations.committed - values:
+            if missing := due - values:
                 self._check_gap(caller, values, missing)
             if repeated:  # a scan may repeat a value by chance, so keep only what a second scan repeats too
                 repeated &= _repeats(caller.client.read_all(deadline_s))

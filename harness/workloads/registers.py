@@ -38,7 +38,7 @@ from __future__ import annotations
 import itertools
 import threading
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -130,6 +130,7 @@ class RegisterWorkload(Workload):
         leader_reads: Whether followers may refuse the final reads.
         appends: Whether the sessions implement `ListClient`.
         application: The application's client, if there is one.
+        delays_s: The delay of each delayed replica, by host.
     """
 
     operations: RegisterOperations
@@ -146,6 +147,7 @@ class RegisterWorkload(Workload):
         leader_reads: bool = False,
         appends: bool = False,
         application: Application | None = None,
+        delays_s: Mapping[str, float] | None = None,
     ) -> None:
         super().__init__(hosts, RegisterOperations(record, self._on_commit), options)
         self._clients = clients
@@ -155,6 +157,9 @@ class RegisterWorkload(Workload):
         self._leader_reads = leader_reads
         self._appends = Appends() if appends else None
         self._application = application
+        self._delays_s = delays_s or {}
+        self._committed_at: dict[int, float] = {}
+        """When each value was committed, by `time.monotonic`. It stays empty without delayed replicas."""
         self._turns = Turns()
         self._changed = threading.Condition()
         self._newest = 0
@@ -178,7 +183,7 @@ class RegisterWorkload(Workload):
             self.spawn("application", self.hosts[-1], partial(self._write_via, self._application.via))
         for host, reader in zip(self.hosts, self._readers, strict=True):
             self.spawn(f"reader-{host}", host, reader.generate)
-            if self._appends:
+            if self._appends and host not in self._delays_s:  # a delayed replica's lists are stale by design
                 self.spawn(f"appender-{host}", host, partial(self._append, self._appends))
 
     def await_clients(self) -> None:
@@ -216,8 +221,17 @@ class RegisterWorkload(Workload):
         """Reads all values from every member except `without`. Returns the reason for each host where that failed."""
         hosts = [host for host in self.members() if host not in without]
         leader = self._cluster.leader()
-        reads = FinalReads(hosts, self.operations, self._session, leader, leader_reads=self._leader_reads)
+        reads = FinalReads(hosts, self.operations, self._session, leader, self._due, leader_reads=self._leader_reads)
         return reads.run(deadline_s)
+
+    def _due(self, host: str) -> set[int]:
+        """Returns the committed values that a server should have by now. A delayed replica may lack the recent ones."""
+        if host not in self._delays_s or host == self._cluster.leader():
+            return self.operations.committed
+        # `catch-up` allows a whole client timeout on top of the delay, so it accepts every list that we accept.
+        cutoff = time.monotonic() - self._delays_s[host] - self.options.deadline_s / 2
+        with self._changed:
+            return {value for value, committed_at in self._committed_at.items() if committed_at < cutoff}
 
     def describe(self) -> str:
         """Returns a log line that counts the writes by outcome."""
@@ -433,6 +447,8 @@ class RegisterWorkload(Workload):
         """Announces a newly committed value to the waiting readers, and aborts their overdue reads."""
         with self._changed:
             self._newest = value
+            if self._delays_s:
+                self._committed_at.setdefault(value, time.monotonic())
             self._changed.notify_all()
         for reader in self._readers:
             reader.abandon_if_overdue()

@@ -32,7 +32,7 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
         is_member=context.monitor.members.is_member,
     )
     return RegisterWorkload(
-        [host for host in context.host_names if host not in clients.without],
+        [host for host in context.host_names if host not in context.run_op.without_data],
         clients.sessions,
         connect,
         context.recorder.append_client,
@@ -41,6 +41,7 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
         leader_reads=clients.leader_reads,
         appends="linearizable" in context.run_op.enforced_opt_ins,
         application=clients.application,
+        delays_s=context.run_op.delays_s,
     )
 
 
@@ -57,6 +58,7 @@ def create_custom_workload(context: RunContext, resources: contextlib.ExitStack)
         return None
     port = custom.load(plan.workload.custom_client, "workload").port
     hosts = [host for host in context.host_names if host not in context.run_op.candidates] or context.host_names
+    hosts = [host for host in hosts if host not in context.run_op.without_data]
     endpoints = resources.enter_context(Endpoints(context.cluster, context.system))
     endpoint_by_host = {host: endpoints.endpoint(host, port) for host in hosts}
     operations = CustomOperations(context.recorder.append_client)

@@ -87,7 +87,8 @@ class LiveFaults:
             for own in self.capabilities.values():
                 own[CLIENTS.name] = "a custom workload runs in the test process, where the controller cannot control it"
         lease_s = profile.lease_time_s
-        servers = max(len(self._hosts) - len(ensemble.observers), 0 if lease_s or profile.replication else SERVERS_MIN)
+        learners = {*ensemble.observers, *profile.roles.learners}
+        servers = max(len(self._hosts) - len(learners), 0 if lease_s or profile.replication else SERVERS_MIN)
         empty = replace(
             Schedule.fault_phase_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s
         )

@@ -170,7 +170,7 @@ class Tier:
         role.
         """
         is_led = 0 < len(self.leaders) < len(self.voters) if is_sharded(self.format) else len(self.leaders) == 1
-        has_elected = is_led and all(log.role in ("LEADING", "FOLLOWING") for log in self.voters)
+        has_elected = is_led and all(log.role in ("LEADING", "FOLLOWING", "OBSERVING") for log in self.voters)
         return has_elected if self.format.standing_leader else all(log.role for log in self.voters)
 
     def __str__(self) -> str:
@@ -254,7 +254,8 @@ def tier_of(members: Sequence[ServiceLog], others: Iterable[ServiceLog], named: 
     first = members[0].format or default
     if first is None or any((log.format or default) is not first for log in members):
         return None
-    return Tier(first, members, [log for log in others if log.format is first and log.role == "OBSERVING"])
+    observers = [log for log in others if log.format is first and log.role == "OBSERVING" and log not in members]
+    return Tier(first, members, observers)
 
 
 def _clusters(logs: Sequence[ServiceLog]) -> Collection[Sequence[ServiceLog]]:

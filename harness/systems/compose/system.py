@@ -433,6 +433,7 @@ class ComposeSystem(TomlSystem):
                 if "survives_power_cut" in self._given
                 else base.features.survives_power_cut and bool(assumed.settings),
             ),
+            roles=own.roles,
             known_limits=(*base.known_limits, *own.known_limits),
             settings={key: value for key, value in base.settings.items() if key in assumed.settings} | {**own.settings},
             ports=(*own.ports, *ports),

@@ -47,17 +47,19 @@ def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
         members = {name: attach.member_of(server) for name, server in servers.items()}
     except UsageError:
         return msgspec.structs.replace(assumed, no_clients=LOCKED)
-    if any(member.learner or len(member.raft.progress) > len(members) for member in members.values()):
+    if any(len(member.raft.progress) > len(members) for member in members.values()):
         return without_deadlines("the cluster's voters are not the same as the members in the Compose file")
+    learners = tuple(name for name, member in members.items() if member.learner)
     ports = {name: member.port for name, member in members.items()}
+    voter_ports = {name: port for name, port in ports.items() if name not in learners}  # a learner refuses requests
 
     def works(endpoint: str, request: Login) -> bool:
-        """Returns True if every server answers this request to the JSON gateway successfully."""
+        """Returns True if every voter answers this request to the JSON gateway successfully."""
         body = json.dumps(request)
         text = f"POST /v3/{endpoint} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}"
-        return all(queries.json_body(servers[name].query(port, text)) for name, port in ports.items())
+        return all(queries.json_body(servers[name].query(port, text)) for name, port in voter_ports.items())
 
-    assumed = msgspec.structs.replace(assumed, client_ports=ports, status_ports=ports)
+    assumed = msgspec.structs.replace(assumed, client_ports=ports, status_ports=ports, learners=learners)
     if works("kv/range", {"key": "AA=="}):  # no password is needed now, but a job may still enable authentication
         return msgspec.structs.replace(assumed, login=min(1, len(logins)))
     number = next((number for number, login in enumerate(logins, 1) if works("auth/authenticate", login)), 0)

@@ -65,6 +65,7 @@ class InForceAnswer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     voters: int = 0
     eligible: bool = True
     has_data: bool = True
+    delay_s: Annotated[float, Meta(ge=0, lt=1e9)] = 0.0
     decides: bool = False
     coordinators: _Sentences = ()
     shard: _Sentence = ""
@@ -74,6 +75,11 @@ class InForceAnswer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     no_clients: _Sentence = ""
     no_restart: _Sentence = ""
     notes: _Sentences = ()
+
+    @property
+    def is_learner(self) -> bool:
+        """Whether the server has no vote, but belongs to the cluster: it knows how many voters there are."""
+        return not self.votes and self.voters > 0
 
 
 class FailedAnswer(InForceAnswer, frozen=True):
@@ -154,6 +160,8 @@ def combine_answers(
         names={name: tuple(map(printable, answer.names)) for name, answer in answers.items() if answer.names},
         ineligible=tuple(name for name, answer in answers.items() if not answer.eligible),
         without_data=tuple(name for name, answer in answers.items() if not answer.has_data),
+        learners=tuple(name for name, answer in answers.items() if answer.is_learner),
+        delays_s={name: answer.delay_s for name, answer in answers.items() if answer.delay_s},
         coordinators=tuple(dict.fromkeys(coordinators)),
         unformed=any(answer.unformed for answer in every),
         notes=tuple(dict.fromkeys(map(printable, notes))),
@@ -242,7 +250,9 @@ def read_attached_settings(file: SystemFile, servers: Mapping[str, RunningServer
     answers = ask(file, hosts)
     assumed = combine_answers(file, answers, {host: answer.names for host, answer in answers.items()})
     problems = [
-        f"{host} is not a voting member, so leave it out" for host, answer in answers.items() if not answer.votes
+        f"{host} is not a voting member, so leave it out"
+        for host, answer in answers.items()
+        if not (answer.votes or answer.is_learner or host in file.learners)
     ]
     if len(groups := hosts_by_shard(answers)) > 1:
         problems.append(

@@ -41,6 +41,7 @@ from onethrone.harness.systems.toml_system import (
     patterns,
     placeholders,
     programs,
+    roles,
     services,
     sources,
 )
@@ -198,6 +199,7 @@ def _merge_pattern_tables(own: Any, base: dict[str, Any]) -> Any:
 
 def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
     """Converts a document to a `SystemFile`, and appends unknown keys and values of the wrong type to `problems`."""
+    document = roles.without_misplaced_keys(document, problems)
     if isinstance(document.get("members"), dict):
         problems.append(Problem("", "members", "commands for membership changes belong in the [membership] table"))
         document = {key: value for key, value in document.items() if key != "members"}
@@ -280,6 +282,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from file_clashes(system.files, system.data_dir)
     yield from _store_problems(system)
     yield from services.problems(system)
+    yield from roles.problems(system)
     for table in system.exits:
         try:
             table.designed_exit()

@@ -27,6 +27,7 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     EventLines,
     Features,
+    MemberRoles,
     Node,
     Profile,
     Program,
@@ -49,6 +50,7 @@ from onethrone.harness.systems.toml_system import (
     images,
     in_force,
     programs,
+    roles,
     services,
     steps_on_host,
 )
@@ -223,6 +225,15 @@ class TomlSystem:
         """Returns the hosts of the servers that have these names in the `[assumed]` table."""
         return tuple(host for host in self._nodes if self._member(host) in members)
 
+    @cached_property
+    def _roles(self) -> MemberRoles:
+        """The witnesses, learners and delayed replicas, by host."""
+        hosts = {f"n{position}": host for position, host in enumerate(self._nodes, 1)}
+        if not hosts.keys().isdisjoint(self._nodes):  # then n3 is the name of a host, and not a position
+            hosts = {}
+        hosts |= {name: host for host in self._nodes for name in (host, self._member(host))}
+        return roles.roles_of(self._file, hosts)
+
     @property
     def polls(self) -> bool:
         """Whether the file has a `[poll]` command that reports each server's state."""
@@ -269,6 +280,7 @@ class TomlSystem:
                 snapshot_writes=file.snapshot_writes,
             ),
             words=Vocabulary.of(epoch=file.epoch_word, leader=file.leader_word, follower=file.follower_word),
+            roles=self._roles,
             known_limits=file.known_limits,
             replication=self._replication(),
             limits=guarantees.limits_of(file),
@@ -291,12 +303,12 @@ class TomlSystem:
     def _replication(self) -> Replication | None:
         """Returns the `[replication]` table with host names and with what was detected on the servers, or None."""
         own = services.replication_of(self._file, self._ensemble.initial_nodes, attached=self._attached)
-        if own is None or self._file.assumed is None:
-            return own
-        ineligible = tuple(dict.fromkeys([*own.ineligible, *self._hosts_of(self._assumed.ineligible)]))
-        coordinators = (
-            self._assumed.coordinators if self._attached and self._file.in_force.command else own.coordinators
-        )
+        if own is None:
+            return None
+        detected = self._hosts_of(self._assumed.ineligible)
+        ineligible = tuple(dict.fromkeys([*own.ineligible, *detected, *self._roles.witnesses]))
+        is_detected = self._file.assumed is not None and self._attached and self._file.in_force.command
+        coordinators = self._assumed.coordinators if is_detected else own.coordinators
         return msgspec.structs.replace(own, ineligible=ineligible, coordinators=coordinators)
 
     def _services(self) -> Iterator[ServerSpec]:
@@ -342,7 +354,6 @@ class TomlSystem:
             leader_reads=True,
             committed_reads=clients.committed_reads,
             application=application if clients.via else None,
-            without=self._hosts_of(self._assumed.without_data),
         )
 
     def server(self, host: str) -> ServerSpec:

@@ -273,6 +273,10 @@ class AssumedTable(msgspec.Struct, frozen=True):
     """The members that are never promoted."""
     without_data: Texts = ()
     """The members that vote but hold no data. No clients connect to them."""
+    learners: Texts = ()
+    """The members that do not vote."""
+    delays_s: dict[str, Annotated[float, Meta(gt=0, lt=1e9)]] = msgspec.field(default_factory=dict)
+    """The delay of each delayed replica."""
     unformed: bool = False
     """True if the cluster has not been initialized yet. The built-in system's `init` command then initializes it."""
     group: str = ""
@@ -290,10 +294,16 @@ class SystemFile(msgspec.Struct, frozen=True):
     compose: str = ""
     """A Compose file. Its services replace `start` (see `harness.systems.compose.system`)."""
     members: Texts = ()
-    """The Compose services that are voting members of the cluster, in host order."""
+    """The Compose services that are members of the cluster, in host order."""
     system: str = ""
     """The built-in system that the members run, given as the name of its log format."""
     assumed: AssumedTable | None = None
+    witnesses: Texts = ()
+    """The servers that vote but store no data (see `harness.systems.toml_system.roles`)."""
+    learners: Texts = ()
+    """The servers that store data but do not vote."""
+    delayed_replicas: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The servers that apply writes late on purpose, each with its delay."""
     ready: str = ""
     """A health check. A server counts as started once it succeeds, or by default once it first reports its state."""
     init: str = ""

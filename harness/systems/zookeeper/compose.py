@@ -28,6 +28,7 @@ def _inspect(servers: Servers, _: object) -> AssumedTable:
         | ({"config": "forceSync=no"} if unsynced else {}),
         ports=tuple(sorted(configured.peer_ports)),
         client_ports=dict(configured.client_ports),
+        learners=tuple(configured.observers),
         status_ports={name: configured.client_ports[name] for name in configured.states},
         no_clients="the servers require authentication, which Onethrone's client does not support"
         if needs_sasl

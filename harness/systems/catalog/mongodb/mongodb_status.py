@@ -72,7 +72,7 @@ def replica_set_settings() -> dict[str, Any]:
         return {"unformed": True}
     config, me = response["config"], admin.command("isMaster").get("me")
     voters = [member for member in config["members"] if member["votes"]]
-    own = next((member for member in voters if member["host"] == me), None)
+    own = next((member for member in config["members"] if member["host"] == me), None)
     if own is None:
         return {"votes": False}
     timeouts = config["settings"]
@@ -80,14 +80,16 @@ def replica_set_settings() -> dict[str, Any]:
     build = admin.command("buildInfo")
     is_recent = build["versionArray"][0] >= 8
     notes = []
-    if not own["priority"] and is_current(own):
+    if own["votes"] and not own["priority"] and is_current(own):
         notes.append(f"{me} has priority 0, so it never becomes the primary")
     answer: dict[str, Any] = {
         "settings": {"election_s": election_s, "all_from_8": is_recent, "minority": (len(voters) - 1) // 2},
         "releases": {"MongoDB": build["version"]},
         "names": [me],
         "voters": len(voters),
-        "has_data": is_current(own),
+        "votes": bool(own["votes"]),
+        "has_data": not own["arbiterOnly"],
+        "delay_s": delay_s(own),
         "notes": notes,
     }
     if timeouts["heartbeatTimeoutSecs"] > HEARTBEAT_TIMEOUT_S:
@@ -102,7 +104,12 @@ def replica_set_settings() -> dict[str, Any]:
 
 def is_current(member: dict[str, Any]) -> bool:
     """Returns True if a member stores each write right away, so it is neither an arbiter nor delayed."""
-    return not (member["arbiterOnly"] or member.get("secondaryDelaySecs") or member.get("slaveDelay"))
+    return not (member["arbiterOnly"] or delay_s(member))
+
+
+def delay_s(member: dict[str, Any]) -> int:
+    """Returns how many seconds a member waits before it applies a write. MongoDB 5.0 renamed this setting."""
+    return int(member.get("secondaryDelaySecs") or member.get("slaveDelay") or 0)
 
 
 if __name__ == "__main__":

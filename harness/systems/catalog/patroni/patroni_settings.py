@@ -26,6 +26,9 @@ STANDBYS = "postgresql.parameters.synchronous_standby_names"
 IN_RECOVERY = "SELECT pg_is_in_recovery()"
 IDENTITY = "SELECT extract(epoch FROM pg_postmaster_start_time())::text || ':' || current_setting('port')"
 """Returns START_TIME:PORT, which distinguishes this primary from that of another cluster behind the same proxy."""
+APPLY_DELAY = "recovery_min_apply_delay"
+UNITS_S = {"us": 1e-6, "ms": 1e-3, "": 1e-3, "s": 1, "min": 60, "h": 3600, "d": 86_400}
+"""The length of each of PostgreSQL's time units. An apply delay without a unit is in milliseconds."""
 PROXY_S = 10.0
 """Maximum seconds to wait for a proxy to notice the primary."""
 
@@ -97,6 +100,20 @@ def why_never_promoted(dynamic: dict[str, Any], local: dict[str, Any]) -> str | 
         if local.get(f"tags.{flag}") is None and int(local.get(f"tags.{priority}", 1)) <= 0:
             return f"its tag {priority} is 0 or negative"
     return None
+
+
+def apply_delay_s(dynamic: dict[str, Any], local: dict[str, Any]) -> float:
+    """Returns this member's `recovery_min_apply_delay` in seconds, or 0 if it has none.
+
+    Patroni sets it only on a replica, so its configuration comes first. PostgreSQL's own files may set it too.
+    """
+    configured = dynamic | local
+    value = configured.get(f"postgresql.recovery_conf.{APPLY_DELAY}")
+    if value is None:
+        with contextlib.suppress(OSError, psycopg2.Error):
+            value = query(f"SHOW {APPLY_DELAY}")
+    match = re.fullmatch(r"(\d+(?:\.\d+)?) *(us|ms|s|min|h|d|)", str(value).strip())
+    return float(match[1]) * UNITS_S[match[2]] if match else 0.0
 
 
 def store_hosts(local: dict[str, Any]) -> list[str]:
@@ -198,6 +215,7 @@ def answer() -> dict[str, Any]:
         "client_port": port,
         "releases": releases(local),
         "eligible": not why,
+        "delay_s": apply_delay_s(dynamic, local),
         "decides": "raft.self_addr" in local,
         "coordinators": store_hosts(local),
         "no_deadlines": "this is a standby cluster, which has no primary" if is_standby else "",
