@@ -17,6 +17,7 @@ The rules:
 2.  In the best case, the timer restarts whenever the healthy majority changes, and after each fault on the route.
     In the worst case, it only pauses.
 3.  A proxy that a fault hit directly may not have recovered properly, so the rest of that wait is uncertain.
+4.  If the harness only inferred that the port is a proxy for the primary, a missed deadline is a warning.
 """
 
 from __future__ import annotations
@@ -43,6 +44,16 @@ INTERRUPTED: Final = Reason("uncertain", "faults came too often to give the appl
 def deadline_ns(run: RunOp) -> int:
     """Returns how long the application's client may take to find a primary that accepts writes."""
     return max(DEADLINE_MIN_NS, run.convergence_ns + run.client_timeout_ns)
+
+
+def advice_on_guess(run: RunOp) -> str | None:
+    """Returns how to confirm the application's proxy if it is only a guess, or else None."""
+    if "via" not in run.inferred:
+        return None
+    return (
+        f"Onethrone only inferred that this port is a proxy for the {run.words.leader}. "
+        f"If it is one, add {run.inferred['via']} to [settings] in a system file, and an outage there fails the run"
+    )
 
 
 def certain_duties(table: Table, via: str) -> Iterator[Duty]:

@@ -93,18 +93,21 @@ class Findings:
         wait: DutyWait,
         gray: Collection[dict[str, Any]] = (),
         /,
+        *,
+        is_tolerated: bool = False,
         **numbers: float | None,
     ) -> ViolationRecord:
         """Records and returns a finding for a wait that missed its deadline even in the best case.
 
         `gray` lists the gray failures during the wait, which a known limit may match. The other arguments are as for
-        `add`.
+        `add` and `append`.
         """
         finding = self.new(kind, message, ops, wait.duty.hosts, wait.overdue_at, **wait.numbers, **numbers)
         finding.since, finding.until = wait.since, wait.until
         named = {fault["fault"] for fault in gray}
         finding.faults = [*gray, *(fault for fault in finding.faults if fault["fault"] not in named)]
-        self.append(finding, (), gray_faults.uncertainty_of_limits(finding, self._table.run, wait.worst_case_until))
+        uncertainty = gray_faults.uncertainty_of_limits(finding, self._table.run, wait.worst_case_until)
+        self.append(finding, (), uncertainty, is_tolerated=is_tolerated)
         return finding
 
     def new(
@@ -174,9 +177,9 @@ class Findings:
         self._set_level(finding, is_ruled_out=self._result.checked)
         self._add_unproven(finding, uncertainty)
 
-    def would_fail(self, kind: ViolationType) -> bool:
-        """Returns True if a proven finding of this type would fail the run."""
-        return self._level_of(kind.code, self._result.checked) == "failure"
+    def would_fail(self, kind: ViolationType, *, is_tolerated: bool = False) -> bool:
+        """Returns True if a proven finding of this type would fail the run. `is_tolerated` is as for `append`."""
+        return self._level_of(kind.code, self._result.checked and not is_tolerated) == "failure"
 
     def _level_of(self, code: str, is_ruled_out: bool) -> Level:
         """Returns the level that a proven finding with this code has in this run."""

@@ -296,6 +296,11 @@ class RunOp(msgspec.Struct):
     """The patterns or the log layout that the reports come from, for messages."""
     assumptions: list[str] = []
     """What the harness assumed about the system, one sentence each; for messages."""
+    inferred: dict[str, str] = {}
+    """Maps each thing that the harness only guessed to the setting that would confirm it, such as 'proxy = "lb:5000"'.
+
+    A finding that depends on a guess is a warning. The key "via" stands for the proxy of the application's client.
+    """
     leader_reads: bool = False
     """Whether followers may refuse a `read-all`. A server that does needs no final read."""
     without_data: list[str] = []

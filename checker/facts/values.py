@@ -11,6 +11,7 @@ The rules:
     acknowledged by then.
 3.  Any read is *stale* if it lacks a value that was committed at an earlier time than that of its `invoke`.
 4.  An answer that matches no `invoke` is neither final nor stale, since nobody knows when it was asked for.
+5.  A delayed replica lags on purpose. It has lost a value only if its final read has a value that was written later.
 
     create 7   invoke   ok                                       7 is committed from here on
     read 7         invoke    ok null                             concurrent, so either answer is right
@@ -305,9 +306,28 @@ def repeats(table: Table) -> Iterator[tuple[Op, list[int]]]:
 
 def _missing(table: Table, commits: dict[int, Op]) -> Iterator[LostValues]:
     """Yields each final read that lacks values which were committed, according to `commits`, before the read began."""
-    for invoke, answer, _, lacking in final_reads(table):
-        if values := [value for value in lacking if commits.get(value, invoke).index < invoke.index]:
+    for invoke, answer, listed, lacking in final_reads(table):
+        applied_until = invoke.index
+        if delay_ns(table, invoke):
+            writes = (of(table).tried.get(value) for value in _numbers(listed & as_ranges(commits)))
+            applied_until = min(applied_until, max((op.index for op in writes if op), default=-1))
+        if values := [value for value in lacking if commits.get(value, invoke).index < applied_until]:
             yield LostValues(answer, values)
+
+
+def delay_ns(table: Table, request: Op) -> int:
+    """Returns by how long the server of a request may lag on purpose. It is 0 unless it is a delayed replica."""
+    delay_s = table.run.delays_s.get(str(request.server))
+    if not delay_s or request.time in table.written.when("leads", of=request.server).sure:
+        return 0
+    return round(delay_s * 1e9)
+
+
+def lacks_older_value(table: Table, read: Listing, other: Listing, age_ns: int) -> bool:
+    """Returns True if `read` lacks a value that `other` lists, and that was committed more than `age_ns` before it."""
+    commits = of(table).commits
+    lacking = (other.values & as_ranges(commits)) - read.values
+    return any(read.invoke.time - commits[value].time > age_ns for value in _numbers(lacking))
 
 
 def count_exposed(table: Table, ops: Iterable[Op], *, before_ns: int = 0, after_ns: int = 0) -> int:

@@ -119,7 +119,7 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
 
     Returns the inconclusive reasons for the waits that only possibly missed the application's deadline.
     """
-    waits = measure(table, *application.duties(table))
+    waits, advice = measure(table, *application.duties(table)), application.advice_on_guess(table.run)
     for wait in waits.overdue:
         ops = [answer or invoke for invoke, answer in application.failed_attempts(table, wait.since, wait.until)]
         failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
@@ -128,9 +128,12 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
             f"({wait.describe_deadline()}), although {replicas.primaries(table).at(wait.since)} was accepting writes "
             f"and no fault affected that route{_describe_error(failures)}"
         )
-        findings.add_wait(DID_NOT_RECONNECT, message, _proof(failures), wait)
+        finding = findings.add_wait(DID_NOT_RECONNECT, message, _proof(failures), wait, is_tolerated=bool(advice))
+        finding.advice = advice or finding.advice
     if not waits.overdue:
         _check_slow_reconnects(table, findings)
+    if advice and not findings.would_fail(DID_NOT_RECONNECT, is_tolerated=True):
+        return []
     return waits.reasons("did not serve any of the application's writes")
 
 
@@ -148,7 +151,8 @@ def _check_slow_reconnects(table: Table, findings: Findings) -> None:
         )
         finding = findings.new(SLOW_RECONNECT, message, _proof(failures), [], since, duration_s=seconds(until - since))
         finding.since, finding.until = since, until
-        finding.advice = f"Check how the application finds the {table.run.words.leader}"
+        usual_advice = f"Check how the application finds the {table.run.words.leader}"
+        finding.advice = application.advice_on_guess(table.run) or usual_advice
         findings.append(finding, ["presence"])
 
 

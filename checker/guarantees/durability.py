@@ -10,7 +10,7 @@ The rules:
 3.  No read returns a value that nobody had tried to create, or a different value than it asked for.
 4.  The result is inconclusive if no write was acknowledged, or if a voter has no final read. With `leader_reads`, a
     voter may refuse the read (`fail`) if exactly one server answered. A voter that never rejoined after a data fault
-    needs no final read.
+    needs no final read, and neither does a witness. A delayed replica only has to answer with some list.
 5.  The guarantee is tested only by writes that were acknowledged during a fault, or just before one.
 6.  No final read lists a value twice. But the reading client may repeat values too, such as when its pages overlap. So
     duplicates are a violation only if most of those writes may have been retried, because they got a late answer or
@@ -229,6 +229,8 @@ def _unread(table: Table) -> Iterator[Reason]:
     answers = {host: reads[-1].answer for host, reads in values.last_reads(table).items()}
     exempt = {*read, *fault_impact.never_rejoined(table.written), *table.hosts("undecided", FOREVER - 1)}
     exempt.update(table.run.without_data)
+    # The list of a delayed replica is incomplete by design, and `catch-up` checks how far behind it is.
+    exempt.update(host for host in table.run.delays_s if host in answers and isinstance(answers[host].value, list))
     if len(read) == 1 and table.run.leader_reads:
         exempt |= {host for host, answer in answers.items() if answer.type == "fail"}
     unread = [host for host in table.hosts("voter", FOREVER - 1) if host not in exempt]
@@ -242,7 +244,9 @@ def _unread(table: Table) -> Iterator[Reason]:
             "no-final-read", f"there is no final read (a read of all values after all faults are healed){cause}"
         )
     elif unread:
-        yield Reason("no-final-read", f"no final read from {', '.join(unread)}{cause}", tuple(unread))
+        served = {op.server for op in table.record.clients if op.type == "ok"}
+        code = "never-served" if served.isdisjoint(unread) else "no-final-read"
+        yield Reason(code, f"no final read from {', '.join(unread)}{cause}", tuple(unread))
 
 
 def _listed(first_values: list[int], total: int) -> str:

@@ -9,6 +9,7 @@
     the reads that it answered as a deposed leader, that are uncertain, or that a data fault explains.
 4.  The guarantee is tested only by reads that had to find a value, and were answered during a fault or within the
     failure detection time after it.
+5.  A delayed replica serves stale reads by design. `catch-up` checks that they are no older than its delay.
 """
 
 from __future__ import annotations
@@ -38,7 +39,8 @@ def check(table: Table) -> Result:
     """Reports the stale reads as violations, or only counts them if the guarantee is not enforced."""
     known, run = values.of(table), table.run
     lost = set() if "durability" in run.unchecked else values.lost(table)
-    stale = [read for read in known.stale if read.value not in lost]
+    late = [read for read in known.stale if not values.delay_ns(table, read.invoke)]
+    stale = [read for read in late if read.value not in lost]
     stats = _stats(table, stale)
     if GUARANTEE.name in run.unchecked:
         return Result(GUARANTEE.name, "unknown", stats=stats if stats["checked"] else {}, checked=False)
@@ -52,8 +54,8 @@ def check(table: Table) -> Result:
     for reads in alike.values():
         _report_violation(table, findings, reads)
     reasons = []
-    if known.stale and not stale:
-        message = f"{plural(len(known.stale), 'read')} missed values that were lost (see the durability guarantee)"
+    if late and not stale:
+        message = f"{plural(len(late), 'read')} missed values that were lost (see the durability guarantee)"
         reasons.append(Reason("values-lost", message))
     if exposed or reasons:
         return findings.result(stats, reasons)
@@ -68,8 +70,9 @@ def _stats(table: Table, stale: list[StaleRead]) -> dict[str, Any]:
         stats["longest_stale_s"] = seconds(max(read.age_ns for read in stale))
         stats["from_deposed_leaders"] = sum(1 for read in stale if _successor(table.written, read.invoke))
         stats["stale_by_server"] = dict(Counter(read.ok.server for read in stale if read.ok.server))
-    if len(stale) < len(known.stale):
-        stats["of_lost_values"] = len(known.stale) - len(stale)
+    late = sum(1 for read in known.stale if not values.delay_ns(table, read.invoke))
+    if len(stale) < late:
+        stats["of_lost_values"] = late - len(stale)
     stats["refused_by_isolated_leaders"] = sum(1 for op, _ in known.unanswered if _is_isolated(table.written, op))
     return stats
 

@@ -95,6 +95,7 @@ def run_value(
         **({"binding_reports": profile.binding_reports} if profile.binding_reports != profile.complete_reports else {}),
         **({"reports_from": profile.reports_from} if profile.reports_from else {}),
         **({"assumptions": list(profile.assumptions)} if profile.assumptions else {}),
+        **({"inferred": dict(profile.inferred)} if profile.inferred else {}),
         **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
         **({"read_mode": clients.read_mode} if clients and clients.read_mode and not simulated else {}),
         **({"leader_reads": True} if clients and clients.leader_reads else {}),

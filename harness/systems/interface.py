@@ -435,6 +435,7 @@ class Profile:
         fixed_hosts: The exact number of hosts that the system needs, or 0 if the number may vary.
         provisional: Whether the members and guarantees are only a guess, to be replaced after a first boot.
         assumptions: What was assumed about the system, one sentence each. A run prints them when it starts.
+        inferred: What is only a guess, and so never fails a run (see `RunOp.inferred`).
         lease: The lease that the `candidates` compete for. None if the servers elect a leader among themselves.
         replication: How the primary is replaced, if a DCS or Sentinels coordinate failover. None if the servers vote.
         limits: With `replication`, what the guarantees tolerate: `lost_writes`, `lost_writes_s` and `two_primaries_s`.
@@ -465,6 +466,7 @@ class Profile:
     fixed_hosts: int = 0
     provisional: bool = False
     assumptions: Sequence[str] = ()
+    inferred: Mapping[str, str] = field(default_factory=dict)
     lease: LeaseTerms | None = None
     replication: Replication | None = None
     limits: Mapping[str, float] = field(default_factory=dict)

@@ -19,6 +19,7 @@ The rules:
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -111,10 +112,7 @@ def _setting_names(file: SystemFile) -> Mapping[str, str]:
 def _class_of(written: Document, path: Path, project: Project) -> type[System]:
     """Builds the plug-in class from `written`, the document of the system file in `path`. Raises UsageError."""
     own = schema.parse(written, path)
-    is_own = bool(own.in_force.command)
-    document = (
-        in_force.with_assumed_settings(written, own.assumed) if own.assumed and is_own else _with_catalog(written, own)
-    )
+    document = _with_detected(written, own)
     file = schema.parse(document, path)
 
     class FromFile(ComposeSystem):
@@ -128,8 +126,12 @@ def _class_of(written: Document, path: Path, project: Project) -> type[System]:
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)
-            configured = with_settings(file, partial(schema.parse, document, path), values)
-            super().__init__(configured, ensemble, project, document.keys())
+            changed = {name: value for name, value in values.items() if value != file.settings[name]}
+            own_now = msgspec.structs.replace(own, settings=own.settings | changed)
+            # The catalog's commands have their settings filled in, so a changed setting needs a new merge.
+            merged = _with_detected(written, own_now) if own_now.confirmed != own.confirmed else document
+            configured = with_settings(file, partial(schema.parse, merged, path), values)
+            super().__init__(configured, ensemble, project, document.keys(), own_now.confirmed.keys())
 
         def other_settings(self) -> Iterator[NumericSetting]:
             """Returns the numeric settings that the first boot read from the members (`HasOtherSettings`)."""
@@ -175,9 +177,25 @@ def _problems(file: SystemFile, project: Project) -> Iterator[Problem]:
             )
         elif not described and type(value) not in (int, float) and key not in ("flags", "config"):
             yield Problem("assumed.settings", key, "must be a number")  # a string could name a program to download
+    if described:
+        yield from _confirmation_problems(file, described, project)
     names = dict.fromkeys(known_format.name for known_format in formats()) if file.system else ()
     if file.system and file.system not in names:
         yield Problem("", "system", f"must be one of {', '.join(names)}, not {file.system!r}")
+
+
+def _confirmation_problems(file: SystemFile, described: SystemFile, project: Project) -> Iterator[Problem]:
+    """Yields the mistakes in the `[settings]` that confirm a guess. `described` has the defaults of those settings."""
+    known = {name for service in project.services.values() for name in (service.name, *service.aliases)}
+    for key, value in file.confirmed.items():
+        default = described.settings.get(key)
+        endpoint = re.fullmatch(r"([\w.-]+):\d+(?:,\d+)*", str(value))
+        if not in_force.is_acceptable_value(type(default), value):
+            expected = 'a service and its port, such as "haproxy:5000"' if isinstance(default, str) else "a number"
+            yield Problem("settings", key, f"must be {expected}, not {toml.describe_value(value)}")
+        elif isinstance(value, str) and value != default and not (endpoint and endpoint[1] in known):
+            services_text = ", ".join(project.services)
+            yield Problem("settings", key, f"must be NAME:PORT, where NAME is one of the services {services_text}")
 
 
 def _members_min(file: SystemFile) -> int:
@@ -279,6 +297,13 @@ def _catalog_scripts(file: SystemFile) -> dict[str, Callable[[], bytes]]:
     }
 
 
+def _with_detected(document: Document, file: SystemFile) -> Document:
+    """Returns the user's document with what the first boot detected. `file` is the parsed document."""
+    if file.assumed and file.in_force.command:
+        return in_force.with_assumed_settings(document, file.assumed, file.confirmed)
+    return _with_catalog(document, file)
+
+
 def _with_catalog(document: Document, file: SystemFile) -> Document:
     """Returns the user's document merged over the system's catalog file, or unchanged if there is none to use.
 
@@ -286,7 +311,8 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
     """
     if (path := _catalog_file(file)) is None or file.assumed is None:
         return document
-    base = placeholders.with_settings(in_force.with_assumed_settings(schema.read_document(path), file.assumed))
+    base = in_force.with_assumed_settings(schema.read_document(path), file.assumed, file.confirmed)
+    base = placeholders.with_settings(base)
     if file.assumed.no_clients and file.clients is None:
         base.pop("clients", None)
         needs = {name: guarantee.needs for name, guarantee in catalog.guarantees().items()}
@@ -317,7 +343,10 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
 
 
 class ComposeSystem(TomlSystem):
-    """A system whose servers are the services of a Compose file. `given` lists the keys set in the system file."""
+    """A system whose servers are the services of a Compose file.
+
+    `given` lists the keys set in the system file, and `confirmed` the inferred settings that the user has stated.
+    """
 
     names: MemberNames
     _has_own_patterns = False
@@ -325,7 +354,9 @@ class ComposeSystem(TomlSystem):
     _deadline_sources: Mapping[str, str] = {}
     """Where each deadline comes from, for the guarantees that the user's file does not declare."""
 
-    def __init__(self, file: SystemFile, ensemble: Ensemble, project: Project, given: Collection[str]) -> None:
+    def __init__(
+        self, file: SystemFile, ensemble: Ensemble, project: Project, given: Collection[str], confirmed: Collection[str]
+    ) -> None:
         """Raises UsageError unless there is one host for each member."""
         members = members_of(file, project)
         if ensemble.spares:
@@ -346,6 +377,11 @@ class ComposeSystem(TomlSystem):
         self._create_names = partial(MemberNames, self._members)
         super().__init__(file if "boot_s" in given else msgspec.structs.replace(file, boot_s=BOOT_DEADLINE_S), ensemble)
         self._format = format_of(file.system)
+        self._guesses = {
+            name: value
+            for name, value in self._assumed.settings.items()
+            if name in self._assumed.inferred and name not in confirmed
+        }
 
     def _member(self, host: str) -> str:
         """Returns the name of the service that runs on this host."""
@@ -388,12 +424,42 @@ class ComposeSystem(TomlSystem):
             title=file.title or (self._format.title if self._format else file.name),
             systems={host: service.name for host, service in self._members.items()},
             assumptions=list(self._assumptions(profile)),
+            inferred=self._inferred(profile),
             services=[services.from_compose(self._project.services[name], directory) for name in others],
             fixed_hosts=len(self._member_names),
             provisional=needs_first_boot(file),
             replication=own.replication,
             reports_from=own.reports_from if self._has_own_patterns else self._default_reports_from(),
         )
+
+    def _inferred(self, profile: Profile) -> dict[str, str]:
+        """Returns `Profile.inferred`: what rests on a guess, with the line under `[settings]` that would confirm it."""
+        inferred = {}
+        application = profile.clients.application if profile.clients else None
+        for name, value in self._guesses.items():
+            if application and application.via == value and application.proxy()[1]:
+                inferred["via"] = f"{name} = {json.dumps(value)}"
+        return inferred
+
+    def _describe_route(self, profile: Profile) -> Iterator[str]:
+        """Yields a sentence on how the application's client finds the primary, and on how to confirm or change that."""
+        if not (profile.clients and (application := profile.clients.application)):
+            return
+        via, leader = application.via, profile.words.leader
+        setting = next((name for name, value in self._guesses.items() if value == via), None)
+        others = self._project.services.keys() - {*self._member_names, *self._assumed.coordinators}
+        if line := self._inferred(profile).get("via"):
+            yield (
+                f"inferred that {via} is a proxy for the {leader}, so an outage there is only a warning; "
+                f"to confirm it, add {line} to [settings] in a system file"
+            )
+        elif setting and others:
+            yield (
+                f"the application's client finds the {leader} through {via}; "
+                f'to test a proxy instead, add {setting} = "NAME:PORT" to [settings] in a system file'
+            )
+        else:
+            yield f"the application's client finds the {leader} through {via}"
 
     def _default_reports_from(self) -> str:
         """Returns what to tell the user to check if the members report no state."""
@@ -539,6 +605,7 @@ class ComposeSystem(TomlSystem):
                     yield f"the failover deadline is {spec.deadline_s:g} s ({spec.formula})"
         if profile.clients is None and not needs_first_boot(file):
             yield f"writes are not tested: {self._assumed.no_clients or 'the system file has no [clients]'}"
+        yield from self._describe_route(profile)
         if self._assumed.unformed:
             yield (
                 "no service in the file initializes the cluster, so Onethrone does it with the system's standard "

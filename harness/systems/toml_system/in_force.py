@@ -10,6 +10,8 @@ The rules:
     if it is true everywhere, and strings must be equal.
 2.  Settings are inserted into shell commands, and servers are not trusted. So a string must be a single word.
 3.  If any host cannot answer, the deadlines are unknown.
+4.  A setting that a host lists as `inferred` is a guess, such as which port is a proxy for the primary. It never fails a
+    run, unless the user confirms it under `[settings]`.
 
 >>> file = SystemFile(settings={"election_s": 10.0, "strict": False})
 >>> fast = InForceAnswer({"election_s": 2, "strict": True})
@@ -58,6 +60,7 @@ class InForceAnswer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The JSON that the `[in_force]` command prints on one host. docs/system-files.md describes each key."""
 
     settings: dict[str, Value] = msgspec.field(default_factory=dict)
+    inferred: _Sentences = ()
     ports: Annotated[tuple[Port, ...], Meta(max_length=16)] = ()
     client_port: Port | None = None
     names: _Sentences = ()
@@ -151,6 +154,7 @@ def combine_answers(
     notes += [note for answer in every for note in answer.notes]
     return AssumedTable(
         settings=settings,
+        inferred=tuple(name for name in file.settings if any(name in answer.inferred for answer in every)),
         no_deadlines=printable(no_deadlines),
         unreadable=bool(failed),
         no_clients=printable(no_deadlines or next((answer.no_clients for answer in every if answer.no_clients), "")),
@@ -204,10 +208,13 @@ def is_acceptable_value(kind: type, value: object) -> bool:
     return is_number and (type(value) is kind or (kind, type(value)) == (float, int))
 
 
-def with_assumed_settings(document: Document, assumed: AssumedTable) -> Document:
-    """Returns a valid file's document, with the servers' effective settings and ports in place of its own."""
+def with_assumed_settings(document: Document, assumed: AssumedTable, confirmed: Mapping[str, Value]) -> Document:
+    """Returns a valid file's document, with the servers' effective settings and ports in place of its own.
+
+    The settings that the user has `confirmed` replace the inferred ones.
+    """
     ports = {"ports": list(assumed.ports)} if assumed.ports else {}
-    return document | ports | {"settings": document.get("settings", {}) | assumed.settings}
+    return document | ports | {"settings": document.get("settings", {}) | assumed.settings | dict(confirmed)}
 
 
 def require_in_range(

@@ -62,9 +62,7 @@ def problems(file: SystemFile) -> Iterator[Problem]:
             message = f'must be a duration above zero, such as "30s", not {toml.describe_value(delay)}'
             yield Problem("delayed_replicas", name, message)
     if file.learners and file.replication is not None:
-        message = (
-            "the replicas of a primary never vote; to rule out promoting one, use `ineligible` in [replication]"
-        )
+        message = "the replicas of a primary never vote; to rule out promoting one, use `ineligible` in [replication]"
         yield Problem("", "learners", message)
 
 

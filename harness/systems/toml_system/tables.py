@@ -249,6 +249,8 @@ class AssumedTable(msgspec.Struct, frozen=True):
 
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The members' effective settings, such as timeouts, under the names that the built-in system uses."""
+    inferred: Texts = ()
+    """The settings that are only a guess. The file's own `[settings]` can confirm or correct them."""
     no_deadlines: str = ""
     """Why no deadlines could be derived. Empty if they could."""
     unreadable: bool = False
@@ -389,6 +391,12 @@ class SystemFile(msgspec.Struct, frozen=True):
     def thresholds(self) -> dict[str, Threshold]:
         """The `Threshold` annotation for each setting in `lowest_thresholds`."""
         return {name: Threshold(lowest, self.thresholds_since) for name, lowest in self.lowest_thresholds.items()}
+
+    @property
+    def confirmed(self) -> dict[str, Any]:
+        """The values in `[settings]` that replace a guess in `[assumed]`. An empty value is only a default."""
+        names = self.assumed.inferred if self.assumed else ()
+        return {name: self.settings[name] for name in names if self.settings.get(name)}
 
     @property
     def poll_patterns(self) -> dict[str, Patterns]:

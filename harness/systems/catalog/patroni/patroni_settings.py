@@ -211,6 +211,7 @@ def answer() -> dict[str, Any]:
     is_standby = any(dynamic.get(f"standby_cluster.{key}") for key in ("host", "port", "restore_command"))
     return {
         "settings": settings(dynamic, local) | in_session,
+        "inferred": ["proxy"],  # only a failover can show that a port follows the primary
         "ports": [port, patroni().port("restapi", 8008)],
         "client_port": port,
         "releases": releases(local),

@@ -77,7 +77,9 @@ def _server_settings(process: on_host.Process) -> dict[str, Any]:
     if info(connection, "replication")["role"] == "master":
         endpoints = os.environ.get("ONETHRONE_SERVICES", "").split()
         proxies = (one for one in endpoints if _leads_here(process, one, about["run_id"]))
-        settings["via"] = next(proxies, "Sentinel" if timeouts else "")
+        # The Sentinels certainly know the primary. A port that leads to it now may be tied to this server.
+        settings["via"] = "Sentinel" if timeouts else next(proxies, "")
+        answer["inferred"] = ["via"]
         why = (
             "accepts the client's credentials"
             if sentinels.heard.is_set()
