@@ -26,7 +26,7 @@ from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any, Final
 
-from onethrone.checker import failover_cost, fault_impact, run_stats
+from onethrone.checker import failover_cost, fault_impact, run_stats, undeclared_roles
 from onethrone.checker.facts import replicas, values, writes
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.intervals import FOREVER
@@ -244,9 +244,9 @@ def _unread(table: Table) -> Iterator[Reason]:
             "no-final-read", f"there is no final read (a read of all values after all faults are healed){cause}"
         )
     elif unread:
-        served = {op.server for op in table.record.clients if op.type == "ok"}
-        code = "never-served" if served.isdisjoint(unread) else "no-final-read"
-        yield Reason(code, f"no final read from {', '.join(unread)}{cause}", tuple(unread))
+        advice = undeclared_roles.witness_advice(table, [host for host in unread if host in answers])
+        message = f"no final read from {', '.join(unread)}{cause}"
+        yield Reason("no-final-read", f"{message}. {advice}" if advice else message, tuple(unread))
 
 
 def _listed(first_values: list[int], total: int) -> str:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from onethrone.checker import cross_checks
+from onethrone.checker import cross_checks, undeclared_roles
 from onethrone.checker.facts.conditions import conditions
 from onethrone.checker.facts.fact import IMPAIRING, Uncertainty, View
 from onethrone.checker.facts.intervals import Intervals
@@ -103,7 +103,8 @@ def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
         f"{host} stayed leader{'' if epoch is None else f' of {table.run.words.epoch} {epoch}'} without a quorum "
         f"for {wait.describe_length()} ({wait.describe_deadline()}; from op {edges[0]})"
     )
-    findings.add_wait(STALE_LEADER, message, [*edges, report.index] if report else edges, wait, epoch=epoch)
+    finding = findings.add_wait(STALE_LEADER, message, [*edges, report.index] if report else edges, wait, epoch=epoch)
+    finding.advice = undeclared_roles.advice_on_stale_leader(table, host, wait.since, wait.until) or finding.advice
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------

@@ -10,8 +10,8 @@ The rules:
     if it is true everywhere, and strings must be equal.
 2.  Settings are inserted into shell commands, and servers are not trusted. So a string must be a single word.
 3.  If any host cannot answer, the deadlines are unknown.
-4.  A setting that a host lists as `inferred` is a guess, such as which port is a proxy for the primary. It never fails a
-    run, unless the user confirms it under `[settings]`.
+4.  A setting that a host lists as `inferred` is a guess, such as which port is a proxy for the primary. It never fails
+    a run, unless the user confirms it under `[settings]`.
 
 >>> file = SystemFile(settings={"election_s": 10.0, "strict": False})
 >>> fast = InForceAnswer({"election_s": 2, "strict": True})
