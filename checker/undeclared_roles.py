@@ -5,8 +5,8 @@ cluster with an undeclared learner can fail:
 
     n1 leads    n2 follows    n3 killed    n4 killed      2 of 4 voters are no quorum, but 2 of 3 are
 
-Each function returns a sentence that names the system file's key, or None if the history rules that role out. The advice
-never changes a verdict.
+Each function returns a sentence that names the system file's key, or None if the history rules that role out. The
+advice never changes a verdict.
 """
 
 from __future__ import annotations

@@ -63,11 +63,11 @@ class PrimaryHistoryBuilder(HistoryBuilder):
 
 
 def behind_proxy(
-    back_at: int, *, via: str = "lb:5000", fails_at: int = 10, heals: bool = True
+    back_at: int, *, via: str = "lb:5000", fails_at: int = 10, heals: bool = True, **run: Any
 ) -> PrimaryHistoryBuilder:
     """n2 replaces n1 at 14 s, and takes writes until 200 s.  The application's writes fail until `back_at`."""
     builder = PrimaryHistoryBuilder(
-        run={"ensemble": {"lb": {"sid": 20, "role": "service", "name": "lb", "used_by": []}}}
+        run={"ensemble": {"lb": {"sid": 20, "role": "service", "name": "lb", "used_by": []}}, **run}
     )
     builder.writes("n1", 1, 1, 10)
     builder.kill("n1", 10, 20 if heals else None)

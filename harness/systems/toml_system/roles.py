@@ -46,6 +46,10 @@ def without_misplaced_keys(document: Document, problems: list[Problem]) -> Docum
         return {key: value for key, value in table.items() if key not in wrong}
 
     result = cleaned(document, "")
+    if not isinstance(result.get("delayed_replicas", {}), dict):
+        message = f"must give each server its delay, as in {_EXAMPLES['delayed_replicas']}"
+        problems.append(Problem("", "delayed_replicas", message))
+        del result["delayed_replicas"]
     names = ["clients", "guarantees", "patterns", "poll", "replication", "membership"]
     if "compose" not in document:  # a first boot writes these keys there
         names.append("assumed")

@@ -30,6 +30,15 @@ def test_the_application_has_a_minute_to_find_the_primary(
     assert outcome(behind_proxy(back_at, via=via).finish(200).check(tmp_path)) == expected
 
 
+@pytest.mark.parametrize(("back_at", "code"), [(78, "slow-reconnect"), (NEVER, "did-not-reconnect")])
+def test_an_outage_behind_an_inferred_proxy_is_a_warning_that_names_the_setting(
+    back_at: int, code: str, tmp_path: Path
+) -> None:
+    verdict = behind_proxy(back_at, inferred={"via": 'proxy = "lb:5000"'}).finish(200).check(tmp_path)
+    assert (verdict.outcome, [warning.code for warning in verdict.warnings]) == ("warnings", [code])
+    assert 'add proxy = "lb:5000" to [settings]' in verdict.warnings[0].advice
+
+
 def test_an_application_that_did_not_reconnect_is_told_once_with_its_error(tmp_path: Path) -> None:
     builder = behind_proxy(NEVER).finish(200)
     verdict = builder.check(tmp_path)

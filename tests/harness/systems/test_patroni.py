@@ -86,6 +86,16 @@ def test_standbys_that_postgresql_names_itself_are_required(
     assert replication.replicas_required == required
 
 
+@pytest.mark.parametrize(("value", "delay_s"), [("5min", 300), ("1 h", 3600), (1500, 1.5), ("0", 0)])
+def test_the_delay_of_a_replica_is_read_with_its_unit(
+    value: object, delay_s: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("psycopg2", "client"):
+        monkeypatch.setitem(sys.modules, module, Mock())
+    script = runpy.run_path(str(ROOT / "harness/systems/catalog/patroni/patroni_settings.py"))
+    assert script["apply_delay_s"]({}, {"postgresql.recovery_conf.recovery_min_apply_delay": value}) == delay_s
+
+
 def test_the_deadline_follows_the_timeouts() -> None:
     guarantees = profile(ttl_s=30, loop_wait_s=10, retry_timeout_s=10).guarantees
     assert [each.deadline_s for each in guarantees if each.guarantee == "convergence"] == [111]

@@ -81,6 +81,14 @@ def test_a_follower_that_lags_is_asked_until_it_has_caught_up(run: Run) -> None:
     assert run.final_reads()["n3"] == [[1, 4]]
 
 
+@pytest.mark.parametrize(("due", "expected"), [({1}, [[1, 1]]), ({1, 2}, None)])
+def test_a_delayed_replica_only_has_to_list_the_values_that_are_due(run: Run, due: set[int], expected: object) -> None:
+    run.replicas.behind, run.replicas.copies["n3"] = {"n3"}, {1}
+    reads = FinalReads(HOSTS, run.operations, run.session, "n1", lambda _: due, leader_reads=False)
+    reads.run(30)
+    assert run.final_reads().get("n3") == expected
+
+
 def test_a_follower_that_stays_behind_has_no_final_read(run: Run) -> None:
     run.replicas.behind, run.replicas.copies["n3"] = {"n3"}, {1}
     assert run.finish() == {

@@ -59,9 +59,9 @@ def write_example(old: str = "", new: str = "") -> None:
     Path(".env").write_text(f"REDIS_IMAGE={images.redis().archive()}")
 
 
-def run_and_check(schedule: str, *options: str) -> Verdict:
+def run_and_check(schedule: str, *options: str, system: str = "compose.yaml") -> Verdict:
     Path("schedule.toml").write_text(schedule)
-    result = onethrone("run", "--system", "compose.yaml", "--schedule", "schedule.toml", *options, timeout_s=800)
+    result = onethrone("run", "--system", system, "--schedule", "schedule.toml", *options, timeout_s=800)
     assert result.returncode in (0, 1, 2), result.stderr
     return check(latest_run(RESULTS))
 
@@ -109,7 +109,9 @@ def test_two_servers_with_passwords_their_own_ports_and_a_proxy() -> None:
             "proxy": {"image": str(proxy.archive()), "command": "/usr/sbin/haproxy -db -f /haproxy.cfg"},
         }
     )
-    assert assert_fails_over(run_and_check(KILL), "proxy:5001")["deciders"] == ["watch-1", "watch-2", "watch-3"]
+    assert assert_fails_over(run_and_check(KILL), "Sentinel")["deciders"] == ["watch-1", "watch-2", "watch-3"]
+    Path("proxy.toml").write_text('compose = "compose.yaml"\nsettings.via = "proxy:5001"')
+    assert_fails_over(run_and_check(KILL, system="proxy.toml"), "proxy:5001")
     assert 69 <= next(iter(read(latest_run(RESULTS)))).value["bounds"]["convergence_s"] < 70
 
 
