@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from onethrone.checker.verdict import check
+from onethrone.harness.results import verdict_file
 from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
 from tests.support.simulations import short_run
@@ -37,6 +38,19 @@ def attached() -> Path:
 
 def packed() -> Path:
     return Path(onethrone("pack", unpack("own-server")).expect(0).stdout.strip()).resolve()
+
+
+def with_warnings() -> Path:
+    """The recorded Patroni run without its `--max-lost-writes 0`, so that its lost writes are only a warning."""
+    run = unpack("primary")
+    first, *others = (run / "history.jsonl").read_text(encoding="utf-8").splitlines(keepends=True)
+    run_op = json.loads(first)
+    del run_op["value"]["bounds"]["lost_writes"]
+    run_op["value"]["unjudged"].append("durability")
+    (run / "history.jsonl").write_text("".join([json.dumps(run_op), "\n", *others]), encoding="utf-8")
+    (run / "plan.toml").write_text((run / "plan.toml").read_text().replace("lost_writes = 0\n", ""))
+    verdict_file.write(check(run), run / "results.json")
+    return run
 
 
 def of_campaign(valid: bool) -> Path:
@@ -87,6 +101,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "lease": partial(unpack, "lease"),
     "lease, untrusted": partial(unpack, "lease"),
     "primary": partial(unpack, "primary"),
+    "primary with warnings": with_warnings,
     "primary with Sentinels": partial(unpack, "sentinel"),
     "live cluster": partial(unpack, "live-cluster"),
     "attached": attached,

@@ -21,6 +21,7 @@ from onethrone.errors import UsageError
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.results import shrink_file
+from onethrone.harness.series import goals
 from onethrone.harness.serve.server import serving
 from onethrone.nemesis import schedule as schedules
 from tests.journeys import record
@@ -41,7 +42,8 @@ def rows_of(page: Path) -> Iterator[dict[str, str]]:
 
 ROWS = list(rows_of(Path(__file__).with_name("table.md")))
 ERRORS = {row["reason"]: row["the error says"] for row in ROWS if "reason" in row}
-CODES = {row["kind"]: ("passed", "failed", "inconclusive").index(row["verdict"]) for row in ROWS if "verdict" in row}
+OUTCOMES = {row["kind"]: row["verdict"] for row in ROWS if "verdict" in row}
+CODES = {"passed": 0, "warnings": 0, "failed": 1, "inconclusive": 2}
 CELLS = {
     (row["kind"], column): cell
     for row in ROWS
@@ -64,7 +66,7 @@ class Run(NamedTuple):
     @property
     def code(self) -> int:
         """The exit code of its verdict."""
-        return CODES[self.kind]
+        return CODES[OUTCOMES[self.kind]]
 
     @property
     def folder(self) -> Path:
@@ -78,6 +80,8 @@ def gives_the_verdict(result: CommandResult, run: Run) -> None:
     """It may follow an explanation."""
     lines = result.expect(run.code).stdout.splitlines()
     word = ("PASSED", "FAILED", "INCONCLUSIVE")[run.code]
+    if OUTCOMES[run.kind] == "warnings":
+        word = "PASSED WITH WARNINGS"
     assert any(re.match(rf"\s*(Verdict +)?{word}", line) for line in lines)
 
 
@@ -118,8 +122,8 @@ def simulates_it(result: CommandResult, run: Run) -> None:
 def violates_the_same_guarantee(result: CommandResult, run: Run) -> None:
     """For a shrink in the simulator, or on hosts."""
     small = result.expect(0).folder
-    assert result.json["guarantee"] in check(run.folder).violated
-    assert result.json["guarantee"] in check(small / "failing" if (small / "failing").exists() else small).violated
+    for folder in (run.folder, small / "failing" if (small / "failing").exists() else small):
+        assert goals.worst_finding(check(folder), result.json["guarantee"])
     assert result.json["faults"] <= result.json["faults_before"]
 
 
@@ -187,6 +191,7 @@ COLUMNS = {
 
 RELEASES = {
     "primary": "4.0.4,4.1.5",
+    "primary with warnings": "4.0.4,4.1.5",
     "primary with Sentinels": "8.6.0,8.8.0",
     "many groups": "2.12.3,2.12.4",
     "changed members": "0.3.7,0.3.8",

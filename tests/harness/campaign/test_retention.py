@@ -18,6 +18,7 @@ from onethrone.harness.campaign.analysis.totals import RunCounts, read_totals
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.coverage import Coverage, SlowElection
 from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outputs import report
 from onethrone.harness.campaign.planning.plan import PLAN, Retention
@@ -62,6 +63,14 @@ def test_the_runs_that_stay_are_spread_and_a_common_failure_does_not_push_out_a_
     assert passed[0] < 15 < passed[-1]
     archived_bytes = sum(path.stat().st_size for path in tmp_path.glob("runs/removed/*"))
     assert read_totals(tmp_path).kept_bytes == len(kept) * RUN_BYTES + archived_bytes
+
+
+def test_the_worst_run_of_a_warning_stays(tmp_path: Path) -> None:
+    runs = [JobOutcome(passed=1, with_warnings=1) for _ in range(20)]
+    for number, run in enumerate(runs, 1):
+        lost = 50 if number == 2 else 1
+        run.warnings = {"lost-write": WarningCount(1, "Lost writes.", f"runs/{make_job(number).id}/x/1Z", (lost,))}
+    assert 2 in kept_runs(tmp_path, runs)
 
 
 def test_a_run_stays_if_the_page_points_to_it_or_a_shrink_needs_it(tmp_path: Path) -> None:

@@ -14,8 +14,8 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis.results import read as read_results
 from onethrone.harness.campaign.analysis.totals import RunCounts, read_totals
 from onethrone.harness.campaign.analysis.verdict import decide
-from onethrone.harness.campaign.jobs import coverage
-from onethrone.harness.campaign.jobs.outcome import UnavoidableOverlaps
+from onethrone.harness.campaign.jobs import coverage, warning_counts
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.outputs import report as campaign_report
 from onethrone.harness.campaign.outputs import terminal
@@ -282,24 +282,11 @@ def test_a_campaign_counts_failovers_by_the_fault_that_caused_them() -> None:
     assert covered.epochs == 2
 
 
-def test_limits_add_up_over_runs_and_violations_are_none(tmp_path: Path) -> None:
-    limited = UnavoidableOverlaps.of(paused().checked(tmp_path), "runs/1")
-    total = (
-        UnavoidableOverlaps(1, 0.1, "runs/0")
-        + limited
-        + UnavoidableOverlaps.of(taken_over(20).checked(tmp_path), "runs/2")
-    )
-    assert (total.runs, total.longest_s, total.folder) == (2, limited.longest_s, "runs/1")
-    assert "fencing tokens" in total.sentence
-    assert not UnavoidableOverlaps().sentence
-
-
-@pytest.fixture
-def candidates(tmp_path: Path) -> Path:
-    (tmp_path / "job.sh").write_text("echo ACT\n")
-    file = tmp_path / "job.toml"
-    file.write_text('store = "none"\nstart = "sh job.sh"\n[files]\n"job.sh" = { from = "job.sh" }\n')
-    return file
+def test_overlap_warnings_add_up_over_runs_and_violations_are_none(tmp_path: Path) -> None:
+    total = {"overlap": WarningCount(1, "A short overlap.", "runs/0", (0.0,))}
+    warning_counts.add(total, warning_counts.of_run(paused().checked(tmp_path), "runs/1"))
+    warning_counts.add(total, warning_counts.of_run(taken_over(20).checked(tmp_path), "runs/2"))
+    assert (total["overlap"].runs, total["overlap"].folder) == (2, "runs/1")
 
 
 def test_a_plan_gives_candidates_their_own_size_and_refusals_and_other_systems_neither(candidates: Path) -> None:
@@ -330,13 +317,14 @@ def test_failover_measures_candidates_with_their_own_hosts_and_faults(candidates
         measurement.check(plan._replace(faults=("from-store",)), None)
 
 
-def test_limits_are_in_every_output_of_a_campaign_and_fail_none(tmp_path: Path) -> None:
+def test_overlap_warnings_are_in_every_output_of_a_campaign_and_fail_none(tmp_path: Path) -> None:
     plan = plans.CampaignPlan(
         hosts=plans.HostsSection(("lab:4",)),
         targets=(plans.Target("job", system="etcd", servers=(4,)),),
     )
     (tmp_path / plans.PLAN).write_text(plan.to_toml())
-    runs = RunCounts(passed=1, checked={"mutual-exclusion": 1}, limited=UnavoidableOverlaps(1, 2.5, "runs/h00001"))
+    overlap = WarningCount(1, "In one run, two candidates worked as leader at once for up to 2.5 s.", "runs/h00001")
+    runs = RunCounts(passed=1, checked={"mutual-exclusion": 1}, warnings={"overlap": overlap}, with_warnings=1)
     journal = CampaignJournal(tmp_path)
     journal.write("session", pid=1, length_s=60, fault_types={})
     journal.write("plan", job=msgspec.to_builtins(Job("h00001", "hosts", "lab:4", "job", 4, "all", 7, "etcd")))

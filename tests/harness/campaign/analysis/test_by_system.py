@@ -189,7 +189,7 @@ def test_a_passing_campaign_says_that_writes_were_lost_although_nobody_guarantee
     run = held("etcd 3.4.23")
     run.note_checked(check(history.write(tmp_path / "history.jsonl")))
     ending = terminal.result(read_results(counted_campaign(tmp_path / "n", TARGETS[:1], ("etcd", run))))
-    assert "not enforced: durability in 1 run" in ending
+    assert "lost-write: Lost " in ending
     assert "whether writes are lost" not in ending
 
 

@@ -87,20 +87,19 @@ def test_a_campaign_that_asks_for_membership_changes_needs_one_in_all_its_runs()
     assert verdict(CANARY, refused, changed, over()).valid is True
 
 
-def test_known_limits_stand_in_the_first_line_of_a_passing_campaign() -> None:
+def test_the_known_limits_of_an_old_campaign_are_warnings() -> None:
     limited = counted(make_job(7), valid=1, known_limits={"flap (link) of the leader": 1})
     result = verdict(CANARY, PASSED, limited, over())
-    assert result.result.startswith("PASSED: ")
-    assert "but 1 run hit a known limit" in result.result
-    assert "1 run with flap (link) of the leader" in result.systems[0].counts.remarks
+    assert result.result.startswith("PASSED WITH WARNINGS: ")
+    assert [warning.code for warning in result.warnings] == ["gray-outage"]
 
 
-def test_the_lost_writes_of_all_runs_stand_in_the_first_line_of_a_passing_campaign() -> None:
+def test_the_lost_writes_of_an_old_campaign_are_warnings() -> None:
     cost = {"settings": {"loss_setting": "WAIT"}, "acknowledged": 50, "lost": 7, "windows": 1, "window_s": 2}
     lossy = [counted(make_job(number), valid=1, failover_cost=cost, checked={"convergence": 1}) for number in (7, 8)]
     summary = verdict(CANARY, *lossy, over()).summary
-    assert summary.headline.startswith("PASSED")
-    assert "Lost 14 of 100 acknowledged writes in 2 windows of up to 2.0 s (configure WAIT" in summary.headline
+    assert summary.headline.startswith("PASSED WITH WARNINGS")
+    assert "14 of their 100 acknowledged writes were lost" in summary.text
     assert "not checked" not in summary.text
 
 

@@ -9,12 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.failover_cost import FailoverCost
-from onethrone.checker.replication import Replication
 from onethrone.checker.summary import LongestTimes
 from onethrone.harness.campaign.analysis import results
-from onethrone.harness.campaign.jobs.outcome import UnavoidableOverlaps
-from onethrone.harness.campaign.outputs import junit, markdown, report, terminal, webhook
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
+from onethrone.harness.campaign.outputs import compare, junit, markdown, report, terminal, webhook
 from tests.support.campaign_folders import (
     WITH_FAST_VARIANTS,
     campaign_with_fast_variants,
@@ -156,17 +155,44 @@ def test_a_campaign_of_fast_runs_alone_has_not_tested_your_own_timeouts(tmp_path
     assert ("start a new, longer campaign" in (campaign / "report.html").read_text()) == (targets == 1)
 
 
-@pytest.mark.parametrize(("code", "times"), [("no-leader", 1), ("lost-write", 0)])
-def test_a_failure_does_not_hide_the_writes_that_a_primary_lost(code: str, times: int, tmp_path: Path) -> None:
-    target, run = run_of_target("etcd", code)
-    run.failover_cost = FailoverCost(Replication(), 900, 102, windows=1, window_s=8.2)
-    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))
-    assert terminal.result(results.read(campaign)).count("Impact      Lost 102 of 900 acknowledged writes.") == times
+def with_lost_writes(target: str, lost: int, *violations: str) -> tuple[str, JobOutcome]:
+    _, run = run_of_target(target, *violations)
+    text = f"Lost {lost} of 900 acknowledged writes."
+    run.warnings = {"lost-write": WarningCount(1, text, f"runs/lost-{lost}", (lost,), lost, 900)}
+    run.with_warnings = run.passed
+    return target, run
 
 
-def test_a_passing_campaign_shows_its_overlaps_and_the_longest_outage_of_any_speed(tmp_path: Path) -> None:
+def test_a_failed_campaign_lists_its_warnings_too(tmp_path: Path) -> None:
+    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[2:3], with_lost_writes("etcd", 102, "no-leader"))
+    output = terminal.result(results.read(campaign))
+    assert output.startswith("FAILED")
+    assert "lost-write: Lost 102 of 900 acknowledged writes." in output
+
+
+def test_every_output_of_a_campaign_with_warnings_is_about_the_worst_run(tmp_path: Path) -> None:
+    runs = [with_lost_writes("etcd", 7), with_lost_writes("etcd", 102), run_of_target("etcd")]
+    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[2:3], *runs)
+    (campaign / "runs/lost-102").mkdir(parents=True)
+    report.write(campaign)
+    read = results.read(campaign)
+    summary = json.loads((campaign / "summary.json").read_bytes())
+    assert (read.verdict.exit_code, summary["outcome"], summary["warnings"][0]["lost"]) == (0, "warnings", 109)
+    page = (campaign / "report.html").read_text()
+    for text in (terminal.result(read), markdown.markdown(read), page, junit.junit(read).decode()):
+        assert "PASSED WITH WARNINGS: etcd 3.4.23 lost 102 of 900 acknowledged writes" in text
+        assert "109 of their 1,800 acknowledged writes were lost" in text
+        assert "runs/lost-102" in text
+    assert b'failures="0"' in junit.junit(read).splitlines()[1]
+    assert results.read(campaign, {"fail_on": "lost-write"}).verdict.result.startswith("FAILED: etcd 3.4.23 lost 102")
+    assert results.read(campaign, {"accept": "all"}).verdict.word == "passed"
+    comparison = compare.compare(counted_campaign(tmp_path / "old", WITH_FAST_VARIANTS[2:3], runs[2]), campaign)
+    assert (comparison.valid, comparison.outcome) == (True, "warnings")
+    assert "has a new lost-write warning" in comparison.summary
+
+
+def test_a_passing_campaign_shows_the_longest_outage_of_any_speed(tmp_path: Path) -> None:
     normal, fast = run_of_target("etcd"), run_of_target("etcd-fast")
-    fast[1].limited, fast[1].longest = UnavoidableOverlaps(1, 4.8), LongestTimes(30.0)
+    fast[1].longest = LongestTimes(30.0)
     output = terminal.result(results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[2:], normal, fast)))
-    assert "two candidates worked as leader at once for up to 4.8 s" in output
     assert "up to 30.0 s without a leader (etcd 3.4.23 (" in output
