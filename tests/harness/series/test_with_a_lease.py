@@ -289,6 +289,14 @@ def test_overlap_warnings_add_up_over_runs_and_violations_are_none(tmp_path: Pat
     assert (total["overlap"].runs, total["overlap"].folder) == (2, "runs/1")
 
 
+@pytest.fixture
+def candidates(tmp_path: Path) -> Path:
+    (tmp_path / "job.sh").write_text("echo ACT\n")
+    file = tmp_path / "job.toml"
+    file.write_text('store = "none"\nstart = "sh job.sh"\n[files]\n"job.sh" = { from = "job.sh" }\n')
+    return file
+
+
 def test_a_plan_gives_candidates_their_own_size_and_refusals_and_other_systems_neither(candidates: Path) -> None:
     plan = plans.from_document({"targets": [{"system": str(candidates)}, {"system": "onethrone"}]})
     lease, own = plan.targets
@@ -336,7 +344,7 @@ def test_overlap_warnings_are_in_every_output_of_a_campaign_and_fail_none(tmp_pa
     for text in (page, markdown(results), terminal.result(results, verbose=True)):
         assert "two candidates worked as leader at once for up to 2.5 s" in text
         assert "Lost writes" not in text
-    assert "<system-out>In 1 run, two candidates" in junit
+    assert '<skipped message="WARNING: In one run, two candidates' in junit
     assert "<failure" not in junit
     assert decide(plan, totals).valid is True
 

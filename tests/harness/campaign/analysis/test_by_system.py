@@ -261,7 +261,7 @@ def test_a_longest_time_links_to_the_run_that_had_it(tmp_path: Path) -> None:
         (campaign / "runs" / name / name / "1Z").mkdir(parents=True)
     report.write(campaign)
     links = re.findall(r'<a href="runs/(\w+)/[^"]*"><bdi>([\d.]+) s', (campaign / "report.html").read_text())
-    assert links == [("h00001", "3.00"), ("h00002", "4.00")]
+    assert links == [("h00001", "3.0"), ("h00002", "4.0")]
 
 
 def test_a_comparison_leads_with_a_failure_that_persists_and_names_each_limit_once(

@@ -164,7 +164,7 @@ def with_lost_writes(target: str, lost: int, *violations: str) -> tuple[str, Job
 
 
 def test_a_failed_campaign_lists_its_warnings_too(tmp_path: Path) -> None:
-    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[2:3], with_lost_writes("etcd", 102, "no-leader"))
+    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], with_lost_writes("etcd", 102, "no-leader"))
     output = terminal.result(results.read(campaign))
     assert output.startswith("FAILED")
     assert "lost-write: Lost 102 of 900 acknowledged writes." in output
@@ -172,7 +172,7 @@ def test_a_failed_campaign_lists_its_warnings_too(tmp_path: Path) -> None:
 
 def test_every_output_of_a_campaign_with_warnings_is_about_the_worst_run(tmp_path: Path) -> None:
     runs = [with_lost_writes("etcd", 7), with_lost_writes("etcd", 102), run_of_target("etcd")]
-    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[2:3], *runs)
+    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], *runs)
     (campaign / "runs/lost-102").mkdir(parents=True)
     report.write(campaign)
     read = results.read(campaign)
@@ -186,7 +186,7 @@ def test_every_output_of_a_campaign_with_warnings_is_about_the_worst_run(tmp_pat
     assert b'failures="0"' in junit.junit(read).splitlines()[1]
     assert results.read(campaign, {"fail_on": "lost-write"}).verdict.result.startswith("FAILED: etcd 3.4.23 lost 102")
     assert results.read(campaign, {"accept": "all"}).verdict.word == "passed"
-    comparison = compare.compare(counted_campaign(tmp_path / "old", WITH_FAST_VARIANTS[2:3], runs[2]), campaign)
+    comparison = compare.compare(counted_campaign(tmp_path / "old", WITH_FAST_VARIANTS[3:], runs[2]), campaign)
     assert (comparison.valid, comparison.outcome) == (True, "warnings")
     assert "has a new lost-write warning" in comparison.summary
 
