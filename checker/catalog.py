@@ -40,6 +40,7 @@ MODULES = (
     "guarantees.stepping_down",
     "guarantees.availability",
     "guarantees.catch_up",
+    "guarantees.stability",
     "leases.mutual_exclusion",
     "leases.fencing_tokens",
     "leases.lease_expiry",

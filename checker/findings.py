@@ -177,6 +177,11 @@ class Findings:
         self._set_level(finding, is_ruled_out=self._result.checked)
         self._add_unproven(finding, uncertainty)
 
+    @property
+    def proven_count(self) -> int:
+        """The number of findings so far that the history proves, whatever their level."""
+        return len(self._result.findings)
+
     def would_fail(self, kind: ViolationType, *, is_tolerated: bool = False) -> bool:
         """Returns True if a proven finding of this type would fail the run. `is_tolerated` is as for `append`."""
         return self._level_of(kind.code, self._result.checked and not is_tolerated) == "failure"

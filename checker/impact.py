@@ -130,7 +130,7 @@ def _sentence(phrases: Phrases) -> str:
         return f"The {worst.guarantee} guarantee was violated."
     violation_type = catalog.violation_types()[worst.code]
     text = violation_type.impact(phrases)
-    if worst.since is not None and len(phrases.violations) > 1:
+    if worst.since is not None and len(phrases.violations) > 1 and not violation_type.states_count:
         text += f" ({'one' if phrases.at_least else 'the longest'} of {count:,} occurrences)"
     elif len(groups) > 1:
         text += f" in {phrases.at_least}{plural(len(groups), phrases.words.group)}"

@@ -66,6 +66,7 @@ class ViolationType:
         details: Returns whole sentences that follow the impact, or "". The terminal keeps them out of its headline.
         headline: How the terminal's headline names the cluster, such as "{cluster} had {impact}". The impact then
             starts in lowercase. Empty if the impact has a subject of its own.
+        states_count: Whether `impact` already says how many violations there were.
         rank: The order among types of the same severity. The lowest rank is the worst.
         extent: Returns a key that is greater for the worse of two violations. In a tie, the earlier violation is worse.
         data_fault_rule: How a data fault can explain such a violation. Without a rule, it counts despite data faults.
@@ -77,6 +78,7 @@ class ViolationType:
     impact: Callable[[Phrases], str]
     details: Callable[[Phrases], str] = lambda _: ""
     headline: str = ""
+    states_count: bool = False
     rank: int = 1000
     extent: Callable[[ViolationRecord], tuple[float, ...]] = lambda _: ()
     data_fault_rule: DataFaultRule | None = None

@@ -48,6 +48,8 @@ LEVELS: Final[Mapping[str, Levels]] = {
     "did-not-rejoin": ALWAYS_WARNING,
     "restart-loop": ALWAYS_WARNING,
     "slow-reconnect": ALWAYS_WARNING,
+    "unprovoked-failover": ALWAYS_WARNING,
+    "writes-rejected": ALWAYS_WARNING,
     # A system without the `evidence` guarantee simply does not report the votes behind its elections.
     "no-evidence": HARMLESS_UNLESS_RULED_OUT,
     "no-quorum": HARMLESS_UNLESS_RULED_OUT,

@@ -313,6 +313,8 @@ class RunOp(msgspec.Struct):
     """Whether a leader is expected even if `convergence` is not enforced, because only the deadline is unknown."""
     standing_leader: bool = True
     """False if the system only elects a leader when it needs one, so that time without a leader is normal."""
+    automatic_handover: bool = False
+    """Whether the system moves its leader on purpose, because of priorities or balancing."""
     stated_strict_epochs: bool | None = msgspec.field(default=None, name="strict_epochs")
     """The value in the history, if any. Read `strict_epochs` instead, which applies the default."""
     durable_epochs: bool = False
@@ -607,6 +609,8 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     """An epoch higher than `epoch` that the same process has already been in."""
     restarts_epochs: bool | None = msgspec.field(default=None, name="recounted")
     """In an imported history: the leaders before this one may belong to another cluster, or to an earlier one."""
+    reason: Any = None
+    """What the server logged about this transition. Only used in messages."""
 
     @property
     def is_established(self) -> bool:

@@ -17,13 +17,15 @@ That explains those 4 s, and 9 s for a second attempt.  An election of 10 s is i
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import groupby
+from operator import attrgetter
 from typing import NamedTuple
 
 from onethrone.checker.facts import services
 from onethrone.checker.facts.intervals import Intervals, sweep
-from onethrone.checker.facts.table import Table
+from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.schema import CpuWait
 
@@ -60,15 +62,25 @@ def delay(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
         return CpuDelay([], 0, 0)
     involved = _with_dependencies(table, hosts)
     since, until = times.spans[0][0], times.spans[-1][1]
-    reports = [
-        op
-        for op in table.record.cpu_waits
-        if op.process in involved and since < op.time and op.time - op.value.span_ns < until
-    ]
+    reports = [op for op in _overlapping(table, since, until) if op.process in involved]
     periods = list(_periods(reports, times))
     stalls = sum(1 for lost_ns in _severe_losses(periods) if lost_ns > 0 and lost_ns >= table.run.detection_ns)
     waiting = sorted({str(op.process) for op in reports}, key=table.run.sid)
     return CpuDelay(waiting, round(sum(period.lost_ns for period in periods)), stalls)
+
+
+def _overlapping(table: Table, since: int, until: int) -> list[Op]:
+    """Returns the `cpu-wait` reports whose spans overlap the period from `since` to `until`."""
+    reports, longest_span_ns = _by_time(table.root)
+    first, end = (bisect_right(reports, time, key=attrgetter("time")) for time in (since, until + longest_span_ns))
+    return [op for op in reports[first:end] if op.time - op.value.span_ns < until]
+
+
+@derived
+def _by_time(table: Table) -> tuple[list[Op], int]:
+    """Returns all `cpu-wait` reports sorted by time, and the longest span that any of them covers, in ns."""
+    reports = sorted(table.record.cpu_waits, key=attrgetter("time"))
+    return reports, max(op.value.span_ns for op in reports)
 
 
 def _severe_losses(periods: list[_Period]) -> Iterator[float]:

@@ -105,6 +105,7 @@ def run_value(
         **({} if (strict := profile.features.strict_epochs) == profile.words.zab else {"strict_epochs": strict}),
         **({"durable_epochs": True} if profile.features.durable_epochs else {}),
         **({"survives_power_cut": True} if profile.features.survives_power_cut else {}),
+        **({"automatic_handover": True} if profile.features.automatic_handover else {}),
         **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
         **({"replication": _recorded_replication(profile.replication)} if profile.replication else {}),
         **({"libraries": dict(profile.candidate_traits.libraries)} if profile.candidate_traits.libraries else {}),

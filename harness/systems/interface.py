@@ -326,6 +326,8 @@ class Features:
         durable_epochs: Whether a leader persists its role, so that it may resume its epoch after a restart.
         survives_power_cut: Whether the guarantees still hold when servers lose all unsynced data. If so, random
             schedules include `power-cut` by default.
+        automatic_handover: Whether the system moves its leader on purpose, because of priorities or balancing. Without
+            this, a handover that nobody requested is the warning `unprovoked-failover`.
         protocol: The name of the wire protocol. Systems with the same protocol, ports and settings can run in the same
             cluster. Empty if the system cannot be mixed with others.
         bugs: The names of the bugs that can be planted.
@@ -341,6 +343,7 @@ class Features:
     strict_epochs: bool = False
     durable_epochs: bool = False
     survives_power_cut: bool = False
+    automatic_handover: bool = False
     protocol: str = ""
     bugs: Collection[str] = ()
     simulated: bool = False

@@ -495,6 +495,7 @@ class ComposeSystem(TomlSystem):
             features=replace(
                 own.features,
                 strict_epochs=base.features.strict_epochs,
+                automatic_handover=own.features.automatic_handover or base.features.automatic_handover,
                 survives_power_cut=own.features.survives_power_cut
                 if "survives_power_cut" in self._given
                 else base.features.survives_power_cut and bool(assumed.settings),

@@ -294,6 +294,7 @@ class TomlSystem:
                 strict_epochs=file.guarantees.get("unique-leader") == "strict",
                 durable_epochs=file.guarantees.get("unique-leader") == "durable",
                 survives_power_cut=file.survives_power_cut,
+                automatic_handover=file.automatic_handover,
             ),
             assumptions=self._assumed.notes,
             binding_reports=False,

@@ -348,6 +348,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """True if the servers fsync all that they acknowledge. Random schedules then include `power-cut`, which needs
     `data_dir`.
     """
+    automatic_handover: bool = False
+    """True if the system moves its leader on purpose, because of priorities or balancing."""
     known_limits: tuple[KnownLimit, ...] = ()
     """Gray failures under which the system is known to lose its leader or to stop serving."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)

@@ -1,0 +1,119 @@
+"""Works out when something may have upset a cluster, for the guarantee `stability` (docs/checking.md, "stability").
+
+There are two kinds of disturbance:
+
+    trouble   can cost a leader its role at any moment: a gray failure, a request to step down, a burst of writes, a
+              membership change, a damaged or removed server, or a host that stalled
+    absence   a member is down, paused or booting, or a link drops all packets. The others notice that once, and can
+              then settle without the member
+
+The *aftermath* of either kind lasts for one failover deadline after its end.
+
+    n1 is down    |=================|
+    slow disk              |=====|
+    trouble                |=====|
+    aftermath              |------------------|     (the slow disk, and one deadline)
+                                    |------------|  (one deadline after n1's return)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from onethrone.checker.facts import dns, starvation
+from onethrone.checker.facts.fact import SLOWING
+from onethrone.checker.facts.faults import RecordedFault
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, union
+from onethrone.checker.facts.table import Table, derived
+
+LASTING: Final = (*SLOWING, "data", "degraded", "names", "unknown", "failing")
+"""The fault effects that are trouble for as long as they hold."""
+OFFLINE: Final = ("down", "paused", "stopping")
+STALL_SHARE: Final = 1 / 2
+"""A host that loses this share of the failure detection time may trip a failure detector."""
+
+
+@derived
+def trouble(table: Table) -> Intervals:
+    """Returns the times at which a leader of this group could have lost its role for a reason, even repeatedly."""
+    lingering = (extent.may - table.when("stopped", of=fact.host).sure for fact, extent in table.rows("removed"))
+    members = table.when("changing", "joining", "recovering", "suspect").may
+    return union([_trouble_of_run(table.root), members, *lingering])
+
+
+@derived
+def _trouble_of_run(table: Table) -> Intervals:
+    """Returns the trouble that affects all groups alike."""
+    stall_ns = STALL_SHARE * table.run.detection_ns
+    stalls = [(period.earliest, period.latest) for period in starvation.periods(table) if period.delay_ns >= stall_ns]
+    lookups = [(period.since, period.over) for period in dns.fault_times(table)]
+    events = [(op.earliest, op.latest + 1) for op in table.ops("reconfigure", "child-exited")]
+    others = [span for fault in table.faults for span in _without_large_effects(fault)]
+    return table.when(*LASTING, "service-down").may | Intervals([*stalls, *lookups, *events, *others, *_loads(table)])
+
+
+def _without_large_effects(fault: RecordedFault) -> list[Span]:
+    """Returns when a fault may have upset a leader, for the faults that the facts about effects do not cover."""
+    if fault.had_no_effect:
+        return []
+    if fault.is_request:
+        return [(first.time, (answer or first).time + 1) for first, answer in fault.steps]
+    # Even minor packet loss can hit several heartbeats in a row, and a server may read the wall clock after all.
+    may_drop_packets = fault.value.size is not None and fault.value.size.loss > 0
+    if may_drop_packets or fault.value.runs_ordinarily:
+        return [(fault.since, fault.until)]
+    return []
+
+
+def _loads(table: Table) -> Iterator[Span]:
+    """Yields the time of each burst of writes. The table does not list these among its faults."""
+    running: dict[str, int] = {}
+    for op in table.events:
+        if op.process == "nemesis" and op.value.is_load and op.value.step != "arm":
+            running.setdefault(op.value.fault, op.time)
+            if op.type == "fail" or (op.value.step == "stop" and op.type != "invoke"):
+                yield running.pop(op.value.fault), op.time + 1
+    yield from ((since, FOREVER) for since in running.values())
+
+
+@derived
+def absences(table: Table) -> list[Span]:
+    """Returns each period in which a host was offline or a link dropped all packets, except for the first boot."""
+    members = set(table.hosts("voter")) | set(table.hosts("undecided"))
+    spans = [span for _, extent in table.rows("drops") for span in extent.may]
+    for host in (*table.run.ensemble, *table.run.services):
+        # A server never reports a state in a group that it does not belong to, so it would seem absent forever.
+        kinds = (*OFFLINE, "absent") if host in members or table.group is None else OFFLINE
+        spans += table.when(*kinds, of=host).may
+    return sorted({span for span in spans if span[0] > -FOREVER})
+
+
+@derived
+def aftermath(table: Table) -> Intervals:
+    """Returns the times during trouble, and up to one failover deadline after trouble or an absence.
+
+    A member that needs longer than that to rejoin, but no longer than a boot, extends the aftermath of its absence.
+    """
+    deadline_ns = table.run.convergence_ns
+    spans = [(since, min(FOREVER, until + deadline_ns)) for since, until in trouble(table)]
+    spans += [(until, until + deadline_ns) for _, until in absences(table) if until < FOREVER]
+    for host in table.hosts("voter"):
+        returns = (until for _, until in table.when(*OFFLINE, "absent", "drops", of=host).may if until < FOREVER)
+        spans += [(time, _settled_at(table, host, time)) for time in returns]
+    return Intervals(spans)
+
+
+@derived
+def started_up_at(table: Table) -> int:
+    """Returns when all voters had settled after their first boot. A voter that never reported a state is left out."""
+    boots = [(host, op.latest) for host in table.run.voters for op in table.by_host("state")[host][:1]]
+    return max((_settled_at(table, host, time) for host, time in boots), default=table.started_at)
+
+
+def _settled_at(table: Table, host: str, back_at: int) -> int:
+    """Returns one failure detection time after a returning server joined a leader, or `back_at` if it did not."""
+    joined_at = table.when("joined", of=host).recorded.first_from(back_at)
+    if joined_at > back_at + table.run.boot_deadline_ns:
+        return back_at  # It is stuck, or the system does not report followers.
+    return joined_at + table.run.detection_ns

@@ -1,0 +1,255 @@
+"""Finds the leaders that lost their role, and decides which of them had no reason to (docs/checking.md, "stability").
+
+A loss has a reason if one of these applies (`checker.facts.disturbances` defines the terms):
+
+1.  It happened during trouble, or in the aftermath of trouble or of an absence.
+2.  The leader's process ended. A crash is reported by `no-crash`.
+3.  An absence had left the leader without a healthy majority, or it is the first loss since the absence began. So a
+    member that stays down explains one failover, not two.
+4.  The cluster was still starting. For one more failover deadline, that explains a *handover*: a loss after which
+    another server leads at once, without waiting for a timeout.
+5.  It is a handover, and the system declares `automatic_handover`.
+6.  It is part of an election that had a reason: a voter won, and was outvoted before it acknowledged any write.
+
+    n1   leads ------| killed, and stays down
+    n2                    leads ------|            unprovoked: the kill has already explained the loss of n1
+    n3                                    leads ------>
+
+A default run injects a fault every few seconds, so these rules alone would excuse a cluster in which no leader ever
+lasts. A reason is therefore only a *coincidence* if no fault had touched the leader or its majority, and no returning
+member can have deposed it. A few coincidences are accepted. If they are frequent, they all count as unprovoked.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Final, Literal, NamedTuple
+
+from onethrone.checker.facts import disturbances, writes
+from onethrone.checker.facts.conditions import conditions, leaders
+from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.leaderships import ReportedLeadership, leaderships, stretches
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+
+COINCIDENCES_MIN: Final = 3
+COINCIDENCE_SHARE_MIN: Final = 1 / 10
+"""Coincidences are frequent if they reach both this share of all lost leaders, and `COINCIDENCES_MIN`."""
+
+Explanation = Literal["reason", "coincidence", "none"]
+
+
+class Tenure(NamedTuple):
+    """The time in which `host` was the group's leader, from its report `began` to its report `ended`, if any."""
+
+    host: str
+    since: int
+    epoch: int | None
+    """None unless the leader stated it."""
+    began: Op
+    ended: Op | None
+
+
+class LostLeader(NamedTuple):
+    """A leader that lost its role at some time from `earliest` to `latest`, in ns."""
+
+    tenure: Tenure
+    successor: Tenure | None
+    report: Op
+    """The report that shows the loss: the leader's own, or its successor's if that came first."""
+    earliest: int
+    """The earliest time of `report`, or when a quorum stopped following the leader if that was earlier."""
+
+    @property
+    def latest(self) -> int:
+        """The latest time at which the leader can have lost its role."""
+        return self.report.latest
+
+
+class Unprovoked(NamedTuple):
+    """A lost leader that counts against the cluster. `is_coincidence` says that it counts only as one of many."""
+
+    loss: LostLeader
+    is_coincidence: bool
+
+
+@derived
+def losses(table: Table) -> list[LostLeader]:
+    """Returns the leaders that lost their role before the run began to shut down, in the order of their elections."""
+    found = []
+    until = min(table.shutdown_at, table.checked_until)
+    for tenure, successor in pairwise([*_tenures(table), None]):
+        assert tenure is not None
+        ends = [op for op in (tenure.ended, successor and successor.began) if op and op.time >= tenure.since]
+        report = min(ends, key=lambda op: op.time, default=None)
+        if report is None or report.latest >= until or _is_relabeled(tenure, successor, report):
+            continue
+        followed = _followed(table, tenure.host).within(tenure.since, report.time).spans
+        followed_until = followed[-1][1] if followed else tenure.since
+        found.append(LostLeader(tenure, successor, report, min(report.earliest, followed_until)))
+    return found
+
+
+def _tenures(table: Table) -> list[Tenure]:
+    """Returns the group's leaders in order, without outdated ones, such as an old primary that restarts as primary."""
+    reported = stretches(table) if table.run.replication else leaderships(table)
+    tenures = [tenure for leadership in reported if (tenure := _tenure(table, leadership))]
+    current, highest_epoch = [], 0
+    for tenure in sorted(tenures, key=lambda tenure: (tenure.since, tenure.epoch or 0)):
+        if tenure.epoch is None or tenure.epoch >= highest_epoch:
+            current.append(tenure)
+            highest_epoch = tenure.epoch or highest_epoch
+    return current
+
+
+def _tenure(table: Table, leadership: ReportedLeadership) -> Tenure | None:
+    """Returns the part of a reported leadership in which the server was really in charge, or None if there is none."""
+    host, ended = leadership.host, leadership.ended_by
+    began = next((op for op in leadership.reports if op.value.has_joined), None)
+    if began is None:
+        return None
+    if not table.run.replication:
+        is_stated = any(op.value.epoch is not None and not op.value.epoch_inferred for op in leadership.reports)
+        return Tenure(host, began.time, leadership.epoch if is_stated else None, began, ended)
+    since = table.when("primary", of=host).recorded.first_from(began.time)
+    return Tenure(host, since, None, began, ended) if since < (ended.time if ended else FOREVER) else None
+
+
+def _is_relabeled(tenure: Tenure, successor: Tenure | None, report: Op) -> bool:
+    """Returns True if the leader never left its role, and only an epoch that we inferred for it has changed."""
+    if successor is None or successor.began is not report or successor.host != tenure.host:
+        return False
+    return tenure.epoch is None or successor.epoch is None
+
+
+@derived
+def _followed(table: Table, host: str) -> Intervals:
+    """Returns the times at which a host led a quorum."""
+    return leaders(table).where(lambda hosts: host in hosts)
+
+
+def is_handover(table: Table, loss: LostLeader) -> bool:
+    """Returns True if another server may have taken over too quickly for any timeout to have fired in between."""
+    if loss.successor is None or loss.successor.host == loss.tenure.host:
+        return False
+    return 2 * (loss.successor.began.earliest - loss.latest) < table.run.detection_ns
+
+
+@derived
+def unprovoked(table: Table) -> list[Unprovoked]:
+    """Returns the losses that have no reason, and also the coincidences if they are frequent."""
+    explained = list(zip(losses(table), _explanations(table), strict=True))
+    coincidences = sum(1 for _, explanation in explained if explanation == "coincidence")
+    counted = {"none"}
+    if coincidences >= max(COINCIDENCES_MIN, COINCIDENCE_SHARE_MIN * len(explained)):
+        counted.add("coincidence")
+    return [Unprovoked(loss, explanation != "none") for loss, explanation in explained if explanation in counted]
+
+
+def _explanations(table: Table) -> Iterator[Explanation]:
+    """Yields how well each of the `losses` is explained."""
+    previous, provoked_at = None, -FOREVER
+    for loss in losses(table):
+        in_election = loss.earliest <= provoked_at + table.run.convergence_ns and _was_outvoted(table, loss)
+        if in_election or _is_expected(table, loss):
+            yield "reason"
+        elif not _has_reason(table, loss, previous):
+            yield "none"
+        elif _was_untouched(table, loss) and not _may_be_deposed(table, loss, previous):
+            yield "coincidence"
+        else:
+            provoked_at = loss.latest
+            yield "reason"
+        if _has_exited(loss):
+            provoked_at = loss.latest
+        previous = loss
+
+
+def _has_exited(loss: LostLeader) -> bool:
+    """Returns True if the leader was lost because its process ended."""
+    return loss.report.f != "state"
+
+
+def _is_expected(table: Table, loss: LostLeader) -> bool:
+    """Returns True if a loss needs no fault: the leader exited, the cluster was starting, or it rebalances itself."""
+    started_up_at = disturbances.started_up_at(table)
+    if _has_exited(loss) or loss.earliest <= started_up_at:
+        return True
+    may_hand_over = table.run.automatic_handover or loss.earliest <= started_up_at + table.run.convergence_ns
+    # The run may have ended in the middle of a handover.
+    is_cut_short = loss.successor is None and loss.latest + table.run.detection_ns >= table.checked_until
+    return may_hand_over and (is_handover(table, loss) or is_cut_short)
+
+
+def _was_outvoted(table: Table, loss: LostLeader) -> bool:
+    """Returns True if a voter led for less than the failure detection time, and acknowledged no write."""
+    since, until = loss.tenure.began.latest, loss.earliest
+    is_brief = until - since < table.run.detection_ns and not writes.served(table).overlapping(since, until)
+    return is_brief and not table.run.replication
+
+
+def _has_reason(table: Table, loss: LostLeader, previous: LostLeader | None) -> bool:
+    """Returns True if trouble, an absence or their aftermath can explain a loss, given the loss before it."""
+    if disturbances.aftermath(table).touches(loss.earliest, loss.latest):
+        return True
+    if not _absent_times(table).touches(loss.earliest, loss.latest):
+        return False
+    is_first = _has_any(_absence_edges(table)[0], previous.latest if previous else -FOREVER, loss.latest)
+    return is_first or not _kept_majority(table, loss)
+
+
+@derived
+def _absent_times(table: Table) -> Intervals:
+    """Returns the times at which there was any absence."""
+    return Intervals(disturbances.absences(table))
+
+
+@derived
+def _absence_edges(table: Table) -> tuple[list[int], list[int]]:
+    """Returns the sorted times at which absences began, and the sorted times at which absences or trouble ended."""
+    absences = disturbances.absences(table)
+    return [since for since, _ in absences], sorted(until for _, until in [*absences, *disturbances.trouble(table)])
+
+
+def _has_any(times: list[int], since: int, until: int) -> bool:
+    """Returns True if one of these sorted times is after `since`, and not after `until`."""
+    return bisect_right(times, since) < bisect_right(times, until)
+
+
+def _lead_up(table: Table, loss: LostLeader) -> tuple[int, int]:
+    """Returns the last part of a tenure, in which a fault would have to hit the leader to make it step down."""
+    since = max(loss.tenure.since, loss.earliest - table.run.stepping_down_ns)
+    return since, max(since + 1, loss.report.time)
+
+
+def _kept_majority(table: Table, loss: LostLeader) -> bool:
+    """Returns True if the leader belonged to a healthy majority that lost no member and had no gray failure."""
+    hosts = frozenset([loss.tenure.host])
+    for _, _, now in conditions(table, "may").within(*_lead_up(table, loss)):
+        if now.majority is None or now.majority.is_gray or not hosts <= now.majority.hosts:
+            return False
+        hosts = now.majority.hosts
+    return True
+
+
+def _was_untouched(table: Table, loss: LostLeader) -> bool:
+    """Returns True if there was no trouble in the time before a loss, and no absence affected the leader."""
+    since, _ = _lead_up(table, loss)
+    return not disturbances.trouble(table).touches(since, loss.latest) and _kept_majority(table, loss)
+
+
+def _may_be_deposed(table: Table, loss: LostLeader, previous: LostLeader | None) -> bool:
+    """Returns True if a member that came back from a fault may have deposed the leader.
+
+    A challenger needs a higher epoch. So there was none if the very next epoch was only won after a timeout.
+    """
+    epoch, successor = loss.tenure.epoch, loss.successor
+    if epoch is not None and successor and successor.epoch == epoch + 1:
+        is_immediate = 2 * (successor.began.earliest - loss.latest) < table.run.detection_ns
+        if not is_immediate:
+            return False
+    if previous is None or not _was_untouched(table, previous):
+        return True
+    return _has_any(_absence_edges(table)[1], previous.earliest, loss.latest)

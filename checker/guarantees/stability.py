@@ -1,0 +1,204 @@
+"""Guarantee `stability`: while nothing is wrong, the leader keeps its role and most writes succeed.
+
+The guarantees with a deadline only limit the longest outage. They pass a cluster whose leader resigns every few
+seconds, or that acknowledges one write in fifty. No system promises that this never happens, so both findings are
+warnings (docs/checking.md, "stability"):
+
+    unprovoked-failover   a leader lost its role without a reason (`checker.facts.lost_leaders`)
+    writes-rejected       most writes failed in calm periods (`checker.rejected_writes`)
+
+Lease holders are not checked. Many give up the lease on purpose, and the history does not say which ones did.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from operator import attrgetter
+from typing import Final
+
+from onethrone.checker import rejected_writes
+from onethrone.checker.facts import cpu_waits, lost_leaders
+from onethrone.checker.facts.intervals import Intervals
+from onethrone.checker.facts.lost_leaders import LostLeader, Unprovoked
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.facts.writes import Attempt
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.plural import plural
+from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.wording import Phrases
+
+QUOTE_CHARS: Final = 200
+BUSY_MACHINE: Final = Reason("starved", "the hosts were short of CPU time")
+
+
+def check(table: Table) -> Result:
+    """Reports each leader that lost its role without a reason, and each period in which most writes failed."""
+    if not table.run.standing_leader:
+        return Result(GUARANTEE.name, True, checked=False)
+    findings = Findings(table, GUARANTEE.name, rests_on_timing=True)
+    for unprovoked in lost_leaders.unprovoked(table):
+        _report_loss(table, findings, unprovoked)
+    # Counted here, because the result lists only the first findings.
+    stats = {"unprovoked": findings.proven_count}
+    for attempts in rejected_writes.find(table):
+        _report_rejections(table, findings, attempts)
+    return findings.result(stats)
+
+
+def _lost_to_cpu_ns(table: Table, times: Intervals) -> int:
+    """Returns how much of these times the servers may have lost because the machine was busy."""
+    starved_ns = (table.when("starved").sure & times).length_ns
+    return max(starved_ns, cpu_waits.delay(table, frozenset(table.run.ensemble), times).lost_ns)
+
+
+# ---- unprovoked failovers --------------------------------------------------------------------------------------------
+
+
+def _report_loss(table: Table, findings: Findings, unprovoked: Unprovoked) -> None:
+    """Adds an `unprovoked-failover` finding, which is unproven if a busy machine may have caused the loss."""
+    loss, run = unprovoked.loss, table.run
+    tenure, successor, time = loss.tenure, loss.successor, loss.report.time
+    until = max(time, min(successor.since if successor else table.stopping_at, table.stopping_at))
+    lead_up = (loss.earliest - 2 * run.detection_ns, loss.latest)
+    logged = _logged(table, loss, *lead_up)
+    message = _describe_loss(table, unprovoked)
+    message += "".join(f"; {op.process} logged {line[:QUOTE_CHARS]!r}" for op, line in logged)
+    ops = [tenure.began, loss.report, *([successor.began] if successor else []), *(op for op, _ in logged)]
+    finding = findings.new(
+        UNPROVOKED_FAILOVER,
+        message,
+        [op.index for op in ops],
+        [tenure.host],
+        time,
+        epoch=tenure.epoch,
+        led_s=seconds(time - tenure.since),
+        duration_s=seconds(until - time),
+    )
+    finding.since, finding.until, finding.leader = time, until, tenure.host
+    finding.advice = f"Check the log of {tenure.host} at {seconds(time):.1f} s, and whether the timeouts are too short"
+    if lost_leaders.is_handover(table, loss):
+        finding.advice += (
+            f". If priorities or balancing move the {run.words.leader} on purpose, "
+            "set `automatic_handover = true` in the system file"
+        )
+    is_busy = _lost_to_cpu_ns(table, Intervals([lead_up])) >= cpu_waits.STALL_SHARE * run.detection_ns
+    findings.append(finding, ("presence", "order", "absence", "wait"), BUSY_MACHINE if is_busy else None)
+
+
+def _describe_loss(table: Table, unprovoked: Unprovoked) -> str:
+    """Says who lost its role and when, why no fault explains that, and who took over."""
+    loss, words = unprovoked.loss, table.run.words
+    tenure, successor, time = loss.tenure, loss.successor, loss.report.time
+    epoch = "" if tenure.epoch is None else f" of {words.epoch} {tenure.epoch}"
+    text = f"{tenure.host} lost its role as {words.leader}{epoch} after {seconds(time - tenure.since)} s, although "
+    if unprovoked.is_coincidence:
+        text += "no fault had affected it or its majority"
+    else:
+        text += "no fault explains that"
+    if successor is None:
+        return f"{text}; no server took over"
+    if successor.since <= time:
+        return f"{text}; {successor.host} took over"
+    verb = f"became {words.leader} again" if successor.host == tenure.host else "took over"
+    return f"{text}; {successor.host} {verb} {seconds(successor.since - time)} s later"
+
+
+def _logged(table: Table, loss: LostLeader, since: int, until: int) -> list[tuple[Op, str]]:
+    """Returns what the servers logged about a loss: the first error before it, and the reason in its report."""
+    errors = _errors(table.root)
+    first = bisect_left(errors, since, key=attrgetter("time"))
+    lines = [(op, op.value.get("line")) for op in errors[first : first + 1] if op.time <= until]
+    lines.append((loss.report, loss.report.value.reason))
+    return [(op, line) for op, line in lines if isinstance(line, str) and line]
+
+
+@derived
+def _errors(table: Table) -> list[Op]:
+    """Returns the errors that the servers logged, sorted by time."""
+    errors = [op for op in table.record.remarks if op.f == "complaint" and isinstance(op.value, dict)]
+    return sorted(errors, key=attrgetter("time"))
+
+
+# ---- rejected writes -------------------------------------------------------------------------------------------------
+
+
+def _report_rejections(table: Table, findings: Findings, attempts: list[Attempt]) -> None:
+    """Adds a `writes-rejected` finding, which is unproven if it rests on timeouts on a busy machine."""
+    failures = [(invoke, answer) for invoke, answer in attempts if answer and answer.type != "ok"]
+    since, until = failures[0][0].time, failures[-1][1].time
+    answers = [answer for _, answer in failures]
+    message = (
+        f"{len(failures):,} of {len(attempts):,} writes failed between {seconds(since)} s and {seconds(until)} s, "
+        f"counting only the times at which a healthy majority had a {table.run.words.leader}"
+    )
+    ops = [answers[0].index, answers[-1].index]
+    for error, count in Counter(answer.error for answer in answers if answer.error).most_common(1):
+        message += f"; clients got {str(error)[:QUOTE_CHARS]!r} ({plural(count, 'time')})"
+        ops.append(next(answer.index for answer in answers if answer.error == error))
+    servers = {answer.server for answer in answers if answer.server}
+    numbers = {"failed": len(failures), "writes": len(attempts), "duration_s": seconds(until - since)}
+    finding = findings.new(WRITES_REJECTED, message, ops, servers, since, **numbers)
+    finding.since, finding.until = since, until
+    is_busy = _may_be_timeouts(table, failures, len(attempts))
+    findings.append(finding, ("presence", "wait"), BUSY_MACHINE if is_busy else None)
+
+
+def _may_be_timeouts(table: Table, failures: list[tuple[Op, Op]], write_count: int) -> bool:
+    """Returns True if most writes only failed when we include slow answers that a busy machine may have caused."""
+    slow_ns = table.run.client_timeout_ns // 2
+    slow = [(invoke.time, answer.time) for invoke, answer in failures if answer.time - invoke.time >= slow_ns]
+    if 2 * (len(failures) - len(slow)) > write_count:
+        return False
+    waiting = Intervals(slow)
+    return 4 * _lost_to_cpu_ns(table, waiting) >= waiting.length_ns
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def _unprovoked_failovers(of: Phrases) -> str:
+    """Says how often leaders lost their role by themselves, or names the leader if there was only one."""
+    count = max(len(of.violations), of.result.stats.get("unprovoked", 0))
+    if count == 1:
+        return f"{of.worst.leader} lost its role as {of.words.leader} with no fault to explain it"
+    return f"{of.words.leaders.capitalize()} lost their role {count:,} times with no fault to explain it"
+
+
+def _rejected_writes(of: Phrases) -> str:
+    """Says how many writes failed in the worst period."""
+    numbers = of.worst.numbers
+    return f"{numbers['failed']:,} of {numbers['writes']:,} writes failed within {of.duration} in a healthy cluster"
+
+
+UNPROVOKED_FAILOVER = ViolationType(
+    code="unprovoked-failover",
+    severity="medium",
+    title="a leader lost its role without a fault",
+    impact=_unprovoked_failovers,
+    states_count=True,
+    rank=21,
+    extent=by_number("duration_s"),
+)
+WRITES_REJECTED = ViolationType(
+    code="writes-rejected",
+    severity="medium",
+    title="a healthy cluster rejected most writes",
+    impact=_rejected_writes,
+    rank=22,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
+
+GUARANTEE = Guarantee(
+    name="stability",
+    statement="While nothing is wrong, the {leader} keeps its role and most writes succeed.",
+    category="liveness",
+    check=check,
+    violation_types=(UNPROVOKED_FAILOVER, WRITES_REJECTED),
+    presumed=True,
+    stat_labels={"unprovoked": "leaders lost without a reason"},
+    condition="unstable cluster",
+)
