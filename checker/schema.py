@@ -339,6 +339,8 @@ class RunOp(msgspec.Struct):
     """The location of the user's client class, if it replaced the built-in clients."""
     writes: list[str] | None = None
     """The names of that workload's write operations. None means the usual names (`checker.facts.clients`)."""
+    simulated: bool = False
+    """Whether the simulator wrote the history. Its background noise, such as connection resets, is not recorded."""
     faults_known: bool = True
     """False if faults may have been active that are not in the history. Few guarantees can then be checked."""
     imported: Imported | None = None

@@ -5,9 +5,9 @@ A loss has a reason if one of these applies (`checker.facts.disturbances` define
 1.  It happened during trouble, or in the aftermath of trouble or of an absence.
 2.  The leader's process ended. A crash is reported by `no-crash`.
 3.  An absence had left the leader without a healthy majority, or it is the first loss since the absence began. So a
-    member that stays down explains one failover, not two.
-4.  The cluster was still starting. For one more failover deadline, that explains a *handover*: a loss after which
-    another server leads at once, without waiting for a timeout.
+    member that stays down explains one failover, not two. For a primary, older faults do not explain the second either.
+4.  The cluster was still starting. For one more failover deadline, that explains a *handover* by the first elected
+    leader: a loss after which another server leads at once, without waiting for a timeout.
 5.  It is a handover, and the system declares `automatic_handover`.
 6.  It is part of an election that had a reason: a voter won, and was outvoted before it acknowledged any write.
 
@@ -131,10 +131,13 @@ def _followed(table: Table, host: str) -> Intervals:
 
 
 def is_handover(table: Table, loss: LostLeader) -> bool:
-    """Returns True if another server may have taken over too quickly for any timeout to have fired in between."""
-    if loss.successor is None or loss.successor.host == loss.tenure.host:
-        return False
-    return 2 * (loss.successor.began.earliest - loss.latest) < table.run.detection_ns
+    """Returns True if another server may have taken over at once."""
+    return loss.successor is not None and loss.successor.host != loss.tenure.host and _is_replaced_at_once(table, loss)
+
+
+def _is_replaced_at_once(table: Table, loss: LostLeader) -> bool:
+    """Returns True if the next leader may have followed too quickly for any timeout to have fired in between."""
+    return loss.successor is not None and 2 * (loss.successor.began.earliest - loss.latest) < table.run.detection_ns
 
 
 @derived
@@ -153,34 +156,30 @@ def _explanations(table: Table) -> Iterator[Explanation]:
     previous, provoked_at = None, -FOREVER
     for loss in losses(table):
         in_election = loss.earliest <= provoked_at + table.run.convergence_ns and _was_outvoted(table, loss)
-        if in_election or _is_expected(table, loss):
+        if loss.report.f != "state":  # Its process ended.
+            provoked_at = loss.latest
             yield "reason"
-        elif not _has_reason(table, loss, previous):
+        elif in_election or _is_expected(table, loss, previous):
+            yield "reason"
+        elif not _has_reason(table, loss, previous) or _is_second_failover(table, loss, previous):
             yield "none"
         elif _was_untouched(table, loss) and not _may_be_deposed(table, loss, previous):
             yield "coincidence"
         else:
             provoked_at = loss.latest
             yield "reason"
-        if _has_exited(loss):
-            provoked_at = loss.latest
         previous = loss
 
 
-def _has_exited(loss: LostLeader) -> bool:
-    """Returns True if the leader was lost because its process ended."""
-    return loss.report.f != "state"
-
-
-def _is_expected(table: Table, loss: LostLeader) -> bool:
-    """Returns True if a loss needs no fault: the leader exited, the cluster was starting, or it rebalances itself."""
-    started_up_at = disturbances.started_up_at(table)
-    if _has_exited(loss) or loss.earliest <= started_up_at:
+def _is_expected(table: Table, loss: LostLeader, previous: LostLeader | None) -> bool:
+    """Returns True if a loss needs no fault, because the cluster was starting, or moves its leader on purpose."""
+    run, started_up_at = table.run, disturbances.started_up_at(table)
+    if loss.earliest <= started_up_at:
         return True
-    may_hand_over = table.run.automatic_handover or loss.earliest <= started_up_at + table.run.convergence_ns
+    is_first_election = previous is None and not run.replication and loss.earliest <= started_up_at + run.convergence_ns
     # The run may have ended in the middle of a handover.
-    is_cut_short = loss.successor is None and loss.latest + table.run.detection_ns >= table.checked_until
-    return may_hand_over and (is_handover(table, loss) or is_cut_short)
+    is_cut_short = loss.successor is None and loss.latest + run.detection_ns >= table.checked_until
+    return (run.automatic_handover or is_first_election) and (is_handover(table, loss) or is_cut_short)
 
 
 def _was_outvoted(table: Table, loss: LostLeader) -> bool:
@@ -198,6 +197,18 @@ def _has_reason(table: Table, loss: LostLeader, previous: LostLeader | None) -> 
         return False
     is_first = _has_any(_absence_edges(table)[0], previous.latest if previous else -FOREVER, loss.latest)
     return is_first or not _kept_majority(table, loss)
+
+
+def _is_second_failover(table: Table, loss: LostLeader, previous: LostLeader | None) -> bool:
+    """Returns True if a primary replaced an absent one, and was lost although no fault began or ended since then.
+
+    The deadline for a primary is often minutes, so some older fault would nearly always excuse this.
+    """
+    if not table.run.replication or previous is None:
+        return False
+    absent = table.when(*disturbances.OFFLINE, "absent", "drops", of=previous.tenure.host).may
+    has_changed = any(_has_any(times, previous.latest, loss.latest) for times in _absence_edges(table))
+    return absent.touches(previous.earliest, previous.latest) and not has_changed and _was_untouched(table, loss)
 
 
 @derived
@@ -225,13 +236,17 @@ def _lead_up(table: Table, loss: LostLeader) -> tuple[int, int]:
 
 
 def _kept_majority(table: Table, loss: LostLeader) -> bool:
-    """Returns True if the leader belonged to a healthy majority that lost no member and had no gray failure."""
-    hosts = frozenset([loss.tenure.host])
-    for _, _, now in conditions(table, "may").within(*_lead_up(table, loss)):
-        if now.majority is None or now.majority.is_gray or not hosts <= now.majority.hosts:
-            return False
-        hosts = now.majority.hosts
-    return True
+    """Returns True if the leader had the same healthy quorum, or the same coordinators, and no gray failure."""
+    periods = [now for _, _, now in conditions(table, "may").within(*_lead_up(table, loss))]
+    majorities = [now.majority for now in periods if now.majority and not now.majority.is_gray]
+    if len(majorities) < len(periods):
+        return False
+    always_healthy = frozenset.intersection(*(majority.hosts for majority in majorities))
+    if loss.tenure.host not in always_healthy:
+        return False
+    if table.run.replication:
+        return len({majority.coordinators for majority in majorities}) == 1
+    return periods[-1].quorum.is_quorum(always_healthy)
 
 
 def _was_untouched(table: Table, loss: LostLeader) -> bool:
@@ -243,13 +258,13 @@ def _was_untouched(table: Table, loss: LostLeader) -> bool:
 def _may_be_deposed(table: Table, loss: LostLeader, previous: LostLeader | None) -> bool:
     """Returns True if a member that came back from a fault may have deposed the leader.
 
-    A challenger needs a higher epoch. So there was none if the very next epoch was only won after a timeout.
+    A challenger needs a higher epoch. So there was none if the very next epoch was only won after a timeout. A primary
+    can only be deposed by promoting another member.
     """
     epoch, successor = loss.tenure.epoch, loss.successor
-    if epoch is not None and successor and successor.epoch == epoch + 1:
-        is_immediate = 2 * (successor.began.earliest - loss.latest) < table.run.detection_ns
-        if not is_immediate:
-            return False
+    is_next_epoch = epoch is not None and successor is not None and successor.epoch == epoch + 1
+    if (is_next_epoch or table.run.replication) and not _is_replaced_at_once(table, loss):
+        return False
     if previous is None or not _was_untouched(table, previous):
         return True
     return _has_any(_absence_edges(table)[1], previous.earliest, loss.latest)

@@ -7,7 +7,8 @@ warnings (docs/checking.md, "stability"):
     unprovoked-failover   a leader lost its role without a reason (`checker.facts.lost_leaders`)
     writes-rejected       most writes failed in calm periods (`checker.rejected_writes`)
 
-Lease holders are not checked. Many give up the lease on purpose, and the history does not say which ones did.
+Lease holders are not checked. Many give up the lease on purpose, and the history does not say which ones did. Nor
+are simulated runs, in which connection resets and stalls that the history does not record can depose a leader.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ BUSY_MACHINE: Final = Reason("starved", "the hosts were short of CPU time")
 
 def check(table: Table) -> Result:
     """Reports each leader that lost its role without a reason, and each period in which most writes failed."""
-    if not table.run.standing_leader:
+    if table.run.simulated or not table.run.standing_leader:
         return Result(GUARANTEE.name, True, checked=False)
     findings = Findings(table, GUARANTEE.name, rests_on_timing=True)
     for unprovoked in lost_leaders.unprovoked(table):

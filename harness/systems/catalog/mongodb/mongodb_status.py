@@ -92,6 +92,8 @@ def replica_set_settings() -> dict[str, Any]:
         "delay_s": delay_s(own),
         "notes": notes,
     }
+    if len({member["priority"] for member in voters if member["priority"]}) > 1:
+        answer["settings"]["equal_priorities"] = False
     if timeouts["heartbeatTimeoutSecs"] > HEARTBEAT_TIMEOUT_S:
         answer["settings"]["extra_heartbeat_s"] = timeouts["heartbeatTimeoutSecs"] - HEARTBEAT_TIMEOUT_S
     if not all(map(is_current, voters)):  # a majority of the voters can then be too few for a write
