@@ -37,7 +37,7 @@ BUSY_MACHINE: Final = Reason("starved", "the hosts were short of CPU time")
 
 def check(table: Table) -> Result:
     """Reports each leader that lost its role without a reason, and each period in which most writes failed."""
-    if table.run.simulated or not table.run.standing_leader:
+    if not lost_leaders.is_checkable(table):
         return Result(GUARANTEE.name, True, checked=False)
     findings = Findings(table, GUARANTEE.name, rests_on_timing=True)
     for unprovoked in lost_leaders.unprovoked(table):

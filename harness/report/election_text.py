@@ -62,6 +62,8 @@ def describe_loss(loss: LeadershipLoss, words: Vocabulary, in_explanation: bool 
         "epoch": words.epoch + ("" if loss.epoch is None else f" {loss.epoch}"),
     }
     circumstances = _circumstances(loss) if loss.starved or not in_explanation else ""
+    if loss.is_unprovoked and not loss.starved and loss.cause != "unknown":
+        circumstances = ", with no fault to explain it"
     if (
         loss.change
         and loss.cause not in ("removed", "disrupted")

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from onethrone.checker import run_stats
+from onethrone.checker.facts import lost_leaders
 from onethrone.checker.facts.table import Table
 from onethrone.harness.report.changes.losses import LeadershipLoss, LossFinder
 from onethrone.harness.report.changes.record import LeaderChange
@@ -119,6 +120,7 @@ class _ElectionFinder:
             loss = self._losses.loss(old, since, end, noticed)
             if not loss.fault and loss.cause != "crashed":
                 loss = loss._replace(starved=self._starved(since))
+            loss = loss._replace(is_unprovoked=lost_leaders.is_unprovoked(self._table, old.host, since, end))
         elif new is not None:
             outage = self._outage_at(new.since)
             since = outage[0] if outage else new.since

@@ -10,11 +10,12 @@ The cause is the first of these that applies:
 3.  A fault as in 1 that had only just ended, if no server had challenged the leader before it. This is inferred.
 4.  Another server's higher epoch. This is inferred, unless the leader's own report names that epoch. The other server
     may be one that was removed.
-5.  The followers gave up on the leader, or it stepped down by itself.
+5.  The followers gave up on the leader, or it stepped down.
 
 In the last two cases, a minor fault at the time, such as packet loss or a skewed clock, is named as a *suspect*. The
 shutdown at the end of a run is not a loss. A pending membership change is mentioned along with any cause. Nothing here
-changes a verdict. All times are in nanoseconds since the run began.
+changes a verdict, and only the checker decides whether a loss was unprovoked.
+All times are in nanoseconds since the run began.
 """
 
 from __future__ import annotations
@@ -58,6 +59,8 @@ class LeadershipLoss(NamedTuple):
     """True if the deposing server had just returned from a fault that separated it from the leader."""
     change: RecordedChange | None = None
     """The removal of the leader or of the deposing server, or else a pending membership change."""
+    is_unprovoked: bool = False
+    """True if the checker found no reason for the loss (`checker.facts.lost_leaders`)."""
 
     @property
     def is_suspect(self) -> bool:

@@ -112,7 +112,7 @@ CAUSES: dict[Cause, CauseWords] = {
         "deposed by a removed server",
         "{old} {was} {probably}deposed by the higher {epoch} of {servers}, a removed server",
     ),
-    "resigned": CauseWords("stepped down on its own", "{old} {stepped} down on its own", "{old} stepped down"),
+    "resigned": CauseWords("stepped down", "{old} {stepped} down", "{old} stepped down"),
     "disconnected": CauseWords("disconnected", in_logs="connections to {old} were closed or refused"),
     "unresolved": CauseWords("DNS failure", in_logs="{witness} could not resolve the address of {peer}"),
     "silent": CauseWords("timeout", in_logs="{old} did not respond in time"),

@@ -37,7 +37,7 @@ def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Pa
     assert bars == {"orders": [("n1", 1, 10, 70)], "users": [("n2", 1, 20, 20), ("n3", 2, 50, 40)]}
     assert [row.why for row in view["group_elections"]["users"].changes.rows] == [
         "",
-        "n2 stepped down on its own.",
+        "n2 stepped down, with no fault to explain it.",
         "n3 was killed (host crash f1).",
     ]
 
