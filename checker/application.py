@@ -14,6 +14,7 @@ The `availability` guarantee checks this client, and `checker.waits` measures it
 The rules:
 
 1.  Nothing is required before the client's first acknowledged write, because a setting or a password may be missing.
+    If none of its writes is ever acknowledged, the run is inconclusive.
 2.  In the best case, the timer restarts whenever the healthy majority changes, and after each fault on the route.
     In the worst case, it only pauses.
 3.  A proxy that a fault hit directly may not have recovered properly, so the rest of that wait is uncertain.
@@ -22,6 +23,7 @@ The rules:
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
@@ -30,6 +32,7 @@ from onethrone.checker.facts.conditions import certain_majority
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty
@@ -92,6 +95,18 @@ def duties(table: Table) -> tuple[list[Duty], list[Duty]]:
     )
     whole = Duty(route, first_at, _checked_until(table), deadline_ns(table.run), met, idle | blocked)
     return best_case, [whole._replace(uncertainties=[*uncertainties, Uncertainty(INTERRUPTED, ("wait",))])]
+
+
+def why_never_served(table: Table) -> Reason | None:
+    """Returns an inconclusive reason if the application's client tried to write and never succeeded, or else None."""
+    if any(op.via for op in writes.acknowledgements(table)):
+        return None
+    if not (failures := failed_attempts(table, -FOREVER, FOREVER)):
+        return None
+    errors = Counter(answer.error for _, answer in failures if answer and answer.error)
+    quoted = "".join(f"; it got {error[:200]!r} ({plural(count, 'time')})" for error, count in errors.most_common(1))
+    message = f"none of the application's writes through {failures[0].invoke.via} succeeded{quoted}"
+    return Reason("no-application-writes", message)
 
 
 def failed_attempts(table: Table, since: int, until: int) -> list[writes.Attempt]:

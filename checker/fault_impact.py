@@ -159,7 +159,8 @@ def _outage(table: Table, finding: ViolationRecord) -> list[DataChange]:
     Corrupt members explain nothing if the other members were a quorum and still had no leader at all.
     """
     forks = [fork for fork in _forks(table) if fork.since <= finding.time <= settled_at(table, fork.since)]
-    members = [change for change in _corrupt(table, finding) if change.host in finding.servers]
+    leader = finding.leader if finding.numbers.get("leaders") else None
+    members = [change for change in _corrupt(table, finding) if change.host in (leader, *finding.servers)]
     others = set(finding.servers).difference(change.host for change in members)
     others_failed = quorum_at(table, finding.time).is_quorum(others) and not finding.numbers.get("leaders")
     return [cause for fork in forks for cause in fork.causes] + ([] if others_failed else members)

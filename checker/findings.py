@@ -94,16 +94,19 @@ class Findings:
         gray: Collection[dict[str, Any]] = (),
         /,
         *,
+        leader: str | None = None,
+        advice: str = "",
         is_tolerated: bool = False,
         **numbers: float | None,
     ) -> ViolationRecord:
         """Records and returns a finding for a wait that missed its deadline even in the best case.
 
-        `gray` lists the gray failures during the wait, which a known limit may match. The other arguments are as for
-        `add` and `append`.
+        `gray` lists the gray failures during the wait, which a known limit may match. `advice` says what the user can
+        change. The other arguments are as for `add` and `append`.
         """
         finding = self.new(kind, message, ops, wait.duty.hosts, wait.overdue_at, **wait.numbers, **numbers)
         finding.since, finding.until = wait.since, wait.until
+        finding.leader, finding.advice = leader, advice
         named = {fault["fault"] for fault in gray}
         finding.faults = [*gray, *(fault for fault in finding.faults if fault["fault"] not in named)]
         uncertainty = gray_faults.uncertainty_of_limits(finding, self._table.run, wait.worst_case_until)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from onethrone.checker.facts import clients, dns
+from onethrone.checker.facts import clients, dns, restarts, writes
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.facts.table import Table, last_until
@@ -22,6 +22,8 @@ IGNORED = frozenset(
     {"stored", "snapshot", "status", "complaint", "unmatched", "unreadable", "symptom", "toggle", "end"}
 )
 """The `f` of the ops that cannot affect whether a wait is over."""
+_FIELDS_WITHOUT_ROLE = 2
+"""The number of fields that `_repeats_role` remembers of a server that neither leads nor follows."""
 
 
 class LiveTable:
@@ -36,6 +38,8 @@ class LiveTable:
         joined_at: When a server last became the leader or a follower.
         written_at: When the latest write was acknowledged.
         tried_at: Maps each server to the time of the latest attempt to write to it.
+        written_through: Maps each server to the time of the latest write that it acknowledged.
+        before_faults: Which members forwarded writes before the first fault, or None until that fault.
         application_write: The latest acknowledged write of the application's client.
     """
 
@@ -45,10 +49,12 @@ class LiveTable:
         self.step_at = self.elected_at = self.joined_at = 0
         self.fault_started_at = self.written_at = -FOREVER
         self.tried_at: dict[str | None, int] = {}
+        self.written_through: dict[str | None, int] = {}
+        self.before_faults: writes.BeforeFaults | None = None
         self.application_write: Op | None = None
         self._record: HistoryRecord | None = None
         self._table: Table | None = None
-        self._roles: dict[object, dict[object, object]] = {}
+        self._roles: dict[object, dict[object, list[object]]] = {}
         """Maps host -> group -> the role-related fields of the host's latest `state` op."""
 
     @property
@@ -81,12 +87,18 @@ class LiveTable:
                 self.is_malformed = True
 
     def _add_client_op(self, record: HistoryRecord, op: Op) -> None:
-        """Updates the times of the latest write attempt and acknowledgement. Ops that are not writes are ignored."""
+        """Updates the times of the latest write attempt and acknowledgement.
+
+        Other ops are ignored, unless they show that a server without a role has not opened its port yet.
+        """
+        if restarts.found_port_closed(op) and self._lacks_role(op.server):
+            record.clients.append(op)
+            self._table = None
         op_class = clients.class_of(op.f, record.run)
         is_writer = op_class == "connect" and (self.tried_at or not record.run.workload)
         if not (op_class == "write" or is_writer or (op_class == "conditional" and op.type in ("ok", "info"))):
             return
-        if op.type == "ok" or not self.tried_at:
+        if op.type == "ok" or not self.tried_at or (op.type == "fail" and self.before_faults is None):
             record.clients.append(op)
         if not self.tried_at:
             self._table = None
@@ -94,7 +106,12 @@ class LiveTable:
             self.tried_at[op.server] = op.time
         if op.type == "ok":
             self.written_at = max(self.written_at, op.time)
+            self.written_through[op.server] = op.time
             self.application_write = op if op.via else self.application_write
+
+    def _lacks_role(self, host: str | None) -> bool:
+        """Returns True if a server has reported a state since it started, and that state has no role."""
+        return any(len(role) == _FIELDS_WITHOUT_ROLE for role in self._roles.get(host, {}).values())
 
     def _repeats_role(self, op: Op) -> bool:
         """Returns True if `op` is a `state` op that repeats its server's previous role, and remembers the role.
@@ -115,9 +132,13 @@ class LiveTable:
 
         This invalidates the cached table, unless the op only starts or stops a burst of writes.
         """
-        record.extend([op])
         if op.process == "nemesis" and op.value.get("is_load"):
+            record.extend([op])
             return
+        if op.process == "nemesis" and op.value.get("step") != "arm" and self.before_faults is None:
+            self._table = None  # it lacks the latest writes
+            self.before_faults = writes.before_faults(self.table.written)
+        record.extend([op])
         self._table = None
         if op.process == "nemesis" or op.f == "reconfigure":
             self.step_at = max(self.step_at, op.time)
@@ -136,14 +157,25 @@ class LiveTable:
             if state.role == "LEADING":
                 self.elected_at = max(self.elected_at, op.earliest)
 
+    def _needs_past(self, table: Table) -> bool:
+        """Returns True if the writes before the first fault are yet to be evaluated, or a server is still rejoining."""
+        if self.before_faults is None:
+            return bool(self.tried_at)
+        if "convergence" in table.run.unchecked:  # it may never report that it follows
+            return False
+        voters = [(group, host) for group in table.groups.values() for host in group.hosts("voter", FOREVER - 1)]
+        return any(FOREVER - 1 in restarts.rejoining(group, host) for group, host in voters)
+
     def forget_past(self, memory_ns: int) -> None:
         """Drops the faults that ended, and the reports that were superseded, more than `memory_ns` ago.
 
         Call this only while no wait is being timed, because that wait may depend on the dropped ops.
         """
         table, record, then = self.table, self.table.record, self.table.last_time - memory_ns
-        del record.clients[:-1]
         record.cpu_waits = [op for op in record.cpu_waits if op.time > then]
+        if self._needs_past(table):
+            return
+        record.clients = [op for op in record.clients if not restarts.found_port_closed(op)][-1:] or record.clients[-1:]
         if table.ops("reconfigure") or table.when("data").may or table.run.replication:
             return  # these leave facts that depend on old reports
         lasting = {times.fault for times in dns.fault_times(table) if times.over > then}

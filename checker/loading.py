@@ -7,7 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from onethrone.checker.facts import candidates, members, replicas, servers, services, sizes, starvation, uncertainties
+from onethrone.checker.facts import (
+    candidates,
+    members,
+    replicas,
+    restarts,
+    servers,
+    services,
+    sizes,
+    starvation,
+    uncertainties,
+)
 from onethrone.checker.facts.faults import find_faults
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.facts.table import Table
@@ -22,6 +32,7 @@ FACTS = (
     servers.broken_disks,
     servers.crashes,
     servers.recoveries,
+    restarts.closed_ports,
     members.facts,
     replicas.facts,
     services.facts,

@@ -7,7 +7,7 @@ comes later, from the whole history.
 The nemesis keeps waiting while a deadline is running in any group:
 
 - A healthy majority has not converged, or a leader without a quorum has not stepped down.
-- A server is booting, or has yet to rejoin after a data fault.
+- A server is booting, or has yet to rejoin after a restart or a data fault.
 - A majority with a leader has acknowledged no write although clients have tried, or no recent write in a recovery
   phase.
 - A membership change is undecided. It gets the failover deadline, counted from the last step.
@@ -22,7 +22,8 @@ does. After that, the wait ends as `CONVERGED` once every group has been stable:
 4.  in a recovery phase, until `convergence` has seen that recovery;
 5.  with a primary, until its replicas have followed for `settle_s`, and a diverged member has had time to rejoin;
 6.  until the application's client, if it has ever written, has written again. Once it has missed its deadline, later
-    waits ignore it.
+    waits ignore it;
+7.  in full recovery, until a write through each member has succeeded, if followers forwarded writes before the faults.
 
 A group without a healthy majority needs no leader, so it is stable. If its only problem is degraded links, it first
 gets `SLOW_ELECTION` to elect a leader anyway. During a gray failure, any leader is enough. A group is not stable while
@@ -47,7 +48,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from onethrone.checker import application
+from onethrone.checker import application, forwarding, recovery
 from onethrone.checker.facts import dns
 from onethrone.checker.facts.conditions import certain_majority, conditions, converged, parties
 from onethrone.checker.facts.fact import EFFECTS
@@ -91,6 +92,11 @@ def longest_clock_ns(run: RunOp) -> int:
 def longest_wait_ns(run: RunOp) -> float:
     """Returns the maximum length of a wait for recovery, however often its timers pause or restart."""
     return PAST_DEADLINE * run.boot_deadline_ns + 3 * longest_clock_ns(run)
+
+
+def _forwarding_wait_ns(run: RunOp) -> int:
+    """Returns how long to wait for a write through a member, including a boot and the backoff of its writer."""
+    return max(run.boot_deadline_ns, recovery.deadline_ns(run) + forwarding.RETRY_NS)
 
 
 class Watch(ABC):
@@ -191,8 +197,10 @@ class ConvergenceWatch(Watch):
         return "the cluster did not recover in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
-        """Returns the maximum length of a wait, with extra time if the application's client must reconnect."""
+        """Returns the maximum length of a wait, with extra time for the application's client and for forwarding."""
         more_ns = PAST_DEADLINE * application.deadline_ns(run) if self._live.application_write else 0
+        if self._live.phase == "everyone" and self._live.written_through:
+            more_ns += PAST_DEADLINE * _forwarding_wait_ns(run)
         return longest_wait_ns(run) + more_ns
 
     def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
@@ -241,7 +249,7 @@ class ConvergenceWatch(Watch):
         if is_joining or any(has_time_left(group, duty, now_ns) for group, duty in duties):
             return ""
         if self._has_stayed_stable(groups, now_ns):
-            if not duties and self._awaits_application(run, now_ns):
+            if not duties and (self._awaits_application(run, now_ns) or self._awaits_members(run, now_ns)):
                 return ""
             return DEADLINE_PASSED if duties or boots or is_changing else CONVERGED
         return self._outcome_while_unstable(run, groups, now_ns)
@@ -292,6 +300,21 @@ class ConvergenceWatch(Watch):
                     table, duty._replace(since=max(duty.since, last.time)), now_ns
                 )
                 return not self._missed_reconnect_deadline
+        return False
+
+    def _awaits_members(self, run: RunOp, now_ns: int) -> bool:
+        """Returns True if a member that clients are trying in full recovery still has time to accept a write."""
+        live, table = self._live, self._live.table.written
+        if live.phase != "everyone" or live.before_faults is None or "availability" in run.unchecked:
+            return False
+        for host in run.ensemble:
+            is_tried = now_ns - live.tried_at.get(host, -FOREVER) <= forwarding.RETRY_NS
+            if not is_tried or live.written_through.get(host, -FOREVER) >= self._changed_at():
+                continue
+            for since, _ in forwarding.required(table, host, live.before_faults).overlapping(LAST, FOREVER):
+                duty = Duty(frozenset([host]), max(since, live.step_at), FOREVER, _forwarding_wait_ns(run))
+                if has_time_left(table, duty, now_ns):
+                    return True
         return False
 
     def _changed_at(self) -> int:

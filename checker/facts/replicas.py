@@ -16,6 +16,8 @@ The rules:
     So does the restart of a coordinator that is not a DCS, because it may not know the replicas or find them stale.
 3.  Coordinators promote the most advanced replica. So a replica that they could have chosen has not diverged, unless
     the old primary was still leading. Any other member may have diverged, until it follows a primary again.
+4.  Diverging explains why a member does not rejoin, but not why it stays primary. So a member does not count as
+    `diverged` while it reports being primary or keeps acknowledging writes.
 
     n1            leads -----------| killed
     n2            follows -----------|            leads ------>
@@ -26,8 +28,10 @@ The rules:
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Final
 
+from onethrone.checker.facts import writes
 from onethrone.checker.facts.fact import IMPAIRING, ON_LINKS, Extent, Fact, Rows
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span, StepFunction, sweep, union
 from onethrone.checker.facts.servers import is_following
@@ -50,8 +54,25 @@ def facts(table: Table) -> Rows:
                 for kind, times in _as_replica(table, settings, host, primary).items():
                     yield Fact(kind, host), Extent.exactly(times.within(since, until))
                 if not settings.rewinds and _may_diverge(table, settings, host, since):
-                    span = (since, _rejoined_at(table, host, since))
-                    yield Fact("diverged", host), Extent.exactly(Intervals([span]))
+                    apart = Intervals([(since, _rejoined_at(table, host, since))])
+                    yield Fact("diverged", host), _without(apart, _acts_as_primary(table, host))
+
+
+def _without(times: Intervals, extent: Extent) -> Extent:
+    """Returns the extent of a fact that holds at `times`, except while the fact with this `extent` holds."""
+    return Extent(times - extent.may, times - extent.sure, times - extent.recorded)
+
+
+@derived
+def _acts_as_primary(table: Table, host: str) -> Extent:
+    """Returns when a member reports that it is primary, or keeps acknowledging writes although replicas refuse them."""
+    leads, assumed = table.when("leads", of=host), table.when("assumed", of=host).may
+    reporting = Extent(leads.sure - assumed, leads.may - assumed, leads.recorded - assumed)
+    if writes.before_faults(table).voters_forward:
+        return reporting
+    times = [op.time for op in writes.acknowledgements(table) if op.server == host]
+    writing = Intervals(span for span in pairwise(times) if span[1] - span[0] <= table.run.convergence_ns)
+    return Extent.union([reporting, Extent.exactly(writing)])
 
 
 @derived

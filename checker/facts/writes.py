@@ -37,6 +37,17 @@ class Attempt(NamedTuple):
         return self.answer is not None and self.answer.type == "ok"
 
 
+class BeforeFaults(NamedTuple):
+    """How the members that did not lead treated writes before the first fault."""
+
+    voters_forward: bool = False
+    """Whether a write through a voter succeeded."""
+    others_forward: bool = False
+    """Whether a write through a non-voter succeeded."""
+    refusing: frozenset[str] = frozenset()
+    """The members through which writes failed after they had joined, and none succeeded."""
+
+
 def _paired(ops: Iterable[Op], last_index: int = FOREVER) -> Iterator[Attempt]:
     """Yields each `invoke` paired with its answer, and stops once all invokes up to `last_index` are answered.
 
@@ -97,6 +108,18 @@ def served(table: Table) -> Intervals:
 
 
 @derived
+def before_faults(table: Table) -> BeforeFaults:
+    """Returns which members forwarded writes to the leader before the first fault, and which refused them."""
+    first_fault_at = min((fault.since for fault in table.faults), default=FOREVER)
+    answers = [op for op in _writes(table) if op.time < first_fault_at and op.server and op.type != "invoke"]
+    leaders = table.hosts("leads", -FOREVER, first_fault_at)
+    answers = [op for op in answers if op.server not in leaders and op.time in table.when("joined", of=op.server).may]
+    forwarding = {str(op.server) for op in answers if op.type == "ok"}
+    refusing = frozenset(str(op.server) for op in answers if op.type == "fail") - forwarding
+    return BeforeFaults(not forwarding.isdisjoint(table.run.voters), bool(forwarding - {*table.run.voters}), refusing)
+
+
+@derived
 def load(table: Table) -> Intervals:
     """Returns the times at which writers were active: from their first op on, except in pauses for final reads."""
     if not (ops := _ops(table)):
@@ -120,6 +143,11 @@ def attempts(table: Table, since: int, until: int) -> list[Attempt]:
         return []
     paired = _paired(_from(_ops(table), min(indexes)), max(indexes))
     return sorted((one for one in paired if one.invoke.index in indexes), key=attrgetter("invoke.time"))
+
+
+def failed_connections(table: Table) -> list[Attempt]:
+    """Returns the writers' failed attempts to connect."""
+    return list(_paired(op for op in _ops(table) if op.f == "connect"))
 
 
 def longest_wait(table: Table, since: int, until: int) -> Span | None:

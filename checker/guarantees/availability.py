@@ -21,6 +21,7 @@ The rules:
 5.  The timer restarts when a leader steps down on request, but not when it loses leadership on its own or stays leader.
 6.  There is no duty while a primary may have fewer replicas than its settings require.
 7.  The application's client has its own duty and deadline (`checker.application`).
+8.  If followers forwarded writes before the faults, each member has a duty of its own (`checker.forwarding`).
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from onethrone.checker import application, gray_faults
+from onethrone.checker import application, forwarding, gray_faults
 from onethrone.checker.dns_outages import dns_outage
 from onethrone.checker.facts import clients, dns, members, replicas, writes
 from onethrone.checker.facts.conditions import (
@@ -108,6 +109,7 @@ def check(table: Table) -> Result:
     if not uncertainties and not table.phases.where(RECOVERY_NAMES.get) & certain_majority(table).where():
         untested = "no recovery phase had a healthy majority"
     reasons += _check_application(table, findings)
+    reasons += _check_members(table, findings)
     gaps_ns = [until - since for duty in duties for since, until in duty.met.gaps(duty.since, duty.until)]
     result = findings.result(stats | {"longest_gap_s": seconds(max(gaps_ns, default=0))}, reasons, untested)
     result.dns_outages = [outage for duty in duties for outage in _dns_outages(table, duty)]
@@ -120,6 +122,9 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
     Returns the inconclusive reasons for the waits that only possibly missed the application's deadline.
     """
     waits, advice = measure(table, *application.duties(table)), application.advice_on_guess(table.run)
+    is_enforced = GUARANTEE.name not in table.run.unchecked
+    if is_enforced and not advice and (reason := application.why_never_served(table)):
+        return [reason]
     for wait in waits.overdue:
         ops = [answer or invoke for invoke, answer in application.failed_attempts(table, wait.since, wait.until)]
         failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
@@ -135,6 +140,30 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
     if advice and not findings.would_fail(DID_NOT_RECONNECT, is_tolerated=True):
         return []
     return waits.reasons("did not serve any of the application's writes")
+
+
+def _check_members(table: Table, findings: Findings) -> list[Reason]:
+    """Adds a violation for each time that a member kept failing writes which it had to forward to the leader.
+
+    Returns the inconclusive reasons for the members that only possibly missed the deadline.
+    """
+    waits = measure(table, *forwarding.duties(table))
+    for wait in waits.overdue:
+        (host,) = wait.duty.hosts
+        attempts = [one for one in writes.attempts(table, wait.since, wait.until) if one.invoke.server == host]
+        ops = [answer or invoke for invoke, answer in attempts]
+        failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
+        message = (
+            f"no write through {host} succeeded for {seconds(wait.until - wait.since)} s ({wait.describe_deadline()}), "
+            f"although all faults were healed and followers had forwarded writes before{_describe_error(failures)}"
+        )
+        findings.add_wait(NOT_FORWARDING, message, _proof(failures), wait)
+    reasons = waits.reasons("did not accept writes")
+    if not (waits.overdue or reasons):
+        for host, _, _ in forwarding.unfinished(table):
+            message = f"writes through {host} were still failing when the run ended, although all faults were healed"
+            reasons.append(Reason("no-recovery", message, (host,)))
+    return reasons
 
 
 def _check_slow_reconnects(table: Table, findings: Findings) -> None:
@@ -199,6 +228,8 @@ def _duties(
 def _met(table: Table) -> Intervals:
     """Returns the times that reset the timer: acknowledged writes, requested handovers, and reported outages."""
     outages = Intervals((wait.since, wait.until) for wait in convergence.measured(table).overdue)
+    if table.run.replication and table.run.replication.replicas_required:
+        outages |= union(convergence.head_starts(table).values())  # the primary may need a replica that is rejoining
     return writes.served(table) | outages | Intervals((time, time + 1) for time in _handovers(table))
 
 
@@ -259,7 +290,8 @@ def must_serve(table: Table, server: str | None, time: int, *, has_led: bool = F
     majority = certain_majority(table).at(time)
     if majority is None or majority.is_read_only or time in table.when("no-clients", of=server).may:
         return False
-    servers = majority.hosts
+    starting = {host for host, times in convergence.head_starts(table).items() if time in times}
+    servers = majority.hosts - starting
     if (table.run.leader_reads or table.run.replication) and not (has_led and server in servers):
         # A gray leader outside the majority counts, if no member leads.
         followed = frozenset(leader for leader, hosts in parties(table, "recorded").at(time) if hosts & servers)
@@ -376,6 +408,15 @@ NOT_SERVING = ViolationType(
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
 )
+NOT_FORWARDING = ViolationType(
+    code="not-forwarding",
+    severity="medium",
+    title="a member did not accept writes after all faults were healed",
+    impact=lambda of: f"{of.worst_servers} accepted no writes for {of.duration} after all faults were healed",
+    rank=18,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
 DID_NOT_RECONNECT = ViolationType(
     code="did-not-reconnect",
     severity="medium",
@@ -403,7 +444,7 @@ GUARANTEE = Guarantee(
     statement="A majority that is up, not paused and fully connected acknowledges a write within the deadline.",
     category="liveness",
     check=check,
-    violation_types=(NOT_SERVING, DID_NOT_RECONNECT, SLOW_RECONNECT),
+    violation_types=(NOT_SERVING, NOT_FORWARDING, DID_NOT_RECONNECT, SLOW_RECONNECT),
     needs=("clients", "deadlines"),
     declared_with="convergence",
     stat_labels={"deadline_s": "deadline", "longest_gap_s": "longest time without a write despite a healthy majority"},

@@ -1,11 +1,11 @@
-"""Guarantee `catch-up`: after full recovery, each member that served reads before serves up-to-date reads again.
+"""Guarantee `catch-up`: once faults are healed, each member that served reads before serves up-to-date reads again.
 
 A replica can follow its leader and yet never apply another entry. Only its clients notice that (docs/checking.md,
 "catch-up"). `checker.waits` measures a duty for each member:
 
-    applies   from the last full recovery on, while no fault is active and the member has joined a converged group
-    is met    from its first successful final read, or from a read that finds the last value written before the duty
-              began, or a later value
+    applies   while all faults so far are healed, and the member has joined a converged group (`checker.recovery`)
+    is met    by a successful final read, or by a read that finds the last value written before the duty began, or a
+              later value. If the member misses a read after that, a new duty begins
 
     reads of n2     ok  ok |  x  x  x  x  x  x      x  x  x  x  x  x
     values listed          |        10 10 40        40 40 40 40 40 40
@@ -34,21 +34,17 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from onethrone.checker import failover_cost
+from onethrone.checker import failover_cost, recovery
 from onethrone.checker.facts import clients, values, writes
-from onethrone.checker.facts.conditions import converged
-from onethrone.checker.facts.fact import EFFECTS, Uncertainty
-from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
+from onethrone.checker.facts.fact import Uncertainty
+from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.results import Reason, Result, not_reported, seconds
-from onethrone.checker.schema import RunOp
-from onethrone.checker.waits import Duty, DutyWait, measure
+from onethrone.checker.waits import DutyWait, WaitMeasurement, measure
 
-DEADLINE_MIN_NS: Final = 10_000_000_000
-"""The shortest deadline for catching up. Short timeouts speed up an election, but not the copying of data."""
 GAINING: Final = Reason("catching-up", "it was visibly still catching up")
 INTERRUPTED: Final = Reason("catching-up", "it had to rejoin or a new leader was elected during that time")
 FEW_READS: Final = Reason("catching-up", "clients did not keep reading from it")
@@ -61,66 +57,42 @@ class Miss(NamedTuple):
     answer: Op
 
 
-def deadline_ns(run: RunOp) -> int:
-    """Returns how long a member may take to catch up after all faults are healed."""
-    return max(DEADLINE_MIN_NS, run.convergence_ns + run.client_timeout_ns)
+class Lag(NamedTuple):
+    """The requests that a member missed in a row, and when it caught up (`FOREVER` if not before the next fault)."""
+
+    misses: list[Miss]
+    met_at: int
 
 
 def check(table: Table) -> Result:
-    """Checks that each member served up-to-date reads within the deadline after all faults were healed."""
+    """Checks that each member served up-to-date reads within the deadline whenever all faults were healed."""
     if not values.read_at_the_end(table):
         return not_reported(GUARANTEE.name, "no final read succeeded")
     findings, reasons, longest_s = Findings(table, GUARANTEE.name), [], 0.0
     for host in table.run.ensemble:
-        misses, met_at = _misses(table, host)
-        if not misses or not _must_serve(table, host, misses[0].invoke):
-            continue
-        asked = _due(table, host).within(misses[0].invoke.time, min(met_at, max(one.answer.time for one in misses)))
-        uncertainties = list(_uncertainties(table, host, misses))
-        best_case = [
-            Duty(
-                frozenset([host]),
-                *span,
-                deadline_ns(table.run),
-                uncertainties=uncertainties,
-                depends_on=_leaders(table, *span),
-            )
-            for span in asked
-        ]
-        breaks = [Uncertainty(INTERRUPTED, ("wait",), one.until, later.since) for one, later in pairwise(best_case)]
-        worst_case = []
-        if best_case:  # a single duty, whose timer only pauses between the best-case duties
-            whole = best_case[0]._replace(until=best_case[-1].until, paused=ALWAYS - asked, uncertainties=breaks)
-            worst_case.append(whole)
-        waits = measure(table.written, best_case, worst_case)
-        for wait in waits.overdue:
-            _report_violation(findings, wait, misses)
-        reasons += waits.reasons("did not serve up-to-date reads")
-        if met_at == FOREVER and not (waits.overdue or waits.unclear) and _has_missed_its_last(table, host, misses):
-            reasons.append(Reason(GAINING.code, f"{host} had not caught up when the final reads ended", (host,)))
-        longest_s = max(longest_s, waits.longest_s)
-    return findings.result({"deadline_s": seconds(deadline_ns(table.run)), "longest_s": longest_s}, reasons)
+        for misses, met_at in _lags(table, host):
+            waits = _measure(table, host, Lag(misses, met_at))
+            for wait in waits.overdue:
+                _report_violation(findings, wait, misses)
+            reasons += waits.reasons("did not serve up-to-date reads")
+            if met_at == FOREVER and not (waits.overdue or waits.unclear) and _has_missed_its_last(table, host, misses):
+                reasons.append(Reason(GAINING.code, f"{host} had not caught up when the final reads ended", (host,)))
+            longest_s = max(longest_s, waits.longest_s)
+    return findings.result({"deadline_s": seconds(recovery.deadline_ns(table.run)), "longest_s": longest_s}, reasons)
 
 
-def _leaders(table: Table, since: int, until: int) -> frozenset[str]:
-    """Returns the servers that may have led between two times, from which a member has to catch up."""
-    return frozenset(table.written.hosts("leads", since, until))
+def _measure(table: Table, host: str, lag: Lag) -> WaitMeasurement:
+    """Measures the time from a member's first miss to its last, in the best and in the worst case."""
+    until = min(lag.met_at, max(one.answer.time for one in lag.misses))
+    asked = _due(table, host).within(lag.misses[0].invoke.time, until)
+    is_long = asked.length_ns > recovery.deadline_ns(table.run)  # most lags are short, and need no closer look
+    uncertainties = list(_uncertainties(table, host, lag.misses, until)) if is_long else []
+    return measure(table.written, *recovery.duties(table.written, host, asked, uncertainties, INTERRUPTED))
 
 
-@derived
-def _recovery(table: Table) -> Span:
-    """Returns the span that begins with the run's last full recovery and includes the shutdown, if that follows."""
-    return max(table.phases.where(lambda phase: phase in ("everyone", "end")), default=(FOREVER, FOREVER))
-
-
-@derived
 def _due(table: Table, host: str) -> Intervals:
-    """Returns the times during the last full recovery at which a member had rejoined, with no fault, and had to catch
-    up.
-    """
-    group = table.written
-    joined = group.when("joined", of=host).sure.within(*_recovery(table)) & converged(group, "recorded", "recorded")
-    return joined - group.when(*EFFECTS).may - group.when("no-clients", "outsider", "suspect", "diverged", of=host).may
+    """Returns the times at which a member had rejoined, with no fault, and had to catch up."""
+    return recovery.serving(table.written, host)
 
 
 def _must_serve(table: Table, host: str, before: Op) -> bool:
@@ -128,10 +100,16 @@ def _must_serve(table: Table, host: str, before: Op) -> bool:
 
     With `leader_reads`, the history must also show that followers serve reads.
     """
-    reads = clients.of_class(table, "read")
-    if not any(op.server == host and op.type == "ok" and op.index < before.index for op in reads):
+    if _first_read(table, host) >= before.index:
         return False
     return not table.run.leader_reads or len(values.read_at_the_end(table)) > 1 or _followers_serve(table)
+
+
+@derived
+def _first_read(table: Table, host: str) -> int:
+    """Returns the index of the first read that a host answered, or `FOREVER` if it answered none."""
+    reads = clients.of_class(table, "read")
+    return next((op.index for op in reads if op.server == host and op.type == "ok"), FOREVER)
 
 
 @derived
@@ -140,7 +118,7 @@ def _followers_serve(table: Table) -> bool:
 
     A polled server reports its role late, so a read counts only if it is far from all of that server's leaderships.
     """
-    margin_ns = deadline_ns(table.run)
+    margin_ns = recovery.deadline_ns(table.run)
     return not all(
         table.written.when("leads", of=op.server).may.touches(op.time - margin_ns, op.time + margin_ns)
         for op in values.of(table).fresh
@@ -150,36 +128,54 @@ def _followers_serve(table: Table) -> bool:
 # ---- what clients saw ------------------------------------------------------------------------------------------------
 
 
-def _misses(table: Table, host: str) -> tuple[list[Miss], int]:
-    """Returns the requests that a member failed to serve before it caught up, and when it did (`FOREVER` if never)."""
-    due, known = _due(table, host), values.of(table)
-    failed = [one for one in _failures(table) if one.invoke.server == host and one.invoke.time in due]
+def _lags(table: Table, host: str) -> Iterator[Lag]:
+    """Yields each series of requests that a member had to serve and missed, until it caught up or a fault began."""
+    own = [one for one in _failures(table) if one.invoke.server == host and one.invoke.time in _due(table, host)]
     may_refuse = table.run.leader_reads and len(values.read_at_the_end(table)) == 1
-    if all(may_refuse and (one.answer.f, one.answer.type) == ("read-all", "fail") for one in failed):
-        return [], FOREVER
-    since = due.spans[0][0]
-    newest = max((op.time for op in known.commits.values() if op.time < since), default=-FOREVER)
-    times = [op.time for op, committed_at in _hits(table, host, since) if committed_at >= newest]
-    times += [read.invoke.time for read in values.last_reads(table).get(host, ()) if _is_complete(table, read)]
-    met_at = min(times, default=FOREVER)
-    return [one for one in failed if one.invoke.time < met_at], met_at
+    for start, end in recovery.healed(table.written):
+        failed = [one for one in own if start <= one.invoke.time < end]
+        if all(may_refuse and (one.answer.f, one.answer.type) == ("read-all", "fail") for one in failed):
+            continue
+        since = _due(table, host).first_from(start)
+        while failed:
+            met_at = _caught_up_at(table, host, since, end)
+            count = bisect_left(failed, met_at, key=attrgetter("invoke.time"))
+            misses, failed = failed[:count], failed[count:]
+            if misses and _must_serve(table, host, misses[0].invoke):
+                yield Lag(misses, met_at)
+            if failed:
+                since = failed[0].invoke.time + 1
+
+
+def _caught_up_at(table: Table, host: str, since: int, until: int) -> int:
+    """Returns when a member first showed that it had all that was committed before `since`, or else `FOREVER`."""
+    commits = _commit_times(table)
+    position = bisect_left(commits, since)
+    newest = commits[position - 1] if position else -FOREVER
+    hits = (op.time for op, committed_at in _hits(table, host, since, until) if committed_at >= newest)
+    finals = [read for read in values.final_reads(table) if read.answer.server == host and _is_complete(table, read)]
+    return min([next(hits, FOREVER), *(read.invoke.time for read in finals if since <= read.invoke.time < until)])
+
+
+@derived
+def _commit_times(table: Table) -> list[int]:
+    """Returns the times at which values were committed, in order."""
+    return sorted(op.time for op in values.of(table).commits.values())
 
 
 @derived
 def _failures(table: Table) -> list[Miss]:
-    """Returns the failed connections and the failed, stale or incomplete reads of all servers since full recovery
-    began.
-    """
-    known, (since, until) = values.of(table), _recovery(table)
+    """Returns the failed connections and the failed, stale or incomplete reads of all servers."""
+    known = values.of(table)
     lost = {value for loss in failover_cost.losses(table) for value in loss.values} if table.run.replication else ()
     stale = (one for one in known.stale if one.ok.f == "read" and one.value not in lost)
     pairs = [
         *known.unanswered,
         *(one[:2] for one in stale if one.age_ns > table.run.client_timeout_ns),
         *(read[:2] for read in values.final_reads(table) if not _is_complete(table, read)),
-        *(one for one in writes.attempts(table.written, since, until) if one.invoke.f == "connect"),
+        *writes.failed_connections(table.written),
     ]
-    misses = [Miss(invoke, answer) for invoke, answer in pairs if answer and invoke.time >= since]
+    misses = [Miss(invoke, answer) for invoke, answer in pairs if answer]
     return sorted(misses, key=attrgetter("invoke.time"))
 
 
@@ -201,22 +197,26 @@ def _has_missed_its_last(table: Table, host: str, misses: list[Miss]) -> bool:
     return any(Miss(read.invoke, read.answer) in misses for read in values.last_reads(table).get(host, [])[-1:])
 
 
-def _hits(table: Table, host: str, since: int) -> list[tuple[Op, int]]:
-    """Returns the host's reads from `since` on that found their value, each with when that value was committed."""
+def _hits(table: Table, host: str, since: int, until: int) -> Iterator[tuple[Op, int]]:
+    """Yields the host's reads between two times that found their value, each with when that value was committed."""
     known = values.of(table)
-    later = known.fresh[bisect_left(known.fresh, since, key=attrgetter("time")) :]
-    return [(op, known.commits[op.value[0]].time) for op in later if op.server == host]
+    first, end = (bisect_left(known.fresh, time, key=attrgetter("time")) for time in (since, until))
+    for position in range(first, end):
+        if (op := known.fresh[position]).server == host:
+            yield op, known.commits[op.value[0]].time
 
 
-def _gains(table: Table, host: str, since: int) -> Iterator[int]:
+def _gains(table: Table, host: str, since: int, until: int) -> Iterator[int]:
     """Yields the times at which a host visibly made progress: it listed more values, or found a new enough value."""
     lists = [read for read in values.last_reads(table).get(host, ()) if isinstance(read.answer.value, list)]
-    yield from (later.answer.time for earlier, later in pairwise(lists) if later.values - earlier.values)
+    for earlier, later in pairwise(lists):
+        if later.values - earlier.values and later.invoke.time <= until:
+            yield later.answer.time
     stale = [
         (one.ok, one.commit.time) for one in values.of(table).stale if one.ok.server == host and one.ok.f == "read"
     ]
     oldest_missed = FOREVER
-    for op, committed_at in sorted([*stale, *_hits(table, host, since)], key=lambda pair: pair[0].index):
+    for op, committed_at in sorted([*stale, *_hits(table, host, since, until)], key=lambda pair: pair[0].index):
         if op.value[1] is None:
             oldest_missed = min(oldest_missed, committed_at) if op.time >= since else FOREVER
         elif committed_at >= oldest_missed:
@@ -224,13 +224,13 @@ def _gains(table: Table, host: str, since: int) -> Iterator[int]:
             yield op.time
 
 
-def _uncertainties(table: Table, host: str, misses: list[Miss]) -> Iterator[Uncertainty]:
+def _uncertainties(table: Table, host: str, misses: list[Miss], until: int) -> Iterator[Uncertainty]:
     """Yields the times that do not count in the best case: until a host's last progress, and while nobody read from it.
 
     Clients may pause for half the deadline, and while a final read from another server holds them up.
     """
-    since, pause_ns = misses[0].invoke.time, deadline_ns(table.run) // 2
-    yield from (Uncertainty(GAINING, ("wait",), since, time) for time in _gains(table, host, since))
+    since, pause_ns = misses[0].invoke.time, recovery.deadline_ns(table.run) // 2
+    yield from (Uncertainty(GAINING, ("wait",), since, time) for time in _gains(table, host, since, until))
     requests = [*misses, *(Miss(read.invoke, read.answer) for read in values.final_reads(table))]
     asking = Intervals((invoke.time, answer.time + 1) for invoke, answer in requests)
     yield from (

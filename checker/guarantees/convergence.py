@@ -20,6 +20,8 @@ The rules:
     that it tries.
 3.  A run passes only if each server booted within `boot_s`, and the majority converged in both recovery phases.
 4.  If the settings make a failover impossible, no retry can succeed. The deadline then covers only a first attempt.
+5.  While a leader has a quorum without it, a restarted member has the time for a boot (`checker.facts.restarts`).
+6.  If one leader had a quorum and only some members did not follow it, the finding is `not-following` and names them.
 
 Waits during a gray failure are checked by `gray-failures` instead.
 """
@@ -27,21 +29,25 @@ Waits during a gray failure are checked by `gray-failures` instead.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import pairwise
 from typing import Any, Final
 
 from onethrone.checker import cross_checks, dns_outages, failovers, gray_faults, reported_errors, run_stats
-from onethrone.checker.facts import dns, replicas, sizes, writes
+from onethrone.checker.facts import dns, replicas, restarts, sizes, writes
 from onethrone.checker.facts.conditions import (
+    Conditions,
     HealthyMajority,
+    Party,
     PrimaryConditions,
     certain_majority,
     conditions,
     converged,
     expected_majority,
+    leaders,
     parties,
 )
 from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, View
-from onethrone.checker.facts.intervals import Intervals, Span
+from onethrone.checker.facts.intervals import Intervals, Span, sweep
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, by_number
@@ -121,7 +127,10 @@ def check_waits(
         [(wait, uncertainty) for wait, uncertainty in unclear if _is_gray(table, wait) == is_gray],
     )
     for wait in own.overdue:
-        _report_violation(table, findings, kind, wait)
+        if not is_gray and (leader := _steady_leader(table, wait)):
+            _report_stragglers(table, findings, leader, wait)
+        else:
+            _report_violation(table, findings, kind, wait)
     duties = [duty for duty in best_case_duties(table) if _is_gray(table, duty) == is_gray]
     # A period proves something if it had a leader, or if it lasted long enough to require one.
     proving = sum(1 for duty in duties if duty.met or duty.paused or duty.until - duty.since > duty.deadline_ns)
@@ -181,9 +190,35 @@ def _duty(table: Table, majority: HealthyMajority, since: int, until: int, fault
 
     A brief leadership only pauses the timer, and does not meet the duty.
     """
-    led = converged(table, faults, roles).within(since, until)
+    led = _agreed(table, faults, roles).within(since, until)
     brief = Intervals(span for span in led if since < span[0] and span[1] < until and _is_brief(table, roles, *span))
     return Duty(majority.hosts, since, until, deadline_ns(table.run, majority), led - brief, brief)
+
+
+@derived
+def head_starts(table: Table) -> dict[str, Intervals]:
+    """Maps each restarted member to the times at which it does not have to follow the leader yet."""
+    times = {
+        host: restarts.head_start(table, host, restarts.rejoining(table, host), table.run.convergence_ns)
+        for host in table.run.ensemble
+    }
+    return {host: own for host, own in times.items() if own}
+
+
+@derived
+def _agreed(table: Table, faults: View, roles: View) -> Intervals:
+    """Returns when the group agreed on a leader, not counting the restarted members that still have a head start."""
+
+    def has_agreed(now: Conditions, state: tuple[frozenset[Party], frozenset[str]]) -> bool:
+        led, starting = state
+        return now.has_converged(
+            Party(leader, hosts | starting) for leader, hosts in led if starting and now.has_quorum(leader, hosts)
+        )
+
+    if not head_starts(table):
+        return converged(table, faults, roles)
+    states = parties(table, roles).combine(sweep(head_starts(table), frozenset), lambda led, starting: (led, starting))
+    return converged(table, faults, roles) | conditions(table, faults).combine(states, has_agreed).where()
 
 
 def deadline_ns(run: RunOp, majority: HealthyMajority | None) -> int:
@@ -319,9 +354,95 @@ def _missing_recoveries(table: Table) -> Iterator[Reason]:
                     "starved", f"{', '.join(hosts)} ran short of CPU time throughout full recovery", tuple(hosts)
                 )
             yield Reason("no-recovery", message)
+    if not has_recovered(table, "everyone"):
+        for host, times in head_starts(table).items():
+            if table.shutdown_at in times & table.when("voter", of=host).sure - table.when("recovering", of=host).may:
+                message = f"{host} was restarted, and had not rejoined yet when the run ended ({_boot_limit(table)})"
+                yield Reason("no-recovery", message, (host,))
+
+
+def _boot_limit(table: Table) -> str:
+    """Returns the phrase that names the time for a boot, such as "boot_s is 15 s"."""
+    return f"boot_s is {seconds(table.run.boot_deadline_ns):g} s"
 
 
 # ---- a violation in words --------------------------------------------------------------------------------------------
+
+
+def _steady_leader(table: Table, wait: DutyWait) -> str | None:
+    """Returns the leader if an overdue wait was only for followers, or None if leaders were missing or competing.
+
+    The wait may include an election of up to half the deadline.
+    """
+    hosts, time = wait.duty.hosts, wait.overdue_at
+    claiming = [host for host in hosts if time in table.when("leads", "established", of=host).recorded]
+    if len(claiming) != 1 or claiming[0] not in leaders(table).at(time) or not _stragglers(table, claiming[0], wait):
+        return None
+    leaderless_ns = sum(
+        until - since for since, until, led in leaders(table).within(wait.since, wait.until) if not led & hosts
+    )
+    return claiming[0] if 2 * leaderless_ns <= wait.deadline_ns else None
+
+
+def _stragglers(table: Table, leader: str, wait: DutyWait) -> list[str]:
+    """Returns the members that had to follow `leader` when a wait's deadline passed, but did not do so steadily."""
+    since, time = wait.since, wait.overdue_at
+    hosts = []
+    for host in sorted(wait.duty.hosts - {leader}, key=table.run.sid):
+        is_excused = time in table.when("undecided", of=host).may | head_starts(table).get(host, Intervals())
+        parts = parties(table, "recorded").within(since, time + 1)
+        follows = [host in dict(led).get(leader, ()) for _, _, led in parts]
+        has_dropped_out = any(before and not after for before, after in pairwise(follows))
+        if not is_excused and (has_dropped_out or not follows[-1]):
+            hosts.append(host)
+    return hosts
+
+
+def _report_stragglers(table: Table, findings: Findings, leader: str, wait: DutyWait) -> None:
+    """Adds a `not-following` violation for the members that did not follow a leader which had a quorum without them."""
+    time, hosts = wait.overdue_at, _stragglers(table, leader, wait)
+    restarted = [span for host in hosts for span in restarts.rejoining(table, host).overlapping(time, time + 1)]
+    # The finding covers the head start too, because the member was already missing then.
+    agreed_at = max([wait.duty.since, *(end for _, end in converged(table, "sure", "may").within(0, wait.since))])
+    since = min(wait.since, max(agreed_at, min((start for start, _ in restarted), default=wait.since)))
+    whole = wait._replace(
+        duty=wait.duty._replace(hosts=frozenset(hosts)),
+        since=since,
+        counted=wait.counted | Intervals([(since, wait.since)]),
+        deadline_ns=wait.deadline_ns + wait.since - since,
+    )
+    edges = table.ops_around(since, wait.until)
+    is_restart = len(restarted) == len(hosts)
+    message = (
+        f"{join_with_and(hosts)} did not follow {leader} for {seconds(wait.until - since)} s"
+        f"{' after a restart' if is_restart else ''} ({whole.describe_deadline()}; from op {edges[0]}): "
+        f"{_describe(table, [leader, *hosts], time)}{_describe_errors(table, hosts, whole)}"
+    )
+    ops = [*edges, *(report.index for host in (leader, *hosts) if (report := table.report_at(host, time)))]
+    numbers = {
+        "leaders": 1,
+        "restarted": 1 if is_restart else None,
+        "recovered_s": seconds(wait.until) if wait.until in wait.duty.met else None,
+    }
+    advice = _boot_advice(table, hosts) if is_restart else ""
+    findings.add_wait(NOT_FOLLOWING, message, ops, whole, leader=leader, advice=advice, **numbers)
+
+
+def _boot_advice(table: Table, hosts: list[str]) -> str:
+    """Returns what to change if these restarted servers were merely slow to start."""
+    return (
+        f"If {join_with_and(hosts)} only {'needs' if len(hosts) == 1 else 'need'} longer to start, raise `boot_s` "
+        f"(now {seconds(table.run.boot_deadline_ns):g} s), and add a `ready` health check to the system file"
+    )
+
+
+def _describe_errors(table: Table, hosts: list[str], wait: DutyWait) -> str:
+    """Returns a clause for each host that kept logging an error during a wait, such as "; n1 kept logging '...'"."""
+    text = ""
+    for host in hosts:
+        if errors := reported_errors.recurring_errors(table.record.remarks, host, wait.since, wait.until):
+            text += f"; {host} kept logging {reported_errors.quote(errors)}"
+    return text
 
 
 def _report_violation(table: Table, findings: Findings, kind: ViolationType, wait: DutyWait) -> None:
@@ -346,9 +467,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     if obstacle := describe_obstacle(failover):
         roles += f"; the configuration makes failover impossible: {obstacle}"
     if table.run.replication:
-        for host in members:
-            if errors := reported_errors.recurring_errors(table.record.remarks, host, wait.since, wait.until):
-                roles += f"; {host} kept logging {reported_errors.quote(errors)}"
+        roles += _describe_errors(table, members, wait)
     edges = table.ops_around(wait.since, wait.until)
     message = (
         f"{f'with {gray_faults.describe(gray)}, ' if gray else ''}{outage} for "
@@ -361,7 +480,18 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
         "leaders": len(leading) or None,
         "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
     }
-    findings.add_wait(kind, message, ops, wait, gray, **numbers, **failover).leader = lost
+    # A server that has not changed its state since its restart may only be loading its data.
+    loading = [host for host in members if not leading and _is_unchanged_since_restart(table, host, time)]
+    advice = _boot_advice(table, loading) if loading and not table.run.replication else ""
+    findings.add_wait(kind, message, ops, wait, gray, leader=lost, advice=advice, **numbers, **failover)
+
+
+def _is_unchanged_since_restart(table: Table, host: str, time: int) -> bool:
+    """Returns True if a server whose state is read from a log has logged only one state since its restart."""
+    spans = restarts.rejoining(table, host).overlapping(time, time + 1)
+    if not spans or table.run.complete_reports is not False:
+        return False
+    return len([op for op in table.by_host("state")[host] if spans[0][0] <= op.latest and op.time <= time]) == 1
 
 
 def _failover_numbers(now: PrimaryConditions, hosts: frozenset[str]) -> dict[str, int]:
@@ -448,8 +578,6 @@ def _no_leader(of: Phrases) -> str:
         )
     if "eligible" in of.worst.numbers:
         return f"No new {of.words.leader} for {of.duration}, although a replica could have been promoted"
-    if "replicas" in of.worst.numbers and of.worst.numbers.get("leaders") == 1:
-        return f"A healthy replica not following the {of.words.leader} for {of.duration}"
     if of.worst.numbers.get("brief_leaders"):
         missing = f"stable {of.words.leader}"
     elif of.worst.numbers.get("leaders"):
@@ -457,6 +585,13 @@ def _no_leader(of: Phrases) -> str:
     else:
         missing = of.words.leader
     return f"No {missing} for {of.duration} despite a healthy majority"
+
+
+def _not_following(of: Phrases) -> str:
+    """Describes the impact of the worst `not-following`, such as "n1 did not rejoin for 80 s after a restart"."""
+    if "restarted" in of.worst.numbers:
+        return f"{of.worst_servers} did not rejoin for {of.duration} after a restart"
+    return f"{of.worst_servers} did not follow the {of.words.leader} for {of.duration}"
 
 
 def _held(summary: GuaranteeSummary) -> str:
@@ -476,6 +611,15 @@ NO_LEADER = ViolationType(
     data_fault_rule="outage",
 )
 
+NOT_FOLLOWING = ViolationType(
+    code="not-following",
+    severity="medium",
+    title="a member did not follow the leader",
+    impact=_not_following,
+    rank=16,
+    extent=by_number("duration_s"),
+    data_fault_rule="outage",
+)
 
 DID_NOT_REJOIN = ViolationType(
     code="did-not-rejoin",
@@ -495,7 +639,7 @@ GUARANTEE = Guarantee(
     ),
     category="liveness",
     check=check,
-    violation_types=(NO_LEADER, DID_NOT_REJOIN),
+    violation_types=(NO_LEADER, NOT_FOLLOWING, DID_NOT_REJOIN),
     needs=("deadlines",),
     deadline=DeadlineSpec("convergence_s", longest_stat="longest_without_leader_s"),
     stat_labels={

@@ -94,6 +94,11 @@ EXPLANATIONS = {
     "not-tested": ("The run did not test every guarantee.", _LONGER),
     "evidence-pending": ("A {leader} did not have time to report its quorum.", _LONGER),
     "no-writes": ("No write was acknowledged.", _WORKLOAD),
+    "no-application-writes": (
+        "The application's client never wrote successfully, so its failover was not tested.",
+        "Check its address (`via`), its credentials and the proxy's configuration. "
+        "The report lists its errors under Clients.",
+    ),
     "few-tries": (
         "No write succeeded for a long time, but clients rarely tried to write.",
         "Increase the write rate.",

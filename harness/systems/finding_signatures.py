@@ -180,13 +180,15 @@ def _undone_epoch(power_cut: InjectedFault, host: str, run: SignatureEvidence) -
 
 def waits_for_tcp_retry(violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if an election after a long partition was late, but on time when counted from TCP's retry."""
-    if violation.code != "no-leader" or violation.since is None or "recovered_s" not in violation.numbers:
+    is_late = violation.code in ("no-leader", "not-following") and "recovered_s" in violation.numbers
+    if not is_late or violation.since is None:
         return False
     for fault in run.faults:
         healed = run.timeline.until(fault)
         if healed - fault.since < LONG_PARTITION_NS or abs(violation.since - healed) > JUST_AFTER_NS:
             continue
-        backoff_s = max((_backoff_s(fault, host) for host in violation.servers), default=0)
+        hosts = [*violation.servers, violation.leader] if violation.leader else violation.servers
+        backoff_s = max((_backoff_s(fault, host) for host in hosts), default=0)
         latest_s = healed / 1e9 + backoff_s + violation.numbers.get("deadline_s", 0)
         if backoff_s > 0 and violation.numbers["recovered_s"] <= latest_s:
             return True

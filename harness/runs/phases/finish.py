@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from onethrone.checker.guarantees import catch_up
+from onethrone.checker import recovery
 from onethrone.checker.watch import PAST_DEADLINE
 from onethrone.harness.runs.error_text import describe_error, summarize_errors
 from onethrone.harness.runs.phases.context import RunContext
@@ -63,7 +63,7 @@ def _read_final_values(context: RunContext, workload: Workload) -> None:
     # Keep trying long enough to prove that a server missed its deadline for catching up, if `collect_s` allows.
     collect_s = context.plan.time.collect_s
     longest_delay_s = max(context.run_op.delays_s.values(), default=0.0)
-    proof_s = PAST_DEADLINE * (catch_up.deadline_ns(context.run_op) / 1e9 + longest_delay_s)
+    proof_s = PAST_DEADLINE * (recovery.deadline_ns(context.run_op) / 1e9 + longest_delay_s)
     timeout_s = min(collect_s, max(collect_s / 2, proof_s))
     for host, problem in workload.final(timeout_s, ruined).items():
         context.progress.log(f"the final read from {host} failed: {problem}")

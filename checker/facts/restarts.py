@@ -1,0 +1,111 @@
+"""Works out how long a restarted server may still be booting, although it has already reported a state.
+
+Many servers log a role first, and then replay their log or load a snapshot. So the first report does not prove that the
+boot is over. Such a server has the time for a boot (`boot_s`), not only the time for an election.
+
+    n1            killed   started   LOOKING ....... replays its log ....... FOLLOWING
+    time allowed           |<------------------------------ boot_s ------------------------------>|
+                           |<------------ head start ------------>|<----- failover deadline ----->|
+
+The rules:
+
+1.  A restarted server is *rejoining* until it first leads, or follows a server that leads.
+2.  A guarantee gives it a *head start*, so that the guarantee's own deadline cannot pass before `boot_s` has. Time in
+    which a fault affects its host, or the host is short of CPU time, does not use up the head start.
+3.  A restarted server without a role is still `booting` while its port refuses connections, provided that this ends
+    within `boot_s`. Nobody can count on its vote until then. This only applies if its state is read from a log.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from typing import Final
+
+from onethrone.checker.facts.conditions import parties
+from onethrone.checker.facts.fact import ON_HOSTS, Extent, Fact, Rows
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Span
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+
+_PORT_CLOSED: Final = re.compile(
+    "connection refused|econnrefused|couldn't connect to server|cannot connect from the host", re.IGNORECASE
+)
+"""How the C library, Node.js, curl and our own SSH tunnels say that nothing listens on a port."""
+
+
+def found_port_closed(op: Op) -> bool:
+    """Returns True if a client's op failed because nothing was listening on its server's port."""
+    return bool(op.error and _PORT_CLOSED.search(op.error))
+
+
+def closed_ports(table: Table) -> Rows:
+    """Yields `booting` and `absent` for the time in which a restarted server without a role refused connections."""
+    if table.run.complete_reports is not False or table.run.replication:
+        return
+    for host in table.run.ensemble:
+        for since, ended_at in lives(table, host):
+            until = min(ended_at, table.when("joined", of=host).may.first_from(since))
+            closed_at = max((time for time in _refusals(table.root)[host] if since <= time < until), default=since)
+            if since < closed_at <= _boot_time(table, host, since).after(table.run.boot_deadline_ns):
+                extent = Extent.exactly(Intervals([(since, closed_at)]))
+                yield Fact("booting", host), extent
+                yield Fact("absent", host), extent
+
+
+@derived
+def _refusals(table: Table) -> dict[str | None, list[int]]:
+    """Maps each server to the times at which a client found its port closed."""
+    times = defaultdict(list)
+    for op in filter(found_port_closed, table.record.clients):
+        times[op.server].append(op.time)
+    return times
+
+
+@derived
+def lives(table: Table, host: str) -> list[Span]:
+    """Returns the span from each restart of a host's server until that process ended."""
+    absences, stopped = table.when("absent", of=host).may.spans[1:], table.when("stopped", of=host).recorded
+    spans = []
+    for position, (since, until) in enumerate(absences):
+        started_at = max([since, *(end for _, end in stopped.overlapping(since, until))])
+        ended_at = absences[position + 1][0] if position + 1 < len(absences) else FOREVER
+        if started_at < ended_at:
+            spans.append((started_at, ended_at))
+    return spans
+
+
+@derived
+def rejoining(table: Table, host: str) -> Intervals:
+    """Returns the times from each restart of a server until it led, observed, or followed a server that led."""
+    if not lives(table, host):
+        return Intervals()
+    in_party = parties(table, "recorded").where(lambda led: any(host in party.hosts for party in led))
+    observing = table.when("joined", of=host).recorded - table.when("leads", "follows", of=host).recorded
+    back = in_party | observing
+    return Intervals((since, min(until, back.first_from(since))) for since, until in lives(table, host))
+
+
+def head_start(table: Table, host: str, starting: Intervals, deadline_ns: int) -> Intervals:
+    """Returns the times at which a timer of `deadline_ns` must not run yet, so that a restarted server gets `boot_s`.
+
+    `starting` has a span from each restart until the server first did what the timer waits for.
+    """
+    length_ns = table.run.boot_deadline_ns - deadline_ns
+    if length_ns <= 0:
+        return Intervals()
+    return Intervals((since, min(until, _boot_time(table, host, since).after(length_ns))) for since, until in starting)
+
+
+@derived
+def silent(table: Table, host: str) -> Intervals:
+    """Returns the times from each restart of a server until it first served any request of a client."""
+    if not lives(table, host):
+        return Intervals()
+    served = Intervals((op.time, op.time + 1) for op in table.record.clients if op.server == host and op.type == "ok")
+    return Intervals((since, min(until, served.first_from(since))) for since, until in lives(table, host))
+
+
+def _boot_time(table: Table, host: str, since: int) -> Intervals:
+    """Returns the times from `since` on at which nothing kept a host's server from booting at its normal speed."""
+    return Intervals(table.when(*ON_HOSTS, "starved", of=host).may.gaps(since, FOREVER))
