@@ -4,8 +4,8 @@ A replica can follow its leader and yet never apply another entry. Only its clie
 "catch-up"). `checker.waits` measures a duty for each member:
 
     applies   while all faults so far are healed, and the member has joined a converged group (`checker.recovery`)
-    is met    by a successful final read, or by a read that finds the last value written before the duty began, or a
-              later value. If the member misses a read after that, a new duty begins
+    is met    by a successful final read, or by a read that finds the last value written before its first miss, or
+              a later value. If the member misses a read after that, a new duty begins
 
     reads of n2     ok  ok |  x  x  x  x  x  x      x  x  x  x  x  x
     values listed          |        10 10 40        40 40 40 40 40 40
@@ -136,15 +136,12 @@ def _lags(table: Table, host: str) -> Iterator[Lag]:
         failed = [one for one in own if start <= one.invoke.time < end]
         if all(may_refuse and (one.answer.f, one.answer.type) == ("read-all", "fail") for one in failed):
             continue
-        since = _due(table, host).first_from(start)
         while failed:
-            met_at = _caught_up_at(table, host, since, end)
+            met_at = _caught_up_at(table, host, failed[0].invoke.time + 1, end)
             count = bisect_left(failed, met_at, key=attrgetter("invoke.time"))
             misses, failed = failed[:count], failed[count:]
             if misses and _must_serve(table, host, misses[0].invoke):
                 yield Lag(misses, met_at)
-            if failed:
-                since = failed[0].invoke.time + 1
 
 
 def _caught_up_at(table: Table, host: str, since: int, until: int) -> int:

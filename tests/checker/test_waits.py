@@ -455,7 +455,7 @@ def test_acknowledged_writes_contradict_a_log(
     assert ("check the pattern `follows`" in verdict.summary) is (expected == "contradicted")
 
 
-@pytest.mark.parametrize(("server", "expected"), [("n1", "contradicted"), ("n2", "no-leader")])
+@pytest.mark.parametrize(("server", "expected"), [("n1", "contradicted"), ("n2", "not-following")])
 def test_a_write_speaks_only_for_its_server(server: str, expected: str, tmp_path: Path) -> None:
     builder = led(complete_reports=False)
     builder.state("n1", at=BEGIN_S)

@@ -152,6 +152,24 @@ def _activity_line(group: Group, host: str, since: int, deadline: int, until: in
     return ExplanationLine(deadline, text, activity.state.op, host)
 
 
+def not_following(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains members that did not follow a leader, which had a quorum without them."""
+    (since, until), hosts = _span(violation), join_names(violation.servers)
+    leader = f"the {group.words.leader}, {violation.leader}"
+    why = f"{hosts} could reach {leader}, but did not follow it"
+    if "restarted" in violation.numbers:
+        why = f"{hosts} restarted, but did not rejoin in time. {violation.leader} was the {group.words.leader}"
+    outcome = None
+    if "recovered_s" in violation.numbers:
+        outcome = f"every member follows the {group.words.leader} again"
+    lines = [
+        ExplanationLine(since, f"From here on, {hosts} should follow {leader}"),
+        _ending_line(group, violation, outcome),
+        _activity_line(group, violation.servers[0], since, violation.time, until),
+    ]
+    return Diagnosis(why, lines, (since, until), servers=violation.servers, scope=_scope(group, violation))
+
+
 def stale_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
     """Explains a leader that lost its quorum and did not step down before the deadline."""
     host, (since, until) = violation.servers[0], _span(violation)
@@ -190,6 +208,20 @@ def not_serving(group: Group, violation: ViolationRecord, proof: list[Op]) -> Di
         _ending_line(group, violation, outcome),
     ]
     return Diagnosis(why, lines, (since, until), servers=leaders, scope=_scope(group, violation))
+
+
+def not_forwarding(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a member through which no write succeeded, although followers forwarded writes before the faults."""
+    host, (since, until) = violation.servers[0], _span(violation)
+    start = f"From here on, all faults are healed, but no write through {host} succeeds"
+    lines = [
+        ExplanationLine(since, start, proof[0].index, host),
+        ExplanationLine(until, f"After {duration(until - since)}, writes through {host} are still failing", host=host),
+    ]
+    why = f"{host} rejoined the cluster, but did not forward writes to the {group.words.leader} as followers did before"
+    restarts = [state.time for state in group.between(host, 0, since) if state.role == "starting"]
+    broken_at = restarts[-1] if len(restarts) > 1 else since
+    return Diagnosis(why, lines, (since, until), scope=Scope([host], group.start_of_faults_before(broken_at), since))
 
 
 def did_not_reconnect(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:

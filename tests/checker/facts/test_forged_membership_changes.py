@@ -304,7 +304,7 @@ def test_a_server_is_new_only_once(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("action", "follows_at", "expected"),
-    [("add-voter", 8, "passed"), ("add-voter", 9, "failed: no-leader"), ("add-learner", 25, "passed")],
+    [("add-voter", 8, "passed"), ("add-voter", 9, "failed: not-following"), ("add-learner", 25, "passed")],
 )
 def test_a_new_voter_has_one_deadline_to_catch_up(action: str, follows_at: int, expected: str, tmp_path: Path) -> None:
     builder = Changes()

@@ -133,7 +133,7 @@ def test_a_server_that_was_never_started_again_did_not_fail_to_rejoin(tmp_path: 
 def test_a_server_that_drops_out_long_after_it_rejoined_is_blamed(tmp_path: Path) -> None:
     builder = wiped_follower()
     builder.state("n2", at=20)
-    assert outcome(builder.finish(30).check(tmp_path)) == counts("no-leader")
+    assert outcome(builder.finish(30).check(tmp_path)) == counts("not-following")
 
 
 def test_an_exit_long_after_it_rejoined_is_a_crash(tmp_path: Path) -> None:

@@ -121,7 +121,7 @@ def test_only_errors_after_the_last_fault_count(healed_at: int, expected: object
     assert outcome(builder.finish().check(tmp_path)) == expected
 
 
-@pytest.mark.parametrize(("streams_s", "expected"), [(0.5, ["no-leader"]), (3, [])])
+@pytest.mark.parametrize(("streams_s", "expected"), [(0.5, ["not-following"]), (3, [])])
 def test_a_replica_that_streams_for_an_instant_has_not_rejoined(
     streams_s: float, expected: list[str], tmp_path: Path
 ) -> None:
@@ -133,7 +133,7 @@ def test_a_replica_that_streams_for_an_instant_has_not_rejoined(
     verdict = builder.finish().check(tmp_path)
     assert [violation.code for violation in verdict.violations] == expected
     for violation in verdict.violations:
-        assert "A healthy replica not following" in verdict.headline
+        assert "n1 did not follow the leader for" in verdict.headline
         assert "n1 kept logging 'Failed to rewind'" in violation.message
 
 
