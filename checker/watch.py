@@ -49,7 +49,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from onethrone.checker import application, forwarding, recovery
-from onethrone.checker.facts import dns
+from onethrone.checker.facts import dns, restarts
 from onethrone.checker.facts.conditions import certain_majority, conditions, converged, parties
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
@@ -308,7 +308,7 @@ class ConvergenceWatch(Watch):
         if live.phase != "everyone" or live.before_faults is None or "availability" in run.unchecked:
             return False
         for host in run.ensemble:
-            is_tried = now_ns - live.tried_at.get(host, -FOREVER) <= forwarding.RETRY_NS
+            is_tried = now_ns - live.tried_at.get(host, -FOREVER) <= forwarding.RETRY_NS + run.client_timeout_ns
             if not is_tried or live.written_through.get(host, -FOREVER) >= self._changed_at():
                 continue
             for since, _ in forwarding.required(table, host, live.before_faults).overlapping(LAST, FOREVER):
@@ -449,8 +449,9 @@ def _replicas_settle_at(table: Table) -> int:
 
 @derived
 def _booted_at(table: Table) -> int:
-    """Returns when a server last finished booting or recovering its data, in ns, or 0 if none has."""
-    ends = (until for _, extent in table.rows("booting", "recovering") for _, until in extent.recorded)
+    """Returns when a server last finished booting, rejoining or recovering its data, in ns, or 0 if none has."""
+    ends = [until for _, extent in table.rows("booting", "recovering") for _, until in extent.recorded]
+    ends += [until for host in convergence.head_starts(table) for _, until in restarts.rejoining(table, host)]
     return max((until for until in ends if until < FOREVER), default=0)
 
 

@@ -154,7 +154,7 @@ def _check_members(table: Table, findings: Findings) -> list[Reason]:
         ops = [answer or invoke for invoke, answer in attempts]
         failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
         message = (
-            f"no write through {host} succeeded for {seconds(wait.until - wait.since)} s ({wait.describe_deadline()}), "
+            f"no write through {host} succeeded for {wait.describe_length()} ({wait.describe_deadline()}), "
             f"although all faults were healed and followers had forwarded writes before{_describe_error(failures)}"
         )
         findings.add_wait(NOT_FORWARDING, message, _proof(failures), wait)

@@ -414,7 +414,7 @@ def _report_stragglers(table: Table, findings: Findings, leader: str, wait: Duty
     edges = table.ops_around(since, wait.until)
     is_restart = len(restarted) == len(hosts)
     message = (
-        f"{join_with_and(hosts)} did not follow {leader} for {seconds(wait.until - since)} s"
+        f"{join_with_and(hosts)} did not follow {leader} for {whole.describe_length()}"
         f"{' after a restart' if is_restart else ''} ({whole.describe_deadline()}; from op {edges[0]}): "
         f"{_describe(table, [leader, *hosts], time)}{_describe_errors(table, hosts, whole)}"
     )

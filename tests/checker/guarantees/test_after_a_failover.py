@@ -49,7 +49,9 @@ def test_an_application_that_did_not_reconnect_is_told_once_with_its_error(tmp_p
 
 
 def test_an_application_that_never_worked_blames_nobody(tmp_path: Path) -> None:
-    assert outcome(behind_proxy(NEVER, fails_at=0).finish(200).check(tmp_path)) is True
+    verdict = behind_proxy(NEVER, fails_at=0).finish(200).check(tmp_path)
+    assert outcome(verdict) == "unknown"
+    assert "no-application-writes" in [reason.code for reason in verdict.inconclusive]
 
 
 @pytest.mark.parametrize(
