@@ -18,7 +18,7 @@ from itertools import pairwise
 from typing import Final
 
 from onethrone.checker.facts import restarts
-from onethrone.checker.facts.conditions import converged
+from onethrone.checker.facts.conditions import converged, late_followers
 from onethrone.checker.facts.fact import EFFECTS, Uncertainty
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
@@ -45,7 +45,10 @@ def healed(table: Table) -> Intervals:
 @derived
 def serving(table: Table, host: str) -> Intervals:
     """Returns the times at which a member had to serve clients, because it had rejoined and all faults were healed."""
-    joined = table.when("joined", of=host).sure & converged(table, "recorded", "recorded") & healed(table)
+    joined = table.when("joined", of=host).sure
+    if host in late_followers(table.run):  # `convergence` does not wait for it, so its reads are the only check
+        joined = ALWAYS - table.when("absent", "stopped", of=host).may
+    joined &= converged(table, "recorded", "recorded") & healed(table)
     booting = restarts.head_start(table, host, restarts.silent(table, host), deadline_ns(table.run))
     return joined - booting - table.when("no-clients", "outsider", "suspect", "diverged", of=host).may
 
@@ -56,7 +59,12 @@ def has_served(table: Table, host: str) -> bool:
 
 
 def duties(
-    table: Table, host: str, failing: Intervals, uncertainties: Sequence[Uncertainty], interrupted: Reason
+    table: Table,
+    host: str,
+    failing: Intervals,
+    uncertainties: Sequence[Uncertainty],
+    interrupted: Reason,
+    delay_ns: int = 0,
 ) -> tuple[list[Duty], list[Duty]]:
     """Returns the duties for one series of requests that a member failed to serve, as (best case, worst case).
 
@@ -67,12 +75,13 @@ def duties(
             the timer in the best case, and only pauses it in the worst case.
         uncertainties: Further times that restart the timer in the best case.
         interrupted: The reason to give if the gaps make the result uncertain.
+        delay_ns: The time that a delayed replica gets on top of the deadline.
     """
     best_case = [
         Duty(
             frozenset([host]),
             *span,
-            deadline_ns(table.run),
+            deadline_ns(table.run) + delay_ns,
             uncertainties=uncertainties,
             depends_on=frozenset(table.hosts("leads", *span)),
         )

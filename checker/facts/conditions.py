@@ -34,6 +34,7 @@ from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.quorums import Quorum
 from onethrone.checker.replication import Replication
+from onethrone.checker.schema import RunOp
 
 Hosts = frozenset[str]
 NOBODY: Final[Hosts] = frozenset()
@@ -59,6 +60,7 @@ class Rules(NamedTuple):
     replication: Replication | None = None
     coordinators: Hosts = NOBODY
     coordinators_needed: int = 0
+    late_followers: Hosts = NOBODY
 
 
 class HealthyMajority(NamedTuple):
@@ -212,8 +214,8 @@ class Conditions:
     def has_converged(self, parties: Iterable[Party]) -> bool:
         """Returns True if the healthy majority agrees on one of its members as leader.
 
-        A stalled or undecided member need not follow. During a gray failure, or without a healthy majority, any running
-        leader with a quorum is enough.
+        A stalled or undecided member need not follow, nor need one of the `late_followers`. During a gray failure, or
+        without a healthy majority, any running leader with a quorum is enough.
         """
         majority = self.majority
         for leader, hosts in parties:
@@ -221,7 +223,7 @@ class Conditions:
                 if leader not in self.stopped and self.has_quorum(leader, hosts):
                     return True
             elif leader in majority.hosts:
-                missing = majority.hosts - majority.undecided - hosts
+                missing = majority.hosts - majority.undecided - hosts - self.rules.late_followers
                 if not missing or (missing <= self.hosts("stalled") and self.has_quorum(leader, hosts)):
                     return True
         return False
@@ -417,6 +419,14 @@ def _conditions(rules: Rules, facts: frozenset[Fact]) -> Conditions:
     return Conditions(rules, facts)
 
 
+def late_followers(run: RunOp) -> Hosts:
+    """Returns the delayed replicas of a primary, which have no deadline for following it.
+
+    PostgreSQL reconnects to a primary only once it has replayed all the WAL that it has, which takes the whole delay.
+    """
+    return frozenset(run.delays_s) if run.replication else NOBODY
+
+
 @derived
 def conditions(table: Table, view: View) -> StepFunction[Conditions]:
     """Returns the conditions at each instant, using the facts that hold in the given view."""
@@ -430,6 +440,7 @@ def conditions(table: Table, view: View) -> StepFunction[Conditions]:
         replication=run.replication,
         coordinators=frozenset(run.coordinators),
         coordinators_needed=run.coordinators_needed,
+        late_followers=late_followers(run),
     )
     kinds = (*KINDS, *replicas.KINDS, "leads") if run.replication else KINDS
     return table.timeline(kinds, view, partial(_conditions, rules))

@@ -192,7 +192,7 @@ def _explanations(table: Table) -> Iterator[Explanation]:
 def _is_expected(table: Table, loss: LostLeader, previous: LostLeader | None) -> bool:
     """Returns True if a loss needs no fault, because the cluster was starting, or moves its leader on purpose."""
     run, started_up_at = table.run, disturbances.started_up_at(table)
-    if loss.earliest <= started_up_at:
+    if loss.earliest <= started_up_at or loss.tenure.host in run.without_data:  # a witness cannot serve as leader
         return True
     is_first_election = previous is None and not run.replication and loss.earliest <= started_up_at + run.convergence_ns
     # The run may have ended in the middle of a handover.

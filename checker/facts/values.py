@@ -32,7 +32,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from onethrone.checker.facts import clients
-from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.schema import InvalidValue
@@ -323,11 +323,20 @@ def delay_ns(table: Table, request: Op) -> int:
     return round(delay_s * 1e9)
 
 
-def lacks_older_value(table: Table, read: Listing, other: Listing, age_ns: int) -> bool:
-    """Returns True if `read` lacks a value that `other` lists, and that was committed more than `age_ns` before it."""
+def lag_ns(table: Table, read: Listing) -> int:
+    """Returns the age of the oldest committed value that a final read lacks, and that the leader still has, or 0."""
     commits = of(table).commits
-    lacking = (other.values & as_ranges(commits)) - read.values
-    return any(read.invoke.time - commits[value].time > age_ns for value in _numbers(lacking))
+    return max([0, *(read.invoke.time - commits[value].time for value in _numbers(_survivors(table) - read.values))])
+
+
+@derived
+def _survivors(table: Table) -> Intervals:
+    """Returns the committed values that a leader listed in a final read after the last fault."""
+    reads = (read for reads in last_reads(table).values() for read in reads)
+    lists = [
+        read.values for read in reads if read.invoke.time in table.written.when("leads", of=read.invoke.server).may
+    ]
+    return union(lists) & as_ranges(of(table).commits)
 
 
 def count_exposed(table: Table, ops: Iterable[Op], *, before_ns: int = 0, after_ns: int = 0) -> int:

@@ -133,8 +133,9 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
             f"({wait.describe_deadline()}), although {replicas.primaries(table).at(wait.since)} was accepting writes "
             f"and no fault affected that route{_describe_error(failures)}"
         )
-        finding = findings.add_wait(DID_NOT_RECONNECT, message, _proof(failures), wait, is_tolerated=bool(advice))
-        finding.advice = advice or finding.advice
+        findings.add_wait(
+            DID_NOT_RECONNECT, message, _proof(failures), wait, advice=advice or "", is_tolerated=bool(advice)
+        )
     if not waits.overdue:
         _check_slow_reconnects(table, findings)
     if advice and not findings.would_fail(DID_NOT_RECONNECT, is_tolerated=True):

@@ -24,6 +24,8 @@ The rules:
 4.  With `leader_reads`, a member need not serve reads unless the history shows that followers do. It may also refuse
     its final read if exactly one server answered, and it has no other miss.
 5.  The guarantee is tested only if some final read succeeded. Otherwise the client may be at fault.
+6.  A delayed replica cannot miss a value that is younger than its delay, and gets its delay on top of the deadline. Its
+    lists always grow, so they show progress only if its lag shrinks.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from onethrone.checker import failover_cost, recovery
+from onethrone.checker import failover_cost, recovery, undeclared_roles
 from onethrone.checker.facts import clients, values, writes
 from onethrone.checker.facts.fact import Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals
@@ -73,7 +75,7 @@ def check(table: Table) -> Result:
         for misses, met_at in _lags(table, host):
             waits = _measure(table, host, Lag(misses, met_at))
             for wait in waits.overdue:
-                _report_violation(findings, wait, misses)
+                _report_violation(table, findings, wait, misses)
             reasons += waits.reasons("did not serve up-to-date reads")
             if met_at == FOREVER and not (waits.overdue or waits.unclear) and _has_missed_its_last(table, host, misses):
                 reasons.append(Reason(GAINING.code, f"{host} had not caught up when the final reads ended", (host,)))
@@ -87,7 +89,8 @@ def _measure(table: Table, host: str, lag: Lag) -> WaitMeasurement:
     asked = _due(table, host).within(lag.misses[0].invoke.time, until)
     is_long = asked.length_ns > recovery.deadline_ns(table.run)  # most lags are short, and need no closer look
     uncertainties = list(_uncertainties(table, host, lag.misses, until)) if is_long else []
-    return measure(table.written, *recovery.duties(table.written, host, asked, uncertainties, INTERRUPTED))
+    delay_ns = values.delay_ns(table, lag.misses[0].invoke)
+    return measure(table.written, *recovery.duties(table.written, host, asked, uncertainties, INTERRUPTED, delay_ns))
 
 
 def _due(table: Table, host: str) -> Intervals:
@@ -168,7 +171,7 @@ def _failures(table: Table) -> list[Miss]:
     stale = (one for one in known.stale if one.ok.f == "read" and one.value not in lost)
     pairs = [
         *known.unanswered,
-        *(one[:2] for one in stale if one.age_ns > table.run.client_timeout_ns),
+        *(one[:2] for one in stale if one.age_ns > _allowed_lag_ns(table, one.invoke)),
         *(read[:2] for read in values.final_reads(table) if not _is_complete(table, read)),
         *writes.failed_connections(table.written),
     ]
@@ -176,11 +179,19 @@ def _failures(table: Table) -> list[Miss]:
     return sorted(misses, key=attrgetter("invoke.time"))
 
 
+def _allowed_lag_ns(table: Table, request: Op) -> int:
+    """Returns how old a value may be that the server of a request does not have yet."""
+    return table.run.client_timeout_ns + values.delay_ns(table, request)
+
+
 def _is_complete(table: Table, read: values.Listing) -> bool:
     """Returns True if a final read succeeded and shows no replica lag.
 
     Missing values count as lag only if the leader has them and `durability` does not check this server.
     """
+    if values.delay_ns(table, read.invoke):
+        has_listed = isinstance(read.answer.value, list)
+        return has_listed and values.lag_ns(table, read) <= _allowed_lag_ns(table, read.invoke)
     if read.answer.type != "ok" or not ("durability" in table.run.unchecked or table.run.replication):
         return read.answer.type == "ok"
     lost = (value for loss in values.losses(table) if loss.read is read.answer for value in loss.values)
@@ -203,12 +214,24 @@ def _hits(table: Table, host: str, since: int, until: int) -> Iterator[tuple[Op,
             yield op, known.commits[op.value[0]].time
 
 
+def _improved(table: Table, host: str, lists: list[values.Listing]) -> Iterator[values.Listing]:
+    """Yields those of a host's lists that have new values, or for a delayed replica, that show a clearly lower lag."""
+    if host not in table.run.delays_s:
+        yield from (later for earlier, later in pairwise(lists) if later.values - earlier.values)
+        return
+    highest_ns = 0
+    for read in lists:
+        lag_ns = values.lag_ns(table, read)
+        if lag_ns < highest_ns - table.run.client_timeout_ns:
+            highest_ns = lag_ns
+            yield read
+        highest_ns = max(highest_ns, lag_ns)
+
+
 def _gains(table: Table, host: str, since: int, until: int) -> Iterator[int]:
     """Yields the times at which a host visibly made progress: it listed more values, or found a new enough value."""
     lists = [read for read in values.last_reads(table).get(host, ()) if isinstance(read.answer.value, list)]
-    for earlier, later in pairwise(lists):
-        if later.values - earlier.values and later.invoke.time <= until:
-            yield later.answer.time
+    yield from (read.answer.time for read in _improved(table, host, lists) if read.invoke.time <= until)
     stale = [
         (one.ok, one.commit.time) for one in values.of(table).stale if one.ok.server == host and one.ok.f == "read"
     ]
@@ -235,7 +258,7 @@ def _uncertainties(table: Table, host: str, misses: list[Miss], until: int) -> I
     )
 
 
-def _report_violation(findings: Findings, wait: DutyWait, misses: list[Miss]) -> None:
+def _report_violation(table: Table, findings: Findings, wait: DutyWait, misses: list[Miss]) -> None:
     """Adds a `not-caught-up` violation for an overdue wait, with the clients' last error."""
     (host,) = wait.duty.hosts
     answers = [one.answer for one in misses if one.invoke.time <= wait.until and one.answer.time >= wait.since]
@@ -244,7 +267,12 @@ def _report_violation(findings: Findings, wait: DutyWait, misses: list[Miss]) ->
         f"{host} did not serve up-to-date reads for {wait.describe_length()} "
         f"({wait.describe_deadline()}), although all faults were healed and it had rejoined{error}"
     )
-    findings.add_wait(NOT_CAUGHT_UP, message, [op.index for op in (*answers[:1], *answers[-1:])], wait)
+    if delay_s := table.run.delays_s.get(host):
+        message += f"; the deadline includes its declared delay of {delay_s:g} s"
+    is_lagging = all(op.type == "ok" or (op.f == "read-all" and isinstance(op.value, list)) for op in answers)
+    advice = undeclared_roles.delay_advice(table, host) if is_lagging else None
+    ops = [op.index for op in (*answers[:1], *answers[-1:])]
+    findings.add_wait(NOT_CAUGHT_UP, message, ops, wait, advice=advice or "")
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------

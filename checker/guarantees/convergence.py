@@ -32,7 +32,15 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import pairwise
 from typing import Any, Final
 
-from onethrone.checker import cross_checks, dns_outages, failovers, gray_faults, reported_errors, run_stats
+from onethrone.checker import (
+    cross_checks,
+    dns_outages,
+    failovers,
+    gray_faults,
+    reported_errors,
+    run_stats,
+    undeclared_roles,
+)
 from onethrone.checker.facts import dns, replicas, restarts, sizes, writes
 from onethrone.checker.facts.conditions import (
     Conditions,
@@ -483,6 +491,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     # A server that has not changed its state since its restart may only be loading its data.
     loading = [host for host in members if not leading and _is_unchanged_since_restart(table, host, time)]
     advice = _boot_advice(table, loading) if loading and not table.run.replication else ""
+    advice = advice or undeclared_roles.advice_on_missing_leader(table, members, time) or ""
     findings.add_wait(kind, message, ops, wait, gray, leader=lost, advice=advice, **numbers, **failover)
 
 

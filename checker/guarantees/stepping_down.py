@@ -103,8 +103,9 @@ def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
         f"{host} stayed leader{'' if epoch is None else f' of {table.run.words.epoch} {epoch}'} without a quorum "
         f"for {wait.describe_length()} ({wait.describe_deadline()}; from op {edges[0]})"
     )
-    finding = findings.add_wait(STALE_LEADER, message, [*edges, report.index] if report else edges, wait, epoch=epoch)
-    finding.advice = undeclared_roles.advice_on_stale_leader(table, host, wait.since, wait.until) or finding.advice
+    ops = [*edges, report.index] if report else edges
+    advice = undeclared_roles.advice_on_stale_leader(table, host, wait.since, wait.until) or ""
+    findings.add_wait(STALE_LEADER, message, ops, wait, advice=advice, epoch=epoch)
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
