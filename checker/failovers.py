@@ -7,8 +7,9 @@ The rules:
 1.  Among servers, a fault takes the leader away if the leader is no longer part of a healthy majority. The failover is
     complete when a healthy majority has another leader. `checker.leases.lease_stats` has the rule for a lease.
 2.  It is not a failover if the same leader returns, or if it crashes by itself, is asked to step down or is removed.
-3.  A failover counts only if `convergence` or `failover` is enforced, because otherwise no deadline applies. For the
-    same reason, the promotion of a replica does not count if it was not required.
+3.  Among servers, a failover counts only if `convergence` is enforced, because otherwise no deadline is known. For the
+    same reason, the promotion of a replica does not count if it was not required. A lease always has a deadline, which
+    follows from its duration. If that deadline is not enforced, missing it is a warning.
 4.  A run with `default_faults` and no failover is inconclusive. Any other run says so in its headline.
 
 Example: n1 is the leader, and is killed. If n2 is the next leader, that is a failover. If n1 restarts and becomes the
@@ -76,9 +77,9 @@ def count(run: RunOp, results: Mapping[str, Result]) -> int:
 
 def why_no_deadline(run: RunOp) -> Reason | None:
     """Returns a reason if the run has no failover deadline and so cannot check a failover, or else None."""
-    if _guarantee(run) not in run.unchecked:
+    if run.lease is not None or "convergence" not in run.unchecked:
         return None
-    advice = f'add {_guarantee(run)} = "30s" (or your own deadline) under [guarantees] in a system file'
+    advice = "set one with --failover-deadline, such as --failover-deadline 30s"
     return Reason(NO_DEADLINE, f"failovers of {run.cluster_under_test} cannot be checked without a deadline; {advice}")
 
 

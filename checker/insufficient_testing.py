@@ -73,7 +73,9 @@ def _server_reasons(table: Table) -> Iterator[Reason]:
         for since in [since for since, _, phase in table.phases if phase == "everyone"][-1:]:
             if any(run_stats.with_leader(group).first_from(since) == FOREVER for group in groups):
                 yield Reason(
-                    "no-recovery", "there was no leader after all faults were healed, and no failover deadline is set"
+                    "no-recovery",
+                    "there was no leader after all faults were healed, and no failover deadline is set; set one with "
+                    "--failover-deadline",
                 )
 
 

@@ -102,6 +102,8 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
             if name in run.unchecked or (guarantee.opt_in and name not in run.enforced_opt_ins)
         }
         guarantees |= {name: reason for name, reason in unreported.items() if name not in guarantees}
+        if run.lease:  # a missed deadline is reported even if it is not enforced
+            guarantees.pop("failover", None)
         if run.replication:
             omitted = [name for name, guarantee in catalog.guarantees().items() if guarantee.needs_election]
             if run.client_timeout_s and not run.workload:

@@ -32,6 +32,7 @@ from typing import NamedTuple
 
 from onethrone.checker.facts import cpu_waits, dns, sizes, starvation
 from onethrone.checker.facts.fact import Uncertainty
+from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.plural import join_with_and
@@ -284,8 +285,8 @@ def _uncertainty_reason(table: Table, wait: DutyWait, own: Sequence[Uncertainty]
     if crashed := [host for host in table.hosts("crashed", *span) if host in table.hosts("voter", *span)]:
         message = f"{', '.join(crashed)} had stopped without a verified fault to explain it"
         uncertainties.insert(0, Reason("crashed", message, tuple(crashed)))
-    if unverified := ", ".join(_unverified(table, *span)):
-        uncertainties.append(Reason("uncertain", f"an unverified fault may have been active ({unverified})"))
+    if unconfirmed := list(_unconfirmed(table, *span)):
+        uncertainties.append(_unconfirmed_reason(unconfirmed))
     if busy_machine := _lack_of_cpu(table, wait):
         uncertainties.append(busy_machine)
     if table.when("changing", "joining").may.overlapping(*span):
@@ -319,10 +320,19 @@ def _lack_of_cpu(table: Table, wait: DutyWait) -> Reason | None:
     return None
 
 
-def _unverified(table: Table, since: int, until: int) -> Iterator[str]:
-    """Yields the type and name of each fault that may have been active in this span, in ns, without confirmation."""
+def _unconfirmed(table: Table, since: int, until: int) -> Iterator[RecordedFault]:
+    """Yields each fault that may have been active in this span, in ns, without confirmation."""
     for fault in table.faults:
         if fault.since < until and since < fault.until:
             extents = sizes.large_effects(table.root, fault).values()
             if any(extent.may.within(since, until) - extent.sure - fault.pending("ok") for extent in extents):
-                yield f"{fault.f} {fault.name}"
+                yield fault
+
+
+def _unconfirmed_reason(faults: Sequence[RecordedFault]) -> Reason:
+    """Returns the reason for a wait during which these faults may or may not have been active."""
+    if unverified := [f"{fault.f} {fault.name}" for fault in faults if not (fault.started and fault.healed)]:
+        return Reason("uncertain", f"an unverified fault may have been active ({', '.join(unverified)})")
+    fault = faults[0]
+    hosts = join_with_and(sorted(fault.healed))
+    return Reason("uncertain", f"{hosts} undid {fault.f} {fault.name} early, and it is unclear whether it was over")

@@ -16,8 +16,9 @@ The rules:
     `ok` to the next `invoke` that would end it, if the fault is *verified*: the `ok` of its start has evidence.
 2.  A step that ends as `fail` did not happen. After `info`, both the old and the new effects are uncertain.
 3.  A fault that affected no packet, sync or DNS lookup had no effect on links, disks or DNS.
-4.  A host's own reports override the nemesis. After `healed`, the effects on that host are no longer certain. A
-    `started` ends a certain `down`. A server that got our SIGTERM is `stopping`, and not yet down, until it exits.
+4.  A host's own reports override the nemesis. After `healed`, the effects on that host are no longer certain. They are
+    over unless a step may have applied them again, or the other end of the link has not healed yet. A `started` ends a
+    certain `down`. A server that got our SIGTERM is `stopping`, and not yet down, until it exits.
 
          start.invoke ---- start.ok ------------------- stop.invoke ---- stop.ok
     may        |<--------------------------------------------------------->|
@@ -34,12 +35,14 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, ON_LINKS, Extent, Fact
-from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.history import Op
 from onethrone.checker.schema import FaultOp, RunOp
 
 COUNTED = (*ON_LINKS, "disk", "name", "no-clients")
 """The effects for which a host counts the affected packets, syncs or lookups, and so can tell that there were none."""
+LASTING = ("down", "stopping", "data", "unknown")
+"""The effects that may continue after a host has undone the fault."""
 
 
 class StepOps(NamedTuple):
@@ -71,6 +74,7 @@ class RecordedFault:
         started: The `ok` of the start, if the fault is verified.
         stopped: The `ok` of the stop, if there is one.
         effects: When each effect holds, even if it is minor.
+        healed: For each host that undid the fault on its own, when the fault was certainly gone from that host.
     """
 
     def __init__(self, ops: list[Op], run: RunOp, reports: list[Op]) -> None:
@@ -85,6 +89,7 @@ class RecordedFault:
         self.started = next((op for op in oks if op.value.step == "start" and op.value.evidence), None)
         self.stopped = next((op for op in oks if op.value.step == "stop"), None)
         self.effects = self._follow_steps()
+        self.healed: dict[str, Intervals] = {}
         for report in reports[bisect_left(reports, self.since, key=attrgetter("latest")) :]:
             if report.earliest > self.until:
                 break
@@ -214,7 +219,7 @@ class RecordedFault:
     def _apply_report(self, report: Op, host: str) -> None:
         """Corrects `effects` using a host's own `healed`, `started` or `stopped` report.
 
-        `healed` makes the host's effects uncertain, and `started` ends its `down`. After our SIGTERM, the time until
+        `healed` ends the host's effects, and `started` ends its `down`. After our SIGTERM, the time until
         `stopped` counts as `stopping` instead of `down`.
         """
         down = Fact("down", host)
@@ -235,11 +240,32 @@ class RecordedFault:
             self.effects[Fact("stopping", host)] = Extent.exactly(stopping)
 
     def _heal(self, report: Op, host: str) -> None:
-        """Marks the effects on a host as uncertain, from its `healed` report until a step applies them again."""
-        healed = self._until_renewed(report)
+        """Ends the effects on a host, from its `healed` report until a step applies them again."""
+        uncertain = self._until_renewed(report)
+        gone = Intervals([(report.latest, self._may_apply_from(report))])
+        self.healed[host] = self.healed.get(host, NEVER) | gone
         for fact, (sure, may, recorded) in self.effects.items():
             if fact.host == host:
-                self.effects[fact] = Extent(sure - healed, may, recorded - healed)
+                self.effects[fact] = Extent(sure - uncertain, may - self._gone(fact), recorded - uncertain)
+            elif fact.peer == host:
+                self.effects[fact] = Extent(sure, may - self._gone(fact), recorded)
+
+    def _may_apply_from(self, report: Op) -> int:
+        """Returns when the first step began that may have applied the fault after a host's report, or `FOREVER`."""
+        for step in self.steps:
+            is_earlier = step.answer is not None and step.outcome == "ok" and step.answer.time < report.earliest
+            if step.first.value.step != "stop" and step.outcome != "fail" and not is_earlier:
+                return step.first.time
+        return FOREVER
+
+    def _gone(self, fact: Fact) -> Intervals:
+        """Returns when every host that can cause this effect had undone the fault. Either end can disturb a link."""
+        if fact.kind in LASTING:
+            return NEVER
+        gone = self.healed.get(fact.host, NEVER)
+        if fact.peer and (fact.peer in self.value.hosts or not self.value.hosts):
+            gone &= self.healed.get(fact.peer, NEVER)
+        return gone
 
     def _until_renewed(self, report: Op) -> Intervals:
         """Returns the span from a host's report to the `ok` of the next step that certainly began after the report."""

@@ -5,7 +5,7 @@ The model is that of Elle's list-append test, with one operation in each transac
 
 The rules:
 
-1.  The `ok` of an append shows the list up to its own value.  A list without that value shows nothing.
+1.  The `ok` of an append shows the list up to its own value.  A list without that value shows no order.
 2.  An append without an `ok` or a `fail` may take effect at any later time, or never.
 3.  An answer without an `invoke` may have been asked for at any earlier time.
 """
@@ -43,6 +43,8 @@ class ListCall(msgspec.Struct, eq=False, gc=False):
     until: int = FOREVER
     seen: list[int] | None = None
     """The contents of the list right after the call, if the answer shows them."""
+    returned: list[int] | None = None
+    """The list in the answer, even if it lacks the appended value. None if the answer has no list."""
 
     @property
     def last(self) -> Op:
@@ -76,7 +78,9 @@ def by_key(ops: Iterable[Op]) -> dict[int, list[ListCall]]:
             raise InvalidValue(f"'append' of {value} was already invoked or completed; {advice}", op.index)
         if op.type == "ok":
             call.until = max(op.time, call.since)
-            call.seen = _up_to(value, seen or []) if value else seen
+            call.returned = call.seen = seen
+            if value:  # an empty answer to an append means that the system does not return the list
+                call.returned, call.seen = seen or None, _up_to(value, seen or [])
         if op.type != "invoke" and not value:
             del known[identity]
     return dict(calls)
@@ -94,10 +98,11 @@ def _parse(op: Op) -> tuple[int, int, list[int] | None]:
 
 
 def _up_to(value: int, seen: list[int]) -> list[int] | None:
-    """Truncates `seen` in place after the appended `value` and returns it, or returns None if it lacks the value.
+    """Returns `seen` up to and including the appended `value`, or None if it lacks the value.
 
     A client may have read the list in a separate request after its append, so the later values need not be committed.
     """
-    while seen and seen[-1] != value:
-        seen.pop()
-    return seen or None
+    for length in range(len(seen), 0, -1):
+        if seen[length - 1] == value:
+            return seen if length == len(seen) else seen[:length]
+    return None

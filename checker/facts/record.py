@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from itertools import chain
 
 from msgspec.structs import replace
 
@@ -54,6 +55,12 @@ class HistoryRecord:
         """The last op of the file."""
         lasts = [*self.events[-1:], *self.cpu_waits[-1:], *self.remarks[-1:], *self.clients[-1:]]
         return max([self.first, *lasts], key=lambda op: op.index)
+
+    @property
+    def recorded_until(self) -> int:
+        """The time until which the controller was certainly recording, in ns. The last op may be a late report."""
+        ops = chain([self.first], self.events, self.cpu_waits, self.remarks, self.clients)
+        return max(op.earliest for op in ops)
 
     @property
     def lines_missing(self) -> int:

@@ -15,7 +15,8 @@
 The rules:
 
 1.  A report holds until the host's next report. It possibly holds from its earliest time to the latest time of the
-    next, and certainly holds from its latest time to the earliest time of the next.
+    next, and certainly holds from its latest time to the earliest time of the next. A report's latest time is never
+    after that of a later report, so one exact report limits the clock errors of all earlier ones.
 2.  A killed server cannot report its death, and some do not report their start.  The nemesis's `ok` is used instead.
 3.  A state that follows a `stopped` is a late line of the old process.
 
@@ -31,6 +32,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from itertools import accumulate
 from operator import attrgetter
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -50,6 +52,19 @@ _BEGINNING = Op(-1, -FOREVER, "controller", "info", "run")
 _ETERNITY = Op(-1, FOREVER, "controller", "info", "end")
 
 
+class _Moment(NamedTuple):
+    """When a report can have happened, and when it is recorded, in ns."""
+
+    earliest: int
+    time: int
+    latest: int
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether the report has no clock error."""
+        return self.earliest == self.time == self.latest
+
+
 def may_follow(follower: LeaderRef, leader: LeaderRef) -> bool:
     """Returns True if a server that names the leader `follower` may be following `leader`. None matches anything."""
     return follower[0] in (None, leader[0]) and (leader[1] is None or follower[1] in (None, leader[1]))
@@ -63,28 +78,39 @@ def is_following(follows: Fact, leads: Fact) -> bool:
 def facts(table: Table) -> Rows:
     """Yields the facts about each server's process and role, such as `stopped`, `leads` and `follows`."""
     for host in table.run.ensemble:
-        ends: dict[Fact, list[tuple[Op, Op]]] = defaultdict(list)
-        began: dict[Fact, Op] = {}
+        ends: dict[Fact, list[tuple[_Moment, _Moment]]] = defaultdict(list)
+        began: dict[Fact, _Moment] = {}
         previous: list[Fact] = []
-        for op, current in _changes(table, host):
+        for moment, current in _dated(list(_changes(table, host))):
             if current != previous:
                 for fact in previous:
                     if fact not in current:
-                        ends[fact].append((began.pop(fact), op))
+                        ends[fact].append((began.pop(fact), moment))
                 for fact in current:
-                    began.setdefault(fact, op)
+                    began.setdefault(fact, moment)
                 previous = current
         yield from ((fact, _between(pairs)) for fact, pairs in ends.items())
 
 
-def _between(pairs: list[tuple[Op, Op]]) -> Extent:
-    """Returns when a fact holds, given pairs of the op that begins it and the op that ends it.
+def _dated(changes: list[tuple[Op, list[Fact]]]) -> list[tuple[_Moment, list[Fact]]]:
+    """Replaces each of a host's reports with the times at which it can have happened, given the reports after it."""
+    dated, limit = [], FOREVER
+    for op, current in reversed(changes):
+        earliest, latest = op.earliest, op.latest
+        if op.index >= 0:  # the ops that this module inserts have no certain place among the host's reports
+            latest = limit = max(earliest, min(latest, limit))
+        dated.append((_Moment(earliest, op.time, latest), current))
+    return dated[::-1]
+
+
+def _between(pairs: list[tuple[_Moment, _Moment]]) -> Extent:
+    """Returns when a fact holds, given pairs of the report that begins it and the report that ends it.
 
     Clock errors narrow the certain times and widen the possible times. A state of zero length may still have held for
     an instant.
     """
     recorded = Intervals([(first.time, last.time) for first, last in pairs])
-    if all(first.time < last.time and not (first.time_error or last.time_error) for first, last in pairs):
+    if all(first.time < last.time and first.is_exact and last.is_exact for first, last in pairs):
         return Extent.exactly(recorded)
     return Extent(
         Intervals([(first.latest, last.earliest) for first, last in pairs]),

@@ -226,7 +226,7 @@ class Table:
         in_flight_s = IN_FLIGHT_S if heal_after_s is None else 2 * heal_after_s + GIVE_UP_S
         if self.end or self.record.known_until is not None:
             return FOREVER
-        return self.record.last.time - round(in_flight_s * 1e9)
+        return self.record.recorded_until - round(in_flight_s * 1e9)
 
     @functools.cached_property
     def stopping_at(self) -> int:
@@ -235,9 +235,10 @@ class Table:
         ours = [op.time for op in stops if op.value.asked == "stop"]
         if self.end and self.end.stopping_at:
             ours.append(max(self.shutdown_at, self.end.stopping_at))
-        ended_at = self.record.known_until or self.last_time
         if self.record.end:
             ended_at = max(op.earliest for op in self.events if op.time >= self.record.end.time)
+        else:
+            ended_at = self.record.known_until or max(self.last_time, self.record.recorded_until)
         return min([ended_at, *(ours or [op.time for op in stops])])  # early versions did not mark their stops
 
     @functools.cached_property

@@ -75,7 +75,8 @@ def uncertainties(table: Table) -> Iterator[Uncertainty]:
                 yield Uncertainty(DISK_LIED, ALL_PROOFS, _affects_from(table, step.first))
     for host in table.run.voters:
         reports = table.by_host("state", "started", "stopped")[host]
-        until = min([table.when("down", of=host).sure.first_from(-FOREVER), *(op.latest for op in reports[:1])])
+        # Any report will do, because the first one may have a much larger clock error than those after it.
+        until = min([table.when("down", of=host).sure.first_from(-FOREVER), *(op.latest for op in reports)])
         yield Uncertainty(
             Reason("uncertain", f"{host} had not reported its state yet", (host,)), ("wait",), until=until
         )

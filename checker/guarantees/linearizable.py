@@ -12,6 +12,9 @@ The rules:
     just after the last value that it saw. No operation has an earlier place than one that was answered before it began.
 4.  Unless the system also guarantees `linearizable-reads`, a read may be stale, so it is treated as if it began before
     the run. If reads may be dirty too, they are ignored.
+5.  No acknowledged append is missing at the end, even if reads may be stale (`checker.facts.lost_appends`).
+6.  The result is inconclusive if appends stopped working although the cluster was healthy, or if the final read of a
+    list failed on every server.
 
     n1   append 1 -> [1]      append 2 -> [1 2]
     n2                           read -> [1]       read -> [1]         the second read began too late to miss 2
@@ -20,24 +23,28 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Final, NamedTuple
 
 from onethrone.checker import fault_impact
-from onethrone.checker.facts import clients, lists, values
+from onethrone.checker.facts import clients, lists, lost_appends, values
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
+from onethrone.checker.guarantees import catch_up
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, format_age
+from onethrone.checker.results import Reason, Result, format_age, seconds
 from onethrone.checker.schema import RunOp
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 TRIES_MIN: Final = 20
 """If there are this many appends and no list shows any of them, the client is broken and the result inconclusive."""
+HEALTHY_TRIES_MIN: Final = 10
+"""If this many appends in a row have no effect in a healthy cluster, up to the end, the result is inconclusive."""
+MAY_BE_STALE: Final = Reason("no-final-read", "that list may be stale, and no final read of it proves otherwise")
 UNEXPOSED: Final = "no non-empty list was returned during or just after a fault"
 
 
@@ -48,6 +55,8 @@ class Anomaly(NamedTuple):
     text: str
     proof: list[ListCall]
     numbers: dict[str, float]
+    uncertainty: Reason | None = None
+    """Why the evidence may have a harmless explanation, or None if it is a proof."""
 
 
 def check(table: Table) -> Result:
@@ -56,21 +65,61 @@ def check(table: Table) -> Result:
         return Result(GUARANTEE.name, "unknown", checked=False)
     findings = Findings(table, GUARANTEE.name)
     keys = lists.by_key(clients.merged(clients.by_name(table).get(f, []) for f in lists.NAMES))
+    # A client that never returns a value is more likely to be broken than the system is to lose every append.
+    client_works = any(call.returned for calls in keys.values() for call in calls)
     appends, shown = [], []
     for key, recorded in keys.items():
         calls = as_guaranteed(recorded, table.run)
         appends += [call.last for call in calls if call.value]
         shown += [call.last for call in calls if call.seen]
-        if anomaly := first_anomaly(calls):
+        anomaly = first_anomaly(calls)
+        if anomaly is None and client_works:
+            anomaly = _loss(table, recorded)
+        if anomaly:
             _report_violation(table, findings, key, anomaly, recorded[0].ops[0].time)
     reasons = []
     if len(appends) >= TRIES_MIN and not shown:
         error = next((f"; clients got {op.error[:200]!r}" for op in reversed(appends) if op.error), "")
         reasons.append(Reason("no-writes", f"none of {len(appends)} appended values appeared in any list{error}"))
+    else:
+        reasons += _stopped_appends(table, keys)
+    reasons += _unread_lists(table, keys)
     exposed = values.count_exposed(table, shown, after_ns=table.run.detection_ns)
     acknowledged = sum(1 for op in appends if op.type == "ok")
     stats = {"keys": len(keys), "appends": len(appends), "acknowledged": acknowledged, "checked": len(shown)}
     return findings.result(stats | {"exposed_to_fault": exposed}, reasons, None if exposed or reasons else UNEXPOSED)
+
+
+def _stopped_appends(table: Table, keys: dict[int, list[ListCall]]) -> Iterator[Reason]:
+    """Yields a reason if no append took effect from some time on, although many were sent to a healthy cluster.
+
+    They must span more than a client timeout, because concurrent appends conflict, and the last ones are interrupted.
+    """
+    calls = [call for on_key in keys.values() for call in on_key]
+    applied = {value for call in calls for value in call.returned or ()}
+    appends = [call for call in calls if call.value]
+    worked_at = max((call.since for call in appends if call.last.type == "ok" or call.value in applied), default=0)
+    later = sorted((call for call in appends if call.since > worked_at), key=attrgetter("since"))
+    healthy = [call for call in later if call.since in lost_appends.undisturbed(table, call.server)]
+    if len(healthy) >= HEALTHY_TRIES_MIN and healthy[-1].since - healthy[0].since > table.run.client_timeout_ns:
+        error = next((f"; clients got {call.last.error[:200]!r}" for call in healthy if call.last.error), "")
+        yield Reason(
+            "no-appends",
+            f"no append took effect from {seconds(later[0].since)} s on, although {len(healthy)} were sent while the "
+            f"cluster was healthy{error}",
+        )
+
+
+def _unread_lists(table: Table, keys: dict[int, list[ListCall]]) -> Iterator[Reason]:
+    """Yields a reason if clients tried a final read of some list, and no server answered it."""
+    unread = {}
+    for key, calls in keys.items():
+        answers = [call.last for call in calls if not call.value and lost_appends.is_final(table, call)]
+        if answers and not any(op.type == "ok" for op in answers):
+            unread[key] = answers[0].error
+    if unread:
+        error = next((f"; clients got {error[:200]!r}" for error in unread.values() if error), "")
+        yield Reason("no-final-read", f"the final read of {plural(len(unread), 'list')} failed on every server{error}")
 
 
 def as_guaranteed(calls: list[ListCall], run: RunOp) -> list[ListCall]:
@@ -87,15 +136,17 @@ def as_guaranteed(calls: list[ListCall], run: RunOp) -> list[ListCall]:
 
 def _report_violation(table: Table, findings: Findings, key: int, anomaly: Anomaly, first_used: int) -> None:
     """Adds a finding for the anomaly in the list `key`. `first_used` is the time of the list's first op, in ns."""
-    kind, text, proof, numbers = anomaly
+    kind, text, proof, numbers, uncertainty = anomaly
     ops = [op for call in proof for op in call.ops]
-    blamed_ops = [proof[0].last] if kind is STALE_LIST else ops
+    blamed_ops = [proof[0].last] if kind in (STALE_LIST, LOST_APPEND) else ops
     servers = [op.server for op in blamed_ops if op.server]
     time = max(op.time for op in ops if op.type != "info")
     finding = findings.new(kind, f"in list {key}, {text}", [op.index for op in ops], servers, time, key=key, **numbers)
     is_untried = kind is PHANTOM_APPEND and len(proof) == 1
     causes = fault_impact.causes_of_disorder(table, ops, first_used)
-    findings.append(finding, ["presence", "lines"] if is_untried else ["presence"], causes=causes)
+    # A missing line could be the append of the phantom value, or a later list that has the lost one.
+    needs_all_lines = is_untried or kind is LOST_APPEND
+    findings.append(finding, ["presence", "lines"] if needs_all_lines else ["presence"], uncertainty, causes)
 
 
 # ---- one key ---------------------------------------------------------------------------------------------------------
@@ -122,6 +173,21 @@ def first_anomaly(calls: list[ListCall]) -> Anomaly | None:
             order.append(value)
             witnesses[value] = call
     return _against_real_time(calls, witnesses)
+
+
+def _loss(table: Table, calls: list[ListCall]) -> Anomaly | None:
+    """Returns an anomaly for the server whose last list lacks the most acknowledged appends, or None if none does."""
+    missing = list(lost_appends.missing_appends(table, calls, catch_up.deadline_ns(table.run)))
+    if not missing:
+        return None
+    last_list, appends, is_proven = max(missing, key=lambda one: (one.is_proven, len(one.appends)))
+    first, count = appends[0], len(appends)
+    text = (
+        f"the last list from {last_list.server} (op {last_list.last.index}) is missing "
+        f"{plural(count, 'acknowledged append')}; the oldest is {first.value} (op {first.last.index})"
+    )
+    proof = [last_list] if first is last_list else [last_list, first]
+    return Anomaly(LOST_APPEND, text, proof, {"value": first.value, "lost": count}, None if is_proven else MAY_BE_STALE)
 
 
 def _bad_value(call: ListCall, value: int, appends: dict[int, ListCall], is_repeated: bool) -> Anomaly | None:
@@ -201,6 +267,15 @@ def _held(summary: GuaranteeSummary) -> str:
     return f"{plural(summary.result.stats['acknowledged'], 'concurrent append')} took effect in a single order"
 
 
+LOST_APPEND = ViolationType(
+    code="lost-append",
+    severity="critical",
+    title="acknowledged appends are missing from a list",
+    impact=_in_lists("Lost acknowledged appends in {lists}"),
+    rank=60,
+    extent=by_number("lost"),
+)
+
 FORKED_LIST = ViolationType(
     code="forked-list",
     severity="critical",
@@ -251,7 +326,7 @@ GUARANTEE = Guarantee(
     category="safety",
     check=check,
     per_group=False,
-    violation_types=(FORKED_LIST, DUPLICATE_APPEND, PHANTOM_APPEND, REORDERED_APPEND, STALE_LIST),
+    violation_types=(LOST_APPEND, FORKED_LIST, DUPLICATE_APPEND, PHANTOM_APPEND, REORDERED_APPEND, STALE_LIST),
     needs=("clients", "appends"),
     opt_in=True,
     stat_labels={

@@ -159,7 +159,7 @@ def _uncertainty_reason(stalls: Iterable[CandidateStall]) -> Reason:
         if stall.is_verified:
             return Reason("uncertain", f"{late} at a time by a slow disk or a throttled CPU")
     return Reason(
-        "uncertain", "a fault could explain it, but that fault was never verified or its severity was not recorded"
+        "uncertain", "a fault could explain it, but it is unclear whether that fault was active or how severe it was"
     )
 
 

@@ -14,7 +14,7 @@ The rules:
 3.  The deadline is extended by the time that the clocks of that holder and of the lock service had gained or lost when
     the lease was last renewed. DNS faults add the smallest allowance of any able candidate.
 4.  The best case counts every fault that may be active. It allows two more leases if a rival is degraded, because that
-    rival may win and then fail to work. A deadline that is derived from an assumed lease never fails the run.
+    rival may win and then fail to work. An enforced deadline never fails the run if it rests on an assumed lease.
 5.  The worst case counts only verified faults. After each step, the lock service gets time to boot and converge, unless
     it has crashed. Within one outage, its short waits may add up to at most two deadlines, and so may the candidates'.
 6.  Some candidate must work during the run's last lease period and after the last fault, unless faults prevent it.
@@ -34,7 +34,7 @@ from onethrone.checker import run_stats
 from onethrone.checker.dns_outages import dns_outage
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.facts import dns, sizes
-from onethrone.checker.facts.candidates import lease_of
+from onethrone.checker.facts.candidates import lease_of, link
 from onethrone.checker.facts.fact import Uncertainty, View
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived, last_until
@@ -47,11 +47,15 @@ from onethrone.checker.leases.allowances import assumed_lease, clock_faults
 from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Reason, Result, format_duration, seconds
+from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty, DutyWait, measure
 from onethrone.checker.wording import Phrases
 
 GRAY_RIVAL_LEASES = 2
 """The extra time, in leases, that the best case allows while a degraded candidate may win the lease."""
+
+LEADER_FATES = ("stopped", "paused", "isolated")
+"""What a fault can have done to the old leader. A finding records it as a number, such as `leader_isolated`."""
 
 GRAY_RIVAL = Reason("uncertain", "a candidate may have acquired the lease while a fault kept it from working")
 INTERRUPTED = Reason("uncertain", "faults came so often that no uninterrupted wait exceeded the failover deadline")
@@ -98,12 +102,14 @@ def check(table: Table) -> Result:
 def _best_case_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Duty]:
     """Yields the best-case duties to take over during an outage, in ns, that follows the work report `last`.
 
-    A degraded rival extends the deadline. A duty is uncertain if its deadline is derived from an assumed lease.
+    A degraded rival extends the deadline. A duty is uncertain if an enforced deadline is derived from an assumed lease.
     """
     lease = lease_of(table)
+    # A warning only says how long there was no leader, which is true whatever the real lease duration is.
+    rests_on_guess = lease.assumed and not lease.is_deadline_stated and GUARANTEE.name not in table.run.unchecked
     for duty in _duties(table, "may", last, since, until):
         rival_ns = GRAY_RIVAL_LEASES * lease.duration_ns if _gray(table, "may", duty.since) else 0
-        is_guess = lease.assumed and not lease.is_deadline_stated and duty.until - duty.since > duty.deadline_ns
+        is_guess = rests_on_guess and duty.until - duty.since > duty.deadline_ns
         uncertainties = [Uncertainty(assumed_lease(lease), ("wait",), duty.since, duty.until)] if is_guess else []
         yield duty._replace(deadline_ns=duty.deadline_ns + rival_ns, uncertainties=uncertainties)
 
@@ -240,8 +246,37 @@ def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
     ops = [table.ops_around(wait.since, wait.until)[0]]
     if last:
         ops.append(last.index)
-    findings.add_wait(
-        FAILOVER_TIMEOUT, message, ops, wait._replace(duty=wait.duty._replace(hosts=able)), outage_s=outage_s
+    numbers = {"outage_s": outage_s}
+    if last and (fate := _fate_of_leader(table, str(last.process), wait)):
+        numbers[f"leader_{fate}"] = 1
+    finding = findings.add_wait(
+        FAILOVER_TIMEOUT, message, ops, wait._replace(duty=wait.duty._replace(hosts=able)), **numbers
+    )
+    if remark := describe_unenforced(table.run):
+        finding.advice = remark[0].upper() + remark[1:]
+
+
+def _fate_of_leader(table: Table, leader: str, wait: DutyWait) -> str | None:
+    """Returns the entry of `LEADER_FATES` that verified faults imposed on the old leader when the deadline passed."""
+    time, peers = wait.overdue_at, set(table.run.voters or table.run.candidates) - {leader}
+    if time in table.when("down", of=leader).sure:
+        return "stopped"
+    if time in table.when("paused", of=leader).sure:
+        return "paused"
+    if all(time in link(table, leader, peer, "drops").sure for peer in peers):
+        return "isolated"
+    return None
+
+
+def describe_unenforced(run: RunOp) -> str | None:
+    """Returns a remark that a lock test's failover deadline is not enforced and how to change that, or else None."""
+    if run.lease is None or GUARANTEE.name not in run.unchecked:
+        return None
+    why = run.why.get(GUARANTEE.name) if isinstance(run.why, dict) else None
+    because = f", because {why}" if why else ""
+    return (
+        f"the failover deadline of {run.lease.failover_deadline_s:g} s is not enforced{because}; "
+        "to enforce one, use --failover-deadline"
     )
 
 
@@ -254,7 +289,11 @@ def _impact(phrases: Phrases) -> str:
     It gives the length of the whole outage, as the timeline shows it, and not only the part that counted as waiting.
     """
     outage_s = phrases.worst.numbers.get("outage_s")
-    return f"No candidate took over for {format_duration(outage_s) if outage_s else phrases.duration}"
+    text = f"No candidate took over for {format_duration(outage_s) if outage_s else phrases.duration}"
+    for fate in LEADER_FATES:
+        if f"leader_{fate}" in phrases.worst.numbers:
+            return f"{text} after the leader was {fate}"
+    return text
 
 
 FAILOVER_TIMEOUT = ViolationType(

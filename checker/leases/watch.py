@@ -20,7 +20,8 @@ The first rule that applies says how long the wait lasts, counted from the last 
     taken over. Leaders that were ignored after an overlap then count again, because they may have won the lease back.
     So does a leader that prints a new `lead` line.
 6.  No candidate is working. Wait for the failover deadline. If `failover` is not enforced, as for a lock that never
-    expires, such waits would leave no time for other faults. So all faults but the last then last only three leases.
+    expires, such waits would leave no time for other faults. So once that deadline has been missed, later faults last
+    only three leases.
 
 With candidates that announce many turns, the second and fourth rules would never end the wait. So it ends with a turn
 that begins after a third of a lease, or after one and a half leases during a fault.
@@ -62,7 +63,7 @@ BOOT_MAX = 2
 TURNS = 2
 """After this many leases, a new turn ends the wait for candidates that take turns."""
 UNENFORCED_WAIT = 3
-"""How long to wait for a new leader if `failover` is not enforced, in leases."""
+"""How long to wait for a new leader once a deadline that is not enforced has been missed, in leases."""
 QUICK_TURNS = 4
 """Number of `lead` lines within one wait that show that the candidates take turns."""
 MARGIN_NS = 10**9
@@ -112,6 +113,10 @@ class LeaseFailoverWatch(Watch):
         """When the latest leaderships were announced."""
         self._zombies: set[tuple[str, int]] = set()
         """The (host, start time) of each old leader that never stopped after an overlap, and is now ignored."""
+        self._has_missed_deadline = False
+        """Whether an earlier wait lasted for the whole failover deadline, and no candidate took over."""
+        self._is_cut_short = False
+        """Whether the latest wait was limited to `UNENFORCED_WAIT` leases for that reason."""
 
     def feed(self, ops: Iterable[Op]) -> None:
         """Adds the next ops of the history. The candidates' own lines are too frequent to go into the table."""
@@ -135,7 +140,11 @@ class LeaseFailoverWatch(Watch):
         working = sorted(holder.host for holder in self._monitor.leaderships())
         if len(working) > 1:
             return f"{join_with_and(working)} are still working as leader at the same time"
-        return f"{working[0]} is still working as leader" if working else "no candidate took over in time"
+        if working:
+            return f"{working[0]} is still working as leader"
+        if self._is_cut_short:
+            return "no candidate has taken over; not waiting for the failover deadline, which was already missed once"
+        return "no candidate took over within the failover deadline"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
         """Returns how long to wait for a failover before giving up.
@@ -213,13 +222,20 @@ class LeaseFailoverWatch(Watch):
             return CONVERGED if self._is_steady(table, holders[0]) else ""
         if working:
             is_over = now_ns - self._since >= max(_fast_deadline_ns(table), expiry_ns)
-        elif "failover" in table.run.unchecked and table.faults_at(LAST) and self._live.phase not in RECOVERY_PHASES:
-            is_over = now_ns - self._since >= UNENFORCED_WAIT * lease.duration_ns
         else:
-            is_over = not has_time_left(table, self._duty_to_take_over(), now_ns - MARGIN_NS)
+            is_over = self._has_waited_for_failover(table, now_ns)
         if is_over:
             self._zombies.clear()
         return DEADLINE_PASSED if is_over else ""
+
+    def _has_waited_for_failover(self, table: Table, now_ns: int) -> bool:
+        """Returns True if no candidate has worked for long enough to give up on a failover."""
+        is_during_fault = bool(table.faults_at(LAST)) and self._live.phase not in RECOVERY_PHASES
+        if not has_time_left(table, self._duty_to_take_over(), now_ns - MARGIN_NS):
+            self._has_missed_deadline, self._is_cut_short = True, False
+            return True
+        self._is_cut_short = self._has_missed_deadline and is_during_fault and "failover" in table.run.unchecked
+        return self._is_cut_short and now_ns - self._since >= UNENFORCED_WAIT * lease_of(table).duration_ns
 
     def _await_overlap(self, table: Table, holders: Sequence[OngoingLeadership], now_ns: int) -> str:
         """Returns `DEADLINE_PASSED` once several leaders have overlapped long enough to prove it, or else "".

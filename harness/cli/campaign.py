@@ -67,7 +67,7 @@ from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.generator import MIN_DURATION_S
 
 DEFAULT = Path("campaign.toml")
-_LIMIT_OPTIONS = ("max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
+_LIMIT_OPTIONS = ("failover_deadline_s", "max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
 _NAME_YOUR_SYSTEM = (
     "Name the system to test, as in `onethrone campaign --system etcd --for 8h`. Add --init to write a plan that you "
     "can edit.\n"
@@ -100,9 +100,13 @@ class _Options:
 
     @property
     def target_limits(self) -> Document:
-        """The `limits` table that options such as --max-lost-writes give to every target."""
-        given: Document = dict(self.run_options)
-        return {OPTIONS[name].flag.key.removeprefix("limits."): given[name] for name in _LIMIT_OPTIONS if name in given}
+        """The `deadlines` and `limits` tables that options such as --max-lost-writes give to every target."""
+        tables: Document = {}
+        for name, value in self.run_options.items():
+            if name in _LIMIT_OPTIONS:
+                table, _, key = OPTIONS[name].flag.key.partition(".")
+                tables.setdefault(table, {})[key] = value
+        return tables
 
     @property
     def has_limits(self) -> bool:
@@ -428,7 +432,7 @@ def _document(options: _Options) -> Document:
     label = "-".join(dict.fromkeys(plans.system_label(run.system) for run in runs))
     name = f"{label}-campaign" if len(label) <= 30 else "campaign"
     targets = [_target_table(run, sorted({len(spec.names) for spec in specs})) for run in runs]
-    targets = [target | {"limits": options.target_limits} if options.target_limits else target for target in targets]
+    targets = [target | options.target_limits for target in targets]
     keys |= msgspec.to_builtins(warning_policy.overridden(NO_POLICY, options.run_options))
     return {"name": name, "length": "8h", "seed": seed, **keys, "hosts": hosts, "targets": targets}
 

@@ -18,6 +18,7 @@ SHARED: Headings = {
         "--workload",
         "--rate",
         "--guarantee",
+        "--failover-deadline",
         "--max-lost-writes",
         "--max-loss-window",
         "--max-two-primaries",

@@ -157,7 +157,7 @@ class DeadlinesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Deadlines in seconds that replace the system's own. 0 keeps the system's deadline."""
 
     convergence_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
-    """The failover deadline: how long a healthy majority may be without a leader."""
+    """The failover deadline: how long a healthy majority, or the candidates of a lock test, may be without a leader."""
     stepping_down_s: Annotated[float, Meta(ge=0, le=DAY_S)] = 0.0
     """The step-down deadline: how long a leader may keep leading without a quorum."""
 
@@ -341,6 +341,16 @@ class RunOptions(TypedDict, total=False):
             "are extended to match. Default: no delay.",
             "50ms",
             key="nemesis.latency_s",
+        ),
+    ]
+    failover_deadline_s: Annotated[
+        float,
+        Meta(ge=0.1, le=DAY_S),
+        Flag(
+            "Fail the run if a failover takes longer than this. Default: derived from the system's timeouts, or from "
+            "the lease duration in a lock test.",
+            "30s",
+            key="deadlines.convergence_s",
         ),
     ]
     max_lost_writes: Annotated[

@@ -98,7 +98,8 @@ def warnings(plan: Plan, system: System) -> list[str]:
 def _times(plan: Plan, system: System) -> _Times:
     """Returns the default length of a run and its longest wait for recovery, ignoring the plan's time limit."""
     # The user's deadline replaces the system's. A longer one is ignored here, since no timeout caused it.
-    own_s = {"convergence": plan.deadlines.convergence_s, "stepping-down": plan.deadlines.stepping_down_s}
+    failover = "failover" if system.profile().lease else "convergence"
+    own_s = {failover: plan.deadlines.convergence_s, "stepping-down": plan.deadlines.stepping_down_s}
     deadlines_s = [
         min(deadline_s, own_s.get(name) or deadline_s) for name, deadline_s in _deadlines_s(system.profile()).items()
     ]

@@ -99,7 +99,7 @@ def with_allowance(run: dict[str, Any], plan: Plan) -> dict[str, Any]:
 
     The allowance never extends the deadline beyond that at normal speed. A deadline that the user has set is unchanged.
     """
-    if plan.time.speedup == 1 or plan.deadlines.convergence_s:
+    if plan.time.speedup == 1 or (plan.deadlines.convergence_s and "lease" not in run):
         return run
     deadline_s = run["bounds"]["convergence_s"]
     guarantees = system_of(plan.with_key(KEY, 1.0)).profile().guarantees

@@ -67,7 +67,7 @@ EXPLANATIONS = {
     ),
     "no-failover-deadline": (
         "No failover deadline is set for {cluster}.",
-        "Set a deadline. A longer run will not help.",
+        "Set one with --failover-deadline. A longer run will not help.",
     ),
     "crashed": ("A server crashed, and no fault explains it.", "Read the end of its log: the crash may be a bug."),
     "killed": (
@@ -98,6 +98,10 @@ EXPLANATIONS = {
         "The application's client never wrote successfully, so its failover was not tested.",
         "Check its address (`via`), its credentials and the proxy's configuration. "
         "The report lists its errors under Clients.",
+    ),
+    "no-appends": (
+        "Appends stopped working, so the lists were not tested from then on.",
+        "Read the clients' errors in the report: the cause may be in the system or in its client.",
     ),
     "few-tries": (
         "No write succeeded for a long time, but clients rarely tried to write.",

@@ -57,9 +57,9 @@ def draw(violation: ViolationRecord, proof: list[Op]) -> ListPicture | None:
     ops = [op for op in proof if op.type != "info"]
     positions = {op.index: position for position, op in enumerate(ops)}
     marked = {violation.numbers.get("value"), violation.numbers.get("rival")}
-    columns, rows = _columns([call.seen for call in calls if call.seen is not None], marked), []
+    columns, rows = _columns([call.seen or call.returned or [] for call in calls], marked), []
     for call in sorted(calls, key=lambda call: call.since):
-        outcome, seen, cells = call.last.type.replace("invoke", "info"), call.seen, None
+        outcome, seen, cells = call.last.type.replace("invoke", "info"), call.seen or call.returned, None
         if seen is not None:
             cells = [
                 ("…", False) if is_gap else (str(seen[n]), seen[n] in marked) for n, is_gap in columns if n < len(seen)

@@ -21,6 +21,10 @@ from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Profile
 from onethrone.harness.timeline.transitions import typed
 
 SCHEMA = 1
+LEASE_DEADLINE = "takeover_s"
+"""The history's key for the failover deadline of a lock test."""
+_ENFORCED_BY_DEADLINE = {"convergence_s": "convergence", LEASE_DEADLINE: "failover"}
+"""Maps the key of each failover deadline to the guarantee that the user enforces by setting it."""
 
 
 def client_guarantees() -> list[str]:
@@ -46,7 +50,8 @@ def run_value(
     """Builds the value of the `run` op.
 
     Args:
-        deadlines: Deadlines in seconds, by key, that override the system's own.
+        deadlines: Deadlines in seconds, by key, that override the system's own. A failover deadline is enforced even
+            if the system declares none.
         profile: A profile to use instead of the system's own.
 
     Raises:
@@ -55,11 +60,15 @@ def run_value(
     profile = profile or system.profile()
     overrides = {**profile.limits, **(deadlines or {})}
     timed_specs = _specs_by_deadline(profile)
-    limited = {guarantee for name, guarantee in LIMITS.items() if name in overrides and profile.replication}
+    required = {guarantee for name, guarantee in LIMITS.items() if name in overrides and profile.replication}
+    required |= {guarantee for name, guarantee in _ENFORCED_BY_DEADLINE.items() if name in overrides}
+    lease = profile.lease
+    if lease and (stated_s := overrides.pop(LEASE_DEADLINE, None)):
+        lease = msgspec.structs.replace(lease, failover_deadline_s=stated_s, is_deadline_stated=True)
     reported = {
         spec.guarantee: spec.why
         for spec in profile.guarantees
-        if spec.kind == "reported" and spec.guarantee not in limited
+        if spec.kind == "reported" and spec.guarantee not in required
     }
     if (clients := profile.clients) is None:
         for guarantee in client_guarantees():
@@ -106,7 +115,7 @@ def run_value(
         **({"durable_epochs": True} if profile.features.durable_epochs else {}),
         **({"survives_power_cut": True} if profile.features.survives_power_cut else {}),
         **({"automatic_handover": True} if profile.features.automatic_handover else {}),
-        **({"lease": msgspec.to_builtins(profile.lease)} if profile.lease else {}),
+        **({"lease": msgspec.to_builtins(lease)} if lease else {}),
         **({"replication": _recorded_replication(profile.replication)} if profile.replication else {}),
         **({"libraries": dict(profile.candidate_traits.libraries)} if profile.candidate_traits.libraries else {}),
         "unjudged": [guarantee for guarantee in reported if not catalog.is_opt_in(guarantee)],

@@ -113,6 +113,8 @@ class BootOptions(NamedTuple):
     start_timeout_s: float | None
     results: Path
     """The folder that holds all runs."""
+    failover_deadline_s: float = 0.0
+    """The user's failover deadline, or 0. With one, the members' timeouts need not be readable."""
 
 
 def complete_file(
@@ -155,6 +157,7 @@ def complete_file(
         hosts = HostsPlan(make=f"lab:{len(members)}")
         plan = Plan(name=file.name, system=str(guessed), hosts=hosts)
         plan = plan.with_key("time.start_timeout_s", options.start_timeout_s)
+        plan = plan.with_key("deadlines.convergence_s", options.failover_deadline_s)
         keys, is_final = _boot(plan, file, project, path, options.results, progress)
         remembered = _CachedBoot(digests, keys)
         if is_final:
@@ -270,7 +273,8 @@ def _boot(
         if keys.lacks_deadlines_or_clients:  # a server that has just joined may not have answered yet
             time.sleep(AGAIN_S)
             keys = _recognized(lab, tier, logs, file, project)
-        document.require_settings(keys, file, path, logs, failed)
+        if not plan.deadlines.convergence_s:
+            document.require_settings(keys, file, path, logs, failed)
         document.require_coordinators(tier, keys, path, logs, failed)
         # A failed service may have been another member, unless it has a different image, as a dashboard does.
         image = {name: service.container.image for name, service in project.services.items()}

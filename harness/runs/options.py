@@ -136,7 +136,7 @@ def boot_compose_once(
             plan = _checked_before_boot(guessed, options)
             if warning := _time_limit_warning(plan):
                 display.announce(warning)
-            return first_boot.BootOptions(plan.time.boot_limit_s, results_of(options))
+            return first_boot.BootOptions(plan.time.boot_limit_s, results_of(options), plan.deadlines.convergence_s)
 
         return str(first_boot.complete_file(path, resources, display, settings, None if dry_run else check_options))
 

@@ -42,6 +42,7 @@ from typing import Any, NoReturn
 import msgspec
 
 from onethrone.checker.failovers import why_no_deadline
+from onethrone.checker.leases.failover import describe_unenforced
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
 from onethrone.checker.schema import RunOp
@@ -558,6 +559,8 @@ def _announce_run(run_op: RunOp, progress: Progress) -> None:
         progress.announce(line)
     for line in Untestable.of(run_op).reasons:
         progress.log(f"this run cannot test {line}")
+    if remark := describe_unenforced(run_op):
+        progress.announce(remark)
     if run_op.default_faults and (reason := why_no_deadline(run_op)):
         progress.announce(f"this run cannot pass: {reason.message}")
 

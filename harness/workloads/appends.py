@@ -9,6 +9,7 @@ The rules:
     key outlasts an outage, and the old and the new leader write to the same list.
 2.  We also move on after `LENGTH_MAX` appends that may have happened, so that no list grows without limit.
 3.  Some reads go to an earlier key, which a server may since have rebuilt from its log or from a snapshot.
+4.  At the end, every list is read on every server (`final_reads.FinalListReads`).
 """
 
 from __future__ import annotations
@@ -42,6 +43,13 @@ class Appends:
         self._acknowledged = 0
         self._length = 0
         """Number of appends to the current key that have not failed."""
+        self._values_by_key: dict[int, set[int]] = {}
+        """The values whose appends were acknowledged."""
+
+    def acknowledged(self) -> dict[int, frozenset[int]]:
+        """Maps the key of each list that has an acknowledged append to those values, starting with the newest list."""
+        with self._lock:
+            return {key: frozenset(self._values_by_key[key]) for key in sorted(self._values_by_key, reverse=True)}
 
     def generate(self, rng: random.Random) -> tuple[str, list[Any]]:
         """Randomly picks a list read or an append, and returns its operation name (`f`) and value."""
@@ -79,6 +87,8 @@ class Appends:
                     self._length -= 1
             raise
         with self._lock:
+            if value:
+                self._values_by_key.setdefault(key, set()).add(value)
             if value and key == self._key:
                 self._acknowledged += 1
         return [key, value, values]

@@ -18,23 +18,29 @@ final read. If two servers answer, the system is not of that kind, and a refusal
 
 A list with duplicates is read again, since a scan may repeat a value by chance. Values that are duplicated in both
 lists are recorded (`repeats`).
+
+If clients appended to lists, each server that gave its final read then returns every list (`FinalListReads`).
 """
 
 from __future__ import annotations
 
 import contextlib
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple
+from functools import partial
+from typing import Any, NamedTuple, cast
 
 from onethrone.checker.plural import plural
+from onethrone.harness.workloads.appends import Appends
 from onethrone.harness.workloads.interface import ClientError, OutcomeUnknown, RegisterClient
 from onethrone.harness.workloads.operations import NO_SESSION, Caller, IncompleteList, RegisterOperations, blames_server
 
 UNWRITTEN = 0
 """A value that is never written. Reading it shows how the client reports a missing value."""
 RETRY_PAUSE_S = 0.5
+LIST_RETRY_PAUSE_S = 2.0
+"""Longer than `RETRY_PAUSE_S`, because one attempt may add hundreds of reads to the history."""
 SETTLE_S = 2.0
 PATIENCE_S = 10.0
 """Seconds to wait for a lagging server. This and `SETTLE_S` are limited to half of the total time."""
@@ -87,6 +93,11 @@ class FinalReads:
         """The values that the last list had more than once."""
         self._marker: int | None = None
         self._patience_s = PATIENCE_S
+
+    @property
+    def answered(self) -> list[str]:
+        """The hosts that have given their final read."""
+        return [host for host in self._hosts if host not in self._problems]
 
     def run(self, deadline_s: float) -> dict[str, str]:
         """Reads all values from each server, retrying for up to `deadline_s`. Returns the reason for each host that
@@ -202,6 +213,59 @@ class FinalReads:
             if outcome == "ok":
                 return value
         return None
+
+
+class FinalListReads:
+    """Reads every list with an acknowledged append on every server.
+
+    A read may be stale, and the checker goes by the last one. So a list that lacks an acknowledged value is read again
+    for up to `PATIENCE_S`, as is one whose read failed.
+
+    Args:
+        session: Opens a session on a host. Raises one of NO_SESSION.
+    """
+
+    def __init__(
+        self, hosts: Sequence[str], operations: RegisterOperations, session: Callable[[str], Any], appends: Appends
+    ) -> None:
+        self._operations = operations
+        self._session = session
+        self._appends = appends
+        self._acknowledged = appends.acknowledged()
+        self._pending = {host: deque(self._acknowledged) for host in hosts}
+        """For each host, the keys that it has not yet returned with all their acknowledged values."""
+
+    def run(self, deadline_s: float) -> None:
+        """Reads the lists, newest first. Lists that are still unread after `deadline_s` are skipped."""
+        began = time.monotonic()
+        while True:
+            hosts = [host for host, keys in self._pending.items() if keys]
+            for position, host in enumerate(hosts):
+                share_s = (began + deadline_s - time.monotonic()) / (len(hosts) - position)
+                self._attempt(host, time.monotonic() + share_s)
+            if not any(self._pending.values()) or time.monotonic() - began >= min(PATIENCE_S, deadline_s):
+                return
+            time.sleep(LIST_RETRY_PAUSE_S)
+
+    def _attempt(self, host: str, deadline: float) -> None:
+        """Reads the host's pending lists in a new session, until `deadline` (by `time.monotonic`) at most."""
+        try:
+            client = self._session(host)
+        except NO_SESSION:
+            return
+        keys = self._pending[host]
+        with contextlib.closing(client):
+            for _ in range(len(keys)):
+                if time.monotonic() >= deadline:
+                    return
+                key = keys.popleft()
+                invocation = self._operations.invoke("read-list", [key, 0, None], host)
+                read = partial(self._appends.invoke, client, invocation.value)
+                outcome, answer = self._operations.perform(invocation, read)
+                if outcome != "ok" or not self._acknowledged[key].issubset(cast(list[Any], answer)[2]):
+                    keys.append(key)
+                if outcome == "info":  # the session may be unusable
+                    return
 
 
 def _repeats(values: Iterable[int]) -> set[int]:

@@ -45,7 +45,7 @@ from typing import NamedTuple
 from onethrone.checker.history import OpType
 from onethrone.harness.workloads.appends import Appends
 from onethrone.harness.workloads.connections import describe_error, disconnect, has_hung_up
-from onethrone.harness.workloads.final_reads import FinalReads
+from onethrone.harness.workloads.final_reads import PATIENCE_S, FinalListReads, FinalReads
 from onethrone.harness.workloads.interface import (
     Application,
     BurstLimits,
@@ -218,11 +218,20 @@ class RegisterWorkload(Workload):
         return super().stop(deadline_s)
 
     def final(self, deadline_s: float = 30.0, without: Collection[str] = ()) -> dict[str, str]:
-        """Reads all values from every member except `without`. Returns the reason for each host where that failed."""
+        """Reads all values and lists from every member except `without`.
+
+        Returns the reason for each host whose values could not be read.
+        """
+        deadline = time.monotonic() + deadline_s
         hosts = [host for host in self.members() if host not in without]
         leader = self._cluster.leader()
         reads = FinalReads(hosts, self.operations, self._session, leader, self._due, leader_reads=self._leader_reads)
-        return reads.run(deadline_s)
+        problems = reads.run(deadline_s)
+        if self._appends:
+            # One unreachable server uses up all the time, and the other servers' lists must still be read.
+            left_s = max(deadline - time.monotonic(), min(PATIENCE_S, deadline_s))
+            FinalListReads(reads.answered, self.operations, self._session, self._appends).run(left_s)
+        return problems
 
     def _due(self, host: str) -> set[int]:
         """Returns the committed values that a server should have by now. A delayed replica may lack the recent ones."""

@@ -33,6 +33,7 @@ from onethrone.harness.timeline.leaders import Leadership
 from onethrone.nemesis.formatting import join_names
 
 LIST_ANOMALIES = {
+    "lost-append": "An acknowledged append is missing from the list at the end of the run",
     "forked-list": "Clients saw two diverging versions of the same list: neither is a prefix of the other",
     "reordered-append": "An append was ordered before an operation that had completed before the append was sent",
     "duplicate-append": "An append that was sent once appears in the list twice",

@@ -48,7 +48,7 @@ from onethrone.harness.plan.schema import (
     service_hosts,
     system_of,
 )
-from onethrone.harness.results.run_op import client_guarantees, run_value
+from onethrone.harness.results.run_op import LEASE_DEADLINE, client_guarantees, run_value
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.servers import releases
 from onethrone.harness.systems import mixed, services
@@ -654,9 +654,11 @@ def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, 
 
 def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Sequence[System] = ()) -> dict[str, Any]:
     """Builds the value of the `run` op for this plan. `upgrades` are the system's other releases in this run."""
-    deadlines = {"convergence_s": plan.deadlines.convergence_s, "stepping_down_s": plan.deadlines.stepping_down_s}
     profiles = [release.profile() for release in (system, *upgrades)]
     profile = mixed.weakest_of(profiles) if upgrades else profiles[0]
+    # In a lock test, the failover deadline is for the candidates, and the lock service keeps its own.
+    failover_key = LEASE_DEADLINE if profile.lease else "convergence_s"
+    deadlines = {failover_key: plan.deadlines.convergence_s, "stepping_down_s": plan.deadlines.stepping_down_s}
     own_deadlines = {name: deadline_s for name, deadline_s in deadlines.items() if deadline_s}
     own_deadlines |= {name: limit for name in LIMITS if (limit := getattr(plan.limits, name)) is not None}
     value = run_value(plan.name, plan.seed, system, ensemble, own_deadlines, profile=profile)

@@ -226,8 +226,8 @@ class _FirstBoot(NamedTuple):
         releases = join_names([f"{oldest.product} {oldest.version} or later" for oldest in declared])
         remedy = f"Onethrone needs {releases}. " if declared else ""
         remedy += (
-            f"You can also test without these settings and without the built-in clients. {self._in_file} add "
-            'convergence = "30s" (or your own failover deadline) to [guarantees].'
+            "You can also test without these settings and without the built-in clients: set your own deadline with "
+            "--failover-deadline, such as --failover-deadline 30s."
         )
         return self._error(f"failovers cannot be checked, because {keys.assumed.no_deadlines}", remedy)
 

@@ -211,7 +211,7 @@ class LeaseSystem:
             if guarantees.get(guarantee, "reported" if catalog.is_opt_in(guarantee) else "") == "reported":
                 yield GuaranteeSpec(guarantee, "reported", why=f"{self.file.name} does not guarantee it")
             elif guarantee == "failover" and guarantee not in guarantees and not self.store.table.expires:
-                yield GuaranteeSpec(guarantee, "reported", why=f"locks in {self.store.name} do not expire")
+                yield GuaranteeSpec(guarantee, "reported", why=f"locks in {self.store.name} may never expire")
             elif guarantee == "failover":
                 yield GuaranteeSpec(guarantee, "within", terms.failover_deadline_s, formula)
             else:

@@ -227,7 +227,7 @@ class AsStoreTable(msgspec.Struct, frozen=True):
     failover_margin_s: Annotated[float, Meta(ge=0, le=3600)] = 10.0
     """The default failover deadline is `failover_leases` lease durations plus this margin."""
     expires: bool = True
-    """False if an isolated holder keeps its lock indefinitely. `failover` is then enforced only if declared."""
+    """False if an isolated holder may keep its lock forever. Missing the default deadline is then only a warning."""
     volatile: bool = False
     """True if the lock service loses its locks when a server restarts."""
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.guarantees.linearizable import GUARANTEE, TRIES_MIN
+from onethrone.checker.guarantees.linearizable import GUARANTEE, HEALTHY_TRIES_MIN, TRIES_MIN
 from onethrone.checker.history import HistoryError
 from onethrone.harness.report import list_picture
 from onethrone.harness.report.causes.record import RunEvidence
@@ -28,7 +28,7 @@ def with_calls(*calls: tuple[int, Any], **run: Any) -> HistoryBuilder:
 
 
 def test_it_agrees_with_an_exhaustive_search() -> None:
-    assert compare(500).keys() == {"passed", *(kind.code for kind in GUARANTEE.violation_types)}
+    assert compare(500).keys() == {"passed", *(kind.code for kind in GUARANTEE.violation_types)} - {"lost-append"}
 
 
 @pytest.mark.parametrize(
@@ -99,6 +99,69 @@ def test_only_a_server_that_lost_its_data_may_lack_a_list(
     builder.append(0, [], reader, at=3.1)
     builder.follow("n2", "n1", 1, at=3.2)
     assert builder.finish(5).check(tmp_path).valid == valid
+
+
+def long_run() -> HistoryBuilder:
+    """Reads may be stale. List 1 is [1, 2] from 2.6 s on, and nothing disturbs the cluster from 7.5 s to 40 s."""
+    builder = good(claimed=["linearizable"])
+    builder.entries = [entry for entry in builder.entries if entry[0] < 8]
+    builder.append(1, [1], "n3", at=1.9)
+    builder.append(2, [1, 2], "n2", at=2.8)
+    builder.create(6, at=30)
+    builder.phase("end", at=40)
+    for host in builder.hosts:
+        builder.read_all(host, [[1, 6]], at=40.1)
+    builder.end(at=45)
+    return builder
+
+
+ALL = ("n1", "n2", "n3")
+
+
+@pytest.mark.parametrize(
+    ("calls", "valid"),
+    [
+        pytest.param([], True, id="no final read"),
+        pytest.param([(0, [1, 2], host, 41) for host in ALL], True, id="complete"),
+        pytest.param([(0, [1], "n1", 41)], False, id="lost on a server that has caught up"),
+        pytest.param([(0, [1], "n1", 41), (0, [1, 2], "n1", 43)], True, id="stale, then complete"),
+        pytest.param([(0, [], "n1", 39)], True, id="stale on one server before its final read"),
+        pytest.param([(0, [], host, 39) for host in ALL], False, id="empty everywhere"),
+        pytest.param([(0, [], host, 9) for host in ALL], True, id="empty everywhere just after a restart"),
+        pytest.param([(3, [1, 2], "n2", 10), (0, [1, 2], "n1", 39)], False, id="never in any list"),
+        pytest.param([(3, [1, 2], "n2", 39)], "unknown", id="only its own answer lacks it"),
+        pytest.param([(3, [1, 2], "n2", 39), (0, [1, 2, 3], "n2", 41)], True, id="its own answer was stale"),
+        pytest.param([(3, [], "n2", 39)], True, id="an append need not return the list"),
+        pytest.param([(3, [1, 2, 3], "n2", 39), (0, [1, 2], "n1", 41)], True, id="newer than the final read-all"),
+        pytest.param([(3, "info", "n2", 10), (0, [1, 2], "n2", 41)], True, id="not acknowledged"),
+        pytest.param([(0, "info", host, 41) for host in ALL], "unknown", id="every final read fails"),
+    ],
+)
+def test_an_append_is_lost_only_if_no_stale_read_explains_its_absence(calls: Any, valid: Any, tmp_path: Path) -> None:
+    builder = long_run()
+    for n, (value, answer, host, at) in enumerate(calls):
+        builder.append(value, answer, host, at + n / 10)
+    verdict = builder.check(tmp_path)
+    assert verdict.valid == valid
+    for violation in verdict.violations:
+        record = RunEvidence.of(builder.ops, [violation])
+        assert violation.code == "lost-append"
+        assert explain_violation(record, violation).lines
+        assert list_picture.draw(violation, record.proof(violation))
+
+
+@pytest.mark.parametrize("outcome", ["fail", "info"])
+@pytest.mark.parametrize(
+    ("tries", "pause_s", "valid"),
+    [(HEALTHY_TRIES_MIN, 1, "unknown"), (HEALTHY_TRIES_MIN - 1, 1, True), (HEALTHY_TRIES_MIN, 0.05, True)],
+)
+def test_appends_that_stop_working_in_a_healthy_cluster_make_the_run_inconclusive(
+    outcome: str, tries: int, pause_s: float, valid: Any, tmp_path: Path
+) -> None:
+    builder = long_run()
+    for n in range(tries):
+        builder.append(3 + n, outcome, "n2", at=20 + n * pause_s)
+    assert builder.check(tmp_path).to_dict()["results"]["linearizable"]["valid"] == valid
 
 
 @pytest.mark.parametrize("value", [7, [1, 0, None], [1, 2, ["x"]], [1, 1, None]])

@@ -79,7 +79,7 @@ class Case:
         ours = [op for op in stops if op["value"].get("asked") == "stop"] or stops
         in_flight = ns(2 * self.run["lease_s"] + 10 if "lease_s" in self.run else 30) if self.is_truncated else 0
         stopping = self.end.get("stopping_at", min((op["time"] for op in ours), default=inf))
-        self.horizon = min(stopping, self.file[-1]["time"] - in_flight)
+        self.horizon = min(stopping, max(map(earliest, self.file)) - in_flight)
 
     def _sort(self, ops: list[Op]) -> None:
         times: dict[int, int] = {}

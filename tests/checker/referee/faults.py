@@ -94,7 +94,23 @@ class Fault:
         healed = {op["process"] for op in self.healed if asked <= latest(op) and earliest(op) <= time}
         started = {("down", op["process"]) for op in self.starts if since <= op["time"] and earliest(op) <= time}
         back = {("down", op["process"]) for op in self.starts if since <= earliest(op) and latest(op) <= time}
-        return frozenset(fact for fact in done - started if fact[1] not in healed), may - back
+        return frozenset(fact for fact in done - started if fact[1] not in healed), may - back - self._undone(may, time)
+
+    def _undone(self, facts: Facts, time: float) -> Facts:
+        """The effects that are surely gone, since their hosts healed them and no step can have applied them again."""
+        steps = [(a, b) for a, b in self.steps if a["value"]["step"] != "stop" and b["type"] != "fail"]
+        begun = [b for a, b in steps if a["time"] <= time]
+        healed = {
+            op["process"]
+            for op in self.healed
+            if latest(op) <= time and all(b["type"] == "ok" and b["time"] < earliest(op) for b in begun)
+        }
+        hosts = set(self.value.get("hosts") or self.case.roles)
+        return frozenset(
+            fact
+            for fact in facts
+            if fact[0] not in ("down", "data", "unknown") and {fact[1], *hosts.intersection(fact[2:])} <= healed
+        )
 
 
 @lru_cache(maxsize=4)

@@ -52,6 +52,7 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
     """The earliest and the latest time of each report, and what holds after it."""
     at_first: set[Fact] = {("absent", host), ("unheard", host), ("boots" if case.ran_before(host) else "stopped", host)}
     said = [(-inf, -inf, at_first)]
+    own: list[int] = []
     stand_ins = dict(_stand_ins(case, host))
     restarts = [op["time"] for op in case.ops if stand_ins.get(op["index"]) == "started"]
     for op in case.ops:
@@ -66,6 +67,10 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
             facts = set(_state(host, op["value"]))
         elif f == "stopped" and not _is_explained(case, host, op):
             facts.add(("crashed", host))
+        if op["process"] == host:  # the host's earlier reports cannot have happened after this one
+            for n in own:
+                said[n] = (said[n][0], max(said[n][0], min(said[n][1], latest(op))), said[n][2])
+            own.append(len(said))
         said.append((earliest(op), latest(op), facts))
     return said
 

@@ -117,13 +117,21 @@ def test_a_partition_is_held_until_it_has_shown_what_it_can(
     assert world.wait() == end
 
 
-@pytest.mark.parametrize(("phase", "end_s"), [("storm", 9), ("majority", 11)])
-def test_a_failover_that_is_not_enforced_is_waited_out_only_at_the_end(tmp_path: Path, phase: str, end_s: int) -> None:
-    with contextlib.closing(World(tmp_path / "history.jsonl", ("failover",))) as world:
+@pytest.mark.parametrize(("phase", "end_s"), [("storm", 28), ("majority", 36)])
+def test_a_failover_that_is_not_enforced_is_waited_out_once_and_at_the_end(
+    tmp_path: Path, phase: str, end_s: int
+) -> None:
+    lease = msgspec.to_builtins(LEASE) | {"takeover_s": 12}
+    with contextlib.closing(World(tmp_path / "history.jsonl", ("failover",), lease=lease)) as world:
         world.work_spans["a"] = (0, 2)
-        world.note("controller", "info", "phase", {"phase": phase})
+        world.note("controller", "info", "phase", {"phase": "storm"})
         world.start("partition", "working")
+        assert world.wait() == ("bound", 19)
+        assert world.watch.describe_deadline() == "no candidate took over within the failover deadline"
+        world.note("controller", "info", "phase", {"phase": phase})
+        world.step("change")
         assert world.wait() == ("bound", end_s)
+        assert ("already missed" in world.watch.describe_deadline()) is (phase == "storm")
 
 
 def test_a_partition_is_held_until_a_slow_leader_has_worked_twice_beside_its_rival(world: World) -> None:

@@ -10,7 +10,8 @@ import pytest
 
 from onethrone.checker.history import Writer, read
 from onethrone.harness.workloads import final_reads
-from onethrone.harness.workloads.final_reads import FinalReads
+from onethrone.harness.workloads.appends import Appends
+from onethrone.harness.workloads.final_reads import FinalListReads, FinalReads
 from onethrone.harness.workloads.interface import OperationFailed
 from onethrone.harness.workloads.operations import Caller, RegisterOperations
 from tests.harness.workloads.replicas import HOSTS, Replicas, Session, recording
@@ -164,3 +165,28 @@ def test_a_refused_connection_is_a_recorded_try(run: Run) -> None:
 
     FinalReads(["n1"], run.operations, refuse, "n1", leader_reads=True).run(1)
     assert {(op.server, op.type) for op in read(run.path) if op.f == "read-all"} == {("n1", "invoke"), ("n1", "info")}
+
+
+class Lists:
+    """A session on which appends to a list all succeed, and reads return the next of these answers."""
+
+    def __init__(self, *answers: list[int]) -> None:
+        self._answers = list(answers)
+
+    def append(self, key: int, value: int) -> list[int]:
+        if value:
+            return []
+        return self._answers.pop(0) if len(self._answers) > 1 else self._answers[0]
+
+    def close(self) -> None:
+        pass
+
+
+def test_a_list_is_read_on_every_server_until_it_is_complete_or_time_is_up(run: Run) -> None:
+    appends = Appends()
+    appends.invoke(Lists(), [1, 101, None])  # type: ignore[arg-type]
+    sessions = {"n1": Lists([101]), "n2": Lists([], [101]), "n3": Lists([])}
+    FinalListReads(HOSTS, run.operations, sessions.__getitem__, appends).run(30)
+    answers = [op for op in read(run.path) if (op.f, op.type) == ("read-list", "ok")]
+    lists = {host: [op.value[2] for op in answers if op.server == host] for host in HOSTS}
+    assert lists == {"n1": [[101]], "n2": [[], [101]], "n3": 6 * [[]]}

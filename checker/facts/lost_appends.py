@@ -1,0 +1,108 @@
+"""Finds acknowledged appends that are missing from a list at the end of a run (docs/checking.md, "linearizable").
+
+A read may be stale, so a list that lacks a value proves nothing by itself. Only the *last list* that each server
+returned for a key counts, and only if it was requested after the append was acknowledged, or is the append's own
+answer. Such a list proves that the append is lost in two cases:
+
+1.  The server has caught up. Its final `read-all` came before the list, and had a value that was written after the
+    append.
+2.  No server's last list has the value, and this server has had time to catch up. Between the append and the list, it
+    was part of a converged cluster without any fault for a whole catch-up deadline.
+
+If no server's last list has the value and neither case applies, the loss is *suspected*, provided that the list is the
+append's own answer or follows the server's final `read-all`.
+
+    n1   append 7 -> [5 7]    write 40    read-all -> 1..40    read -> [5 7]
+    n2                        read -> [5]                                          stale, which may be allowed
+    n3                                    read-all -> 1..40    read -> [5]         7 is lost on n3
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from operator import attrgetter
+from typing import NamedTuple
+
+from onethrone.checker.facts import values
+from onethrone.checker.facts.conditions import converged
+from onethrone.checker.facts.fact import EFFECTS
+from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.lists import ListCall
+from onethrone.checker.facts.table import Table, derived
+
+
+class MissingAppends(NamedTuple):
+    """A server's last list for one key, and the acknowledged appends that it lacks, oldest first."""
+
+    last_list: ListCall
+    appends: list[ListCall]
+    is_proven: bool
+    """True if the appends are lost. False if the list may only be stale."""
+
+
+def missing_appends(table: Table, calls: list[ListCall], catch_up_ns: int) -> Iterator[MissingAppends]:
+    """Yields the lost and the suspected appends for each server, given the calls on one key.
+
+    `catch_up_ns` is how long a healthy server may take to catch up.
+    """
+    answered = sorted((call for call in calls if call.last.type == "ok"), key=attrgetter("until"))
+    last_lists = {call.last.server: call for call in answered if call.returned is not None}
+    surviving = {value for call in last_lists.values() for value in call.returned or ()}
+    for host, last_list in last_lists.items():
+        if host is None:
+            continue
+        lost, suspected = [], []
+        for append in _lacked_by(last_list, answered):
+            is_nowhere = append.value not in surviving
+            has_caught_up = is_final(table, last_list) and append.until < _caught_up_to(table, host)
+            had_time = _longest_ns(undisturbed(table, host), append.until, last_list.since) >= catch_up_ns
+            if has_caught_up or (is_nowhere and had_time):
+                lost.append(append)
+            elif is_nowhere and (append is last_list or is_final(table, last_list)):
+                suspected.append(append)
+        if lost or suspected:
+            yield MissingAppends(last_list, lost or suspected, is_proven=bool(lost))
+
+
+def _lacked_by(last_list: ListCall, answered: list[ListCall]) -> Iterator[ListCall]:
+    """Yields the appends among the `answered` calls that an up-to-date `last_list` would contain, but it does not."""
+    returned = set(last_list.returned or ())
+    for call in answered:
+        if call.value and call.value not in returned and (call is last_list or call.until < last_list.since):
+            yield call
+
+
+def _longest_ns(times: Intervals, since: int, until: int) -> int:
+    """Returns the length of the longest uninterrupted part of `times` between `since` and `until`."""
+    return max((end - start for start, end in times.within(since, until)), default=0)
+
+
+@derived
+def undisturbed(table: Table, host: str) -> Intervals:
+    """Returns when a server was part of a converged cluster, and no fault or lack of CPU affected any host."""
+    group = table.written
+    joined = group.when("joined", of=host).sure & converged(group, "recorded", "recorded")
+    disturbed = group.when(*EFFECTS, "starved", "no-clients").may
+    return joined - disturbed - group.when("outsider", "suspect", "diverged", of=host).may
+
+
+def is_final(table: Table, call: ListCall) -> bool:
+    """Returns True if a call began after a successful final `read-all` on the same server."""
+    listing = _final_listing(table, call.last.server)
+    return listing is not None and listing.answer.time <= call.since
+
+
+@derived
+def _final_listing(table: Table, host: str | None) -> values.Listing | None:
+    """Returns the server's last successful `read-all` after the last fault phase, or None if there is none."""
+    reads = values.last_reads(table).get(str(host), [])
+    return next((read for read in reversed(reads) if read.answer.type == "ok"), None)
+
+
+@derived
+def _caught_up_to(table: Table, host: str) -> int:
+    """Returns when the newest write in the server's final `read-all` was sent, in ns, or `-FOREVER` without one."""
+    if (listing := _final_listing(table, host)) is None:
+        return -FOREVER
+    sent = (op for value, op in reversed(values.of(table).tried.items()) if value in listing.values)
+    return next((op.time for op in sent if op.type == "invoke"), -FOREVER)
