@@ -27,13 +27,12 @@ from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from onethrone.checker import fault_impact
+from onethrone.checker import fault_impact, recovery
 from onethrone.checker.facts import clients, lists, lost_appends, values
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
-from onethrone.checker.guarantees import catch_up
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, format_age, seconds
@@ -177,7 +176,7 @@ def first_anomaly(calls: list[ListCall]) -> Anomaly | None:
 
 def _loss(table: Table, calls: list[ListCall]) -> Anomaly | None:
     """Returns an anomaly for the server whose last list lacks the most acknowledged appends, or None if none does."""
-    missing = list(lost_appends.missing_appends(table, calls, catch_up.deadline_ns(table.run)))
+    missing = list(lost_appends.missing_appends(table, calls, recovery.deadline_ns(table.run)))
     if not missing:
         return None
     last_list, appends, is_proven = max(missing, key=lambda one: (one.is_proven, len(one.appends)))
