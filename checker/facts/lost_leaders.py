@@ -8,7 +8,7 @@ A loss has a reason if one of these applies (`checker.facts.disturbances` define
     member that stays down explains one failover, not two. For a primary, older faults do not explain the second either.
 4.  The cluster was still starting. For one more failover deadline, that explains a *handover* by the first elected
     leader: a loss after which another server leads at once, without waiting for a timeout.
-5.  It is a handover, and the system declares `automatic_handover`.
+5.  It is a handover, and the system declares `automatic_handover`, or the leader is a witness, which cannot serve.
 6.  It is part of an election that had a reason: a voter won, and was outvoted before it acknowledged any write.
 
     n1   leads ------| killed, and stays down
@@ -197,7 +197,8 @@ def _is_expected(table: Table, loss: LostLeader, previous: LostLeader | None) ->
     is_first_election = previous is None and not run.replication and loss.earliest <= started_up_at + run.convergence_ns
     # The run may have ended in the middle of a handover.
     is_cut_short = loss.successor is None and loss.latest + run.detection_ns >= table.checked_until
-    return (run.automatic_handover or is_first_election) and (is_handover(table, loss) or is_cut_short)
+    is_on_purpose = run.automatic_handover or loss.tenure.host in run.without_data
+    return (is_on_purpose or is_first_election) and (is_handover(table, loss) or is_cut_short)
 
 
 def _was_outvoted(table: Table, loss: LostLeader) -> bool:

@@ -28,7 +28,7 @@ from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.results import Reason, Result, format_duration, seconds
 from onethrone.checker.wording import Phrases
 
 QUOTE_CHARS: Final = 200
@@ -67,7 +67,9 @@ def _report_loss(table: Table, findings: Findings, unprovoked: Unprovoked) -> No
     logged = _logged(table, loss, *lead_up)
     message = _describe_loss(table, unprovoked)
     message += "".join(f"; {op.process} logged {line[:QUOTE_CHARS]!r}" for op, line in logged)
-    ops = [tenure.began, loss.report, *([successor.began] if successor else []), *(op for op, _ in logged)]
+    ops = [tenure.began, loss.report, *(op for op, _ in logged)]
+    if successor:
+        ops.append(successor.began)
     finding = findings.new(
         UNPROVOKED_FAILOVER,
         message,
@@ -94,7 +96,8 @@ def _describe_loss(table: Table, unprovoked: Unprovoked) -> str:
     loss, words = unprovoked.loss, table.run.words
     tenure, successor, time = loss.tenure, loss.successor, loss.report.time
     epoch = "" if tenure.epoch is None else f" of {words.epoch} {tenure.epoch}"
-    text = f"{tenure.host} lost its role as {words.leader}{epoch} after {seconds(time - tenure.since)} s, although "
+    led = format_duration(seconds(time - tenure.since))
+    text = f"{tenure.host} lost its role as {words.leader}{epoch} after {led}, although "
     if unprovoked.is_coincidence:
         text += "no fault had affected it or its majority"
     else:
@@ -104,7 +107,7 @@ def _describe_loss(table: Table, unprovoked: Unprovoked) -> str:
     if successor.since <= time:
         return f"{text}; {successor.host} took over"
     verb = f"became {words.leader} again" if successor.host == tenure.host else "took over"
-    return f"{text}; {successor.host} {verb} {seconds(successor.since - time)} s later"
+    return f"{text}; {successor.host} {verb} {format_duration(seconds(successor.since - time))} later"
 
 
 def _logged(table: Table, loss: LostLeader, since: int, until: int) -> list[tuple[Op, str]]:
@@ -132,7 +135,8 @@ def _report_rejections(table: Table, findings: Findings, attempts: list[Attempt]
     since, until = failures[0][0].time, failures[-1][1].time
     answers = [answer for _, answer in failures]
     message = (
-        f"{len(failures):,} of {len(attempts):,} writes failed between {seconds(since)} s and {seconds(until)} s, "
+        f"{len(failures):,} of {len(attempts):,} writes failed "
+        f"between {seconds(since):.1f} s and {seconds(until):.1f} s, "
         f"counting only the times at which a healthy majority had a {table.run.words.leader}"
     )
     ops = [answers[0].index, answers[-1].index]
@@ -164,14 +168,14 @@ def _unprovoked_failovers(of: Phrases) -> str:
     """Says how often leaders lost their role by themselves, or names the leader if there was only one."""
     count = max(len(of.violations), of.result.stats.get("unprovoked", 0))
     if count == 1:
-        return f"{of.worst.leader} lost its role as {of.words.leader} with no fault to explain it"
+        return f"{of.worst_servers} lost its role as {of.words.leader} with no fault to explain it"
     return f"{of.words.leaders.capitalize()} lost their role {count:,} times with no fault to explain it"
 
 
 def _rejected_writes(of: Phrases) -> str:
     """Says how many writes failed in the worst period."""
-    numbers = of.worst.numbers
-    return f"{numbers['failed']:,} of {numbers['writes']:,} writes failed within {of.duration} in a healthy cluster"
+    failed, write_count = of.worst.numbers.get("failed", 0), of.worst.numbers.get("writes", 0)
+    return f"{failed:,} of {write_count:,} writes failed within {of.duration} in a healthy cluster"
 
 
 UNPROVOKED_FAILOVER = ViolationType(

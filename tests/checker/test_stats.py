@@ -25,6 +25,7 @@ def test_the_figures_of_a_run_in_which_all_guarantees_held(tmp_path: Path) -> No
         "votes": {},
         "stored": {},
         "no-crash": {"crashes": 0},
+        "stability": {"unprovoked": 0},
         "leader-history": {"leaders_checked": 2},
         "durability": {
             "creates": 5,

@@ -166,6 +166,14 @@ def test_a_handover_needs_a_declaration_except_after_startup(
     assert times(builder, tmp_path) == expected
 
 
+def test_a_witness_may_hand_over(tmp_path: Path) -> None:
+    builder = cluster(without_data=["n3"])
+    kill(builder, "n1", 20)
+    falls(builder, 21, "n3", 2, "n2 n3")
+    falls(builder, 25, "n2", 3, "n2 n3", gap_s=0)
+    assert times(builder, tmp_path) == []
+
+
 def test_a_leader_that_never_reports_its_loss_is_replaced(tmp_path: Path) -> None:
     builder = cluster()
     builder.elect("n2", 2, at=30, voters="n2 n3")
