@@ -75,21 +75,18 @@ def refusals(table: Table) -> list[Refusal]:
         for span in recovery.healed(table):
             for failures in _series_of_failures(table, host, due.within(*span)):
                 since, until = failures[0].invoke.time, _ended_at(table, failures[-1])
-                if _others_accept_writes(table, host, since, until):
+                if _others_accept_writes(table, host, since - pause_ns, until):
                     found.append(Refusal(host, failures, due.within(since, until)))
     return found
 
 
 def _series_of_failures(table: Table, host: str, due: Intervals) -> Iterator[list[writes.Attempt]]:
-    """Yields each series of at least two writes through `host` that failed while `due`, with no success in between.
-
-    One failed write means nothing, because stopping the clients aborts the writes that are in progress.
-    """
+    """Yields each series of writes through `host` that failed while `due`, with no success in between."""
     if not due:
         return
     attempts = [one for one in _attempts(table, due.spans[0][0], due.spans[-1][1]) if one.invoke.server == host]
     for is_ok, series in groupby(attempts, key=attrgetter("is_ok")):
-        if not is_ok and len(failures := [one for one in series if one.invoke.time in due]) > 1:
+        if not is_ok and (failures := [one for one in series if one.invoke.time in due]):
             yield failures
 
 
@@ -134,7 +131,9 @@ def unfinished(table: Table) -> Iterator[Refusal]:
     """Yields the refusals of the members that were still being tried in vain when the clients stopped writing."""
     last_write_at = max((op.time for op in writes.acknowledgements(table)), default=0)
     for refusal in refusals(table):
-        first, last = refusal.failures[0].invoke, refusal.failures[-1].invoke
+        (first, answer), last = refusal.failures[0], refusal.failures[-1].invoke
+        if answer and answer.time >= last_write_at:  # stopping the clients aborts the writes that are in progress
+            continue
         is_final = first.time >= recovery.healed(table).spans[-1][0] and last_write_at - last.time < RETRY_NS
         if is_final and not _has_recovered(table, refusal.host):
             yield refusal

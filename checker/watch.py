@@ -96,7 +96,7 @@ def longest_wait_ns(run: RunOp) -> float:
 
 def _forwarding_wait_ns(run: RunOp) -> int:
     """Returns how long to wait for a write through a member, including a boot and the backoff of its writer."""
-    return max(run.boot_deadline_ns, recovery.deadline_ns(run) + forwarding.RETRY_NS)
+    return max(run.boot_deadline_ns, recovery.deadline_ns(run)) + forwarding.RETRY_NS
 
 
 class Watch(ABC):
@@ -311,10 +311,9 @@ class ConvergenceWatch(Watch):
             is_tried = now_ns - live.tried_at.get(host, -FOREVER) <= forwarding.RETRY_NS + run.client_timeout_ns
             if not is_tried or live.written_through.get(host, -FOREVER) >= self._changed_at():
                 continue
-            for since, _ in forwarding.required(table, host, live.before_faults).overlapping(LAST, FOREVER):
-                duty = Duty(frozenset([host]), max(since, live.step_at), FOREVER, _forwarding_wait_ns(run))
-                if has_time_left(table, duty, now_ns):
-                    return True
+            duty = Duty(frozenset([host]), max(live.step_at, live.joined_at), FOREVER, _forwarding_wait_ns(run))
+            if LAST in forwarding.required(table, host, live.before_faults) and has_time_left(table, duty, now_ns):
+                return True
         return False
 
     def _changed_at(self) -> int:

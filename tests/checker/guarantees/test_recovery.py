@@ -166,12 +166,12 @@ def test_a_member_that_always_refused_writes_may_go_on_doing_so(tmp_path: Path) 
     assert outcome(finish(builder).check(tmp_path)) == "passed"
 
 
-@pytest.mark.parametrize(("accepts_at", "end_s"), [(19, 19.25), (None, 91)])
+@pytest.mark.parametrize(("accepts_at", "end_s"), [(19, 19.25), (None, 11 + 4 / 3 * 70)])
 def test_full_recovery_waits_for_a_write_through_each_member(accepts_at: int | None, end_s: float) -> None:
-    builder = refusing(range(11, accepts_at or 101), "n2", accepts_at=accepts_at)
+    builder = refusing(range(11, accepts_at or 120), "n2", accepts_at=accepts_at)
     builder.create(3001, at=12.7, server="n2")
     builder.phase("everyone", at=12)
-    assert wait_ends(finish(builder), 12) == (CONVERGED, pytest.approx(end_s, abs=0.6))
+    assert wait_ends(finish(builder, at=120), 12) == (CONVERGED, pytest.approx(end_s, abs=0.6))
 
 
 # ---- catching up between faults ----
