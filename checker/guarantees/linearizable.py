@@ -12,7 +12,7 @@ The rules:
     just after the last value that it saw. No operation has an earlier place than one that was answered before it began.
 4.  Unless the system also guarantees `linearizable-reads`, a read may be stale, so it is treated as if it began before
     the run. If reads may be dirty too, they are ignored.
-5.  No acknowledged append is missing at the end, even if reads may be stale (`checker.facts.lost_appends`).
+5.  No acknowledged append is missing at the end, even if reads may be stale (`checker.lost_appends`).
 6.  The result is inconclusive if appends stopped working although the cluster was healthy, or if the final read of a
     list failed on every server.
 
@@ -27,8 +27,8 @@ from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from onethrone.checker import fault_impact, recovery
-from onethrone.checker.facts import clients, lists, lost_appends, values
+from onethrone.checker import fault_impact, lost_appends
+from onethrone.checker.facts import clients, lists, values
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.facts.table import Table
@@ -176,7 +176,7 @@ def first_anomaly(calls: list[ListCall]) -> Anomaly | None:
 
 def _loss(table: Table, calls: list[ListCall]) -> Anomaly | None:
     """Returns an anomaly for the server whose last list lacks the most acknowledged appends, or None if none does."""
-    missing = list(lost_appends.missing_appends(table, calls, recovery.deadline_ns(table.run)))
+    missing = list(lost_appends.missing_appends(table, calls))
     if not missing:
         return None
     last_list, appends, is_proven = max(missing, key=lambda one: (one.is_proven, len(one.appends)))

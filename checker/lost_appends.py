@@ -23,10 +23,9 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import NamedTuple
 
+from onethrone.checker import recovery
 from onethrone.checker.facts import values
-from onethrone.checker.facts.conditions import converged
-from onethrone.checker.facts.fact import EFFECTS
-from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.facts.table import Table, derived
 
@@ -40,11 +39,9 @@ class MissingAppends(NamedTuple):
     """True if the appends are lost. False if the list may only be stale."""
 
 
-def missing_appends(table: Table, calls: list[ListCall], catch_up_ns: int) -> Iterator[MissingAppends]:
-    """Yields the lost and the suspected appends for each server, given the calls on one key.
-
-    `catch_up_ns` is how long a healthy server may take to catch up.
-    """
+def missing_appends(table: Table, calls: list[ListCall]) -> Iterator[MissingAppends]:
+    """Yields the lost and the suspected appends for each server, given the calls on one key."""
+    catch_up_ns = recovery.deadline_ns(table.run)
     answered = sorted((call for call in calls if call.last.type == "ok"), key=attrgetter("until"))
     last_lists = {call.last.server: call for call in answered if call.returned is not None}
     surviving = {value for call in last_lists.values() for value in call.returned or ()}
@@ -79,11 +76,10 @@ def _longest_ns(times: Intervals, since: int, until: int) -> int:
 
 @derived
 def undisturbed(table: Table, host: str) -> Intervals:
-    """Returns when a server was part of a converged cluster, and no fault or lack of CPU affected any host."""
-    group = table.written
-    joined = group.when("joined", of=host).sure & converged(group, "recorded", "recorded")
-    disturbed = group.when(*EFFECTS, "starved", "no-clients").may
-    return joined - disturbed - group.when("outsider", "suspect", "diverged", of=host).may
+    """Returns when a server had to serve up-to-date data, and no host was short of CPU time."""
+    if host in table.run.delays_s:  # it may be far behind on purpose
+        return NEVER
+    return recovery.serving(table.written, host) - table.written.when("starved").may
 
 
 def is_final(table: Table, call: ListCall) -> bool:
