@@ -698,7 +698,7 @@ class Stopped(msgspec.Struct):
     reason: Any = None
     """Why it exited, if the server reports that itself."""
     last_lines: list[str] = []
-    """The end of the output. The most informative line comes first: a panic message, or else the very last line."""
+    """The end of the output, after the most informative line: a panic, the error behind the exit, or the last line."""
     permitted_by: list[str] = []
     """The fault types during which the system declares this exit to be intended."""
     restarts: bool = False

@@ -130,10 +130,8 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
             *_to_send(folder),
         ]
     repeat, name = NextStep("Repeat the run", again), failure or folder
-    if verdict.outcome == "failed":
-        return list(_after_failure(folder, verdict, timeline, repeat, name))
-    if verdict.outcome == "warnings":
-        return [*_shrink_step(folder, verdict, name), repeat, *_to_send(name)]
+    if is_harmful:
+        return list(_after_finding(folder, verdict, timeline, repeat, name))
     if not (simulated or verdict.unconfirmed) and {reason.code for reason in verdict.inconclusive} & _STARVED:
         return [NextStep("Repeat the run on a less busy machine", again)]
     variations = [] if simulated else list(_variations(folder, verdict))
@@ -188,20 +186,20 @@ def has_given_schedule(path: Path) -> bool:
     return plan.exists() and not plan.with_name("simulated.json").exists() and not _generates_faults(plan)
 
 
-def _after_failure(
+def _after_finding(
     folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep, name: Path
 ) -> Iterator[NextStep]:
-    """Yields the commands for a failed run: try a fix, shrink, repeat (`again`), bisect, and share.
+    """Yields the commands for a failure or a warning: try a fix, shrink, repeat (`again`), bisect, and share.
 
-    `name` is how the commands refer to the run.
+    `name` is how the commands refer to the run. Only a failure is worth trying on other releases.
     """
-    if fix := release_with_fix(verdict, timeline):
+    if verdict.violations and (fix := release_with_fix(verdict, timeline)):
         system = f"{verdict.run.get('system', '')}@{fix}"
         release = ("--set", f"version={fix}") if _is_library(timeline) else ("--system", system)
         yield _step(TRY_FIX, "run", "--schedule", str(name), *release)
     yield from _shrink_step(folder, verdict, name)
     yield again
-    if _has_releases(verdict, timeline):
+    if verdict.violations and _has_releases(verdict, timeline):
         yield _step("Find the release that fixes it", "bisect", str(name), "--versions", f"{timeline.version}..")
     yield from _to_send(name)
 

@@ -19,6 +19,7 @@ from onethrone.harness import Text, UsageError
 from onethrone.harness.systems.logs.log_formats import Record, Symptom, SymptomKind
 from onethrone.harness.systems.reports import HostTime, ReportedError
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.injector.server.error_lines import ERROR, FATAL, OF_ONE_SESSION, first_error
 
 PER_SIGNATURE_MAX = 1000
 """Maximum number of errors with the same signature that are reported for one server."""
@@ -94,14 +95,6 @@ _FAILURES: dict[SymptomKind, re.Pattern[str]] = {
 _GO_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|[µu]s|ns)")
 _UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3, "µs": 1e-6, "us": 1e-6, "ns": 1e-9}
 _ERROR_WORDS = re.compile(r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE)
-_FATAL = re.compile(
-    r"""\b(?:FATAL|PANIC|CRITICAL|FTL)\b|(?i:(?:^|level"?[=:] ?"?|\[)(?:fatal|panic|crit)\b)|"s": ?"F\""""
-)
-_ERROR = re.compile(
-    r"""\b(?:ERROR|ERR|SEVERE)\b|(?i:(?:^|level"?[=:] ?"?|\[)error\b|\berror:)|\w(?:Error|Exception):|"s": ?"E\""""
-)
-_NOT_UP_YET = re.compile(r"the database system is (?:starting up|shutting down|not yet accepting)")
-"""PostgreSQL logs these as FATAL for each client that connects too early, such as a health check."""
 _ABOUT_ELECTIONS = re.compile(r"lead|follow|(?<!s)elect|primary|master|candidate", re.IGNORECASE)
 
 
@@ -294,13 +287,15 @@ def sample_line(lines: Iterable[str]) -> str:
 def exit_reason(lines: Iterable[str]) -> str:
     """Returns the log line that most likely says why a server exited, or "" if none does.
 
-    That is its last fatal error, or its last error. Otherwise it is the first line with a word such as "invalid",
-    because a long usage text may follow.
+    That is the first of its final errors (see `error_lines`), or else its last error. Otherwise it is the first line
+    with a word such as "invalid", because a long usage text may follow.
 
     >>> exit_reason(["starting", "flag provided but not defined: -x", "Usage:", "  --log-level  error, or warn"])
     'flag provided but not defined: -x'
     """
     texts = list(lines)
+    if error := first_error(texts):
+        return printable(error)
     errors = last_errors(texts, 1) or list(filter(_ERROR_WORDS.search, texts))
     return printable(errors[0].strip()) if errors else ""
 
@@ -313,9 +308,9 @@ def last_errors(lines: Sequence[str], count: int = ERRORS_QUOTED) -> list[str]:
     >>> last_errors(["FATAL: cannot lock", "ERROR: gave up after 1 s", "ERROR: gave up after 2 s", "bye"], 2)
     ['FATAL: cannot lock', 'ERROR: gave up after 2 s']
     """
-    newest_first = [(index, line) for index, line in enumerate(lines) if not _NOT_UP_YET.search(line)][::-1]
+    newest_first = [(index, line) for index, line in enumerate(lines) if not OF_ONE_SESSION.search(line)][::-1]
     indexes: dict[str, int] = {}
-    for severity in (_FATAL, _ERROR):
+    for severity in (FATAL, ERROR):
         for index, line in newest_first:
             if len(indexes) < count and severity.search(line):
                 indexes.setdefault(without_numbers(line), index)

@@ -12,11 +12,14 @@ import re
 from typing import Any
 
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.server.error_lines import first_error
 
 TAIL_BYTES = 256 << 10
 """How much of the output is searched for a panic. A Go program prints the stack of each goroutine after that line."""
 MATCHED_LINES = 50
 """How many of the last lines are searched for the text of an intentional exit, besides the panic line."""
+SEARCHED_LINES = 1000
+"""How many of the last lines are searched for an error. The search delays the report of the exit."""
 QUOTED_LINES, QUOTED_CHARS = 4, 300
 OUR_PREFIX = "onethrone> "
 """Begins the lines that our wrappers add to the output."""
@@ -33,11 +36,9 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
     `offset`.
     """
     lines = _tail(definition["stdout"], offset)
-    # Without a panic, the last line is the likeliest to say why.
-    cause = [line for line in lines if _PANIC.match(line)][-1:]
-    cause = cause or [line for line in lines if not _SAYS_NOTHING.match(line)][-1:]
+    cause = [_cause(lines)] if lines else []
     quoted = [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
-    ending = "\n".join([*cause, *lines[-MATCHED_LINES:]])
+    ending = "\n".join([*filter(_PANIC.match, cause), *lines[-MATCHED_LINES:]])
     status = code if code >= 0 else 128 - code  # as a shell reports death by a signal
     fault_types = {
         fault_type
@@ -47,6 +48,14 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
     }
     fields = {"last_lines": [line[:QUOTED_CHARS] for line in quoted], "permitted_by": sorted(fault_types)}
     return {name: value for name, value in fields.items() if value}
+
+
+def _cause(lines: list[str]) -> str:
+    """Returns the line that most likely explains an exit: a panic, the first of the final errors, or the last line."""
+    if panics := [line for line in lines if _PANIC.match(line)]:
+        return panics[-1]
+    messages = [line for line in lines if not _SAYS_NOTHING.match(line)]
+    return first_error(lines[-SEARCHED_LINES:]) or (messages or lines)[-1]
 
 
 def has_panic(fields: dict[str, Any]) -> bool:
