@@ -34,6 +34,8 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     """Whether a member that has diverged from the primary is rewound so that it can rejoin."""
     rewind_setting: str = ""
     """The setting that enables rewinding, such as "use_pg_rewind". Only used in messages."""
+    epoch_setting: str = ""
+    """The setting that keeps a member on an old epoch from being promoted, if it is off. Only used in messages."""
     loss_setting: str = ""
     """The setting that reduces lost writes, such as "synchronous_mode_strict". Only used in messages."""
     fencing_setting: str = ""

@@ -26,7 +26,7 @@ from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any, Final
 
-from onethrone.checker import failover_cost, fault_impact, run_stats, undeclared_roles
+from onethrone.checker import failover_cost, fault_impact, indefinite_errors, run_stats, undeclared_roles
 from onethrone.checker.facts import replicas, values, writes
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.intervals import FOREVER
@@ -170,7 +170,12 @@ def _add_bad_reads(table: Table, findings: Findings) -> None:
 
     for op, failed in _aborted(table):
         what = f"{_listed(failed, len(failed))} {'was' if len(failed) == 1 else 'were'}"
-        add(ABORTED_READ, f"{what} read although the write had definitely failed", op, len(failed), failed[0])
+        message, servers = f"{what} read although the write had definitely failed", [op.server] if op.server else []
+        errors = [values.of(table).failed[value].error for value in failed]
+        numbers = {"values": len(failed), "first": failed[0]}
+        finding = findings.new(ABORTED_READ, f"{message} (op {op.index})", [op.index], servers, op.time, **numbers)
+        indefinite_errors.blame_client(finding, errors)
+        findings.append(finding, ())
     for op in values.of(table).mixed_up:
         add(GARBAGE_READ, f"a read of {op.value[0]} returned {op.value[1]}", op, 1, op.value[1])
     for op, total, sample in values.of(table).phantoms:
@@ -305,6 +310,13 @@ def _values_read(of: Phrases) -> str:
     return plural(sum(by_first.values()), "value")
 
 
+def _aborted_reads(of: Phrases) -> str:
+    """Describes reads of failed writes. If the client only guessed that the writes failed, the sentence says so."""
+    if all(indefinite_errors.MARK in violation.numbers for violation in of.violations):
+        return f"The client may be at fault: it answered `fail` for {_values_read(of)} that had in fact been written"
+    return f"Clients read {_values_read(of)} whose write had failed"
+
+
 def _held(summary: GuaranteeSummary) -> str:
     """Returns the summary's clause for a run in which durability held, with the number of writes that faults tested."""
     stats = summary.result.stats
@@ -339,7 +351,7 @@ ABORTED_READ = ViolationType(
     code="aborted-read",
     severity="critical",
     title="a read returned a value whose write had failed",
-    impact=lambda of: f"Clients read {_values_read(of)} whose write had failed",
+    impact=_aborted_reads,
     rank=20,
 )
 

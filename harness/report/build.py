@@ -105,7 +105,7 @@ class _Run:
         reader = read(history)
         ops = reader if imported is None else imported.select_ops(reader, proof_indexes)
         self.timeline = Timeline(group)
-        self.record = RunEvidence(self.timeline, violations, is_shrunk(history))
+        self.record = RunEvidence(self.timeline, violations, is_shrunk(history), self.logs)
         for op in ordered(self._collect(ops, proof_indexes)):
             self.record.feed(op)
         self.logs.read(self.folder, self.timeline)

@@ -9,7 +9,7 @@
 
 `harness.report.causes` finds the events. An explanation follows these rules:
 
-1.  It says only what the history shows.
+1.  It says only what the history and the server logs show.
 2.  Its lines are in true time order: a fault is listed when it took effect, not when it was verified.
 3.  If there is room, it includes the test's last note before the violation.
 4.  It names any membership change that was pending when the harm was done.
@@ -23,7 +23,7 @@ from typing import NamedTuple
 from onethrone.checker.history import Op
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.causes import circumstances, leases, servers, waits, writes
+from onethrone.harness.report.causes import circumstances, failovers, leases, servers, waits, writes
 from onethrone.harness.report.causes.lines import LINES_MAX, Diagnosis, ExplanationLine
 from onethrone.harness.report.causes.record import Group, RunEvidence
 from onethrone.harness.report.formatting import sentence, timestamp, visible
@@ -56,7 +56,15 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     "not-serving": waits.not_serving,
     "not-forwarding": waits.not_forwarding,
     **dict.fromkeys(["did-not-reconnect", "slow-reconnect"], waits.did_not_reconnect),
-    "did-not-rejoin": waits.did_not_rejoin,
+    **dict.fromkeys(["did-not-rejoin", "not-rewound"], waits.did_not_rejoin),
+    "not-following": waits.not_following,
+    "not-forwarding": waits.not_forwarding,
+    "writes-rejected": waits.writes_rejected,
+    "unprovoked-failover": failovers.unprovoked_failover,
+    "failsafe-demotion": failovers.failsafe_demotion,
+    **dict.fromkeys(["ineligible-promoted", "stale-promotion"], failovers.wrong_promotion),
+    "unreplicated-write": failovers.unreplicated_write,
+    "two-promotions": failovers.two_promotions,
     "not-caught-up": waits.not_caught_up,
     "overlap": leases.overlap,
     "failover-timeout": leases.failover_timeout,
@@ -113,6 +121,7 @@ def explain_violation(record: RunEvidence, violation: ViolationRecord) -> Explan
     cause = reasoning(group, violation, proof) if reasoning and proof else None
     if cause is None:
         cause = servers.generic_diagnosis(group, violation, proof)
+    cause = failovers.with_own_replica(cause, group)
     cause = _with_change(cause, record.timeline.membership_history)
     if violation.group and not group.has_one_leader:
         cause = cause._replace(

@@ -33,7 +33,7 @@ from onethrone.harness.report.causes.lines import (
     fault_subjects,
     in_quotes,
 )
-from onethrone.harness.report.causes.record import SLACK_NS, Error, Group, Regression
+from onethrone.harness.report.causes.record import REPEATS_MIN, SLACK_NS, Error, Group, Regression, first_recurring
 from onethrone.harness.report.changes.losses import LossFinder
 from onethrone.harness.report.fault_index import is_graceful
 from onethrone.harness.report.faults import affected_hosts, fault_noun, style
@@ -47,15 +47,18 @@ PROOF_LINES = 2
 """Number of lines from the original diagnosis that are always kept, however many faults there are."""
 EARLIER_MAX = 2
 """Maximum number of faults from before the scope that are listed if the scope has no major fault."""
-REPEATS_MIN = 3
-"""How often an error must occur to be mentioned."""
-ERROR_MAX = 140
+ERROR_MAX = 200
 """Maximum length of a quoted error, in characters."""
+QUOTED_SERVERS_MAX = 2
+"""Maximum number of different errors from the server logs that a summary quotes."""
 LEADERSHIPS_MAX = 20
 """Maximum number of leaderships in a scope that are examined for why they ended."""
 
 _MINOR_EFFECTS = {"clock", "disk", "cpu", "degraded"}
 """The fault effects that only slow a server down."""
+_HARMED_BY_REUSED_EPOCHS = {
+    "cannot-start", "did-not-rejoin", "lost-write", "no-leader", "not-caught-up", "not-following", "not-rewound",
+}  # fmt: skip
 
 
 def add_circumstances(proof: Diagnosis, scope: Scope, group: Group, violation: ViolationRecord) -> Diagnosis:
@@ -93,7 +96,9 @@ def add_circumstances(proof: Diagnosis, scope: Scope, group: Group, violation: V
         *leaders[:2],
     ]
     forgotten = "" if violation.guarantee in ("epochs", "stored", "votes") else _describe_lost_state(group, regressions)
-    sentences = [proof.why, forgotten, _repeated_error(group, violation, scope, faults)]
+    sentences = [proof.why, forgotten, _describe_reused_epoch(group, violation, scope)]
+    if violation.code != "cannot-start":  # Its lines already quote the error.
+        sentences.append(_repeated_error(group, violation, scope, faults, proof.servers))
     sentences.append(_describe_unlisted([*(fault for each in hidden for fault in each), *minor]))
     if is_calm:
         hosts = "these servers" if len(scope.hosts) > 1 else scope.hosts[0]
@@ -299,19 +304,42 @@ def _describe_lost_state(group: Group, regressions: Iterable[Regression]) -> str
     return ""
 
 
+def _describe_reused_epoch(group: Group, violation: ViolationRecord, scope: Scope) -> str:
+    """Returns sentences about a primary that was promoted to an epoch that another primary had used, or "".
+
+    The servers then disagree about what that epoch contains, which can keep a replica from ever rejoining.
+    """
+    settings, words = group.run.replication, group.words
+    if settings is None or violation.code not in _HARMED_BY_REUSED_EPOCHS:
+        return ""
+    since = scope.since if violation.code == "lost-write" else 0
+    first_primaries: dict[int | None, str] = {}
+    for leadership in group.leaderships:
+        earlier = first_primaries.setdefault(leadership.epoch, leadership.host)
+        if leadership.epoch is not None and earlier != leadership.host and since <= leadership.since <= violation.time:
+            text = (
+                f"At {timestamp(leadership.since)}, {leadership.host} was promoted to {words.epoch} "
+                f"{leadership.epoch}, which {earlier} had already used"
+            )
+            return f"{text}. Turn on {settings.epoch_setting} to prevent that" if settings.epoch_setting else text
+    return ""
+
+
 def _is_revote(regression: Regression) -> bool:
     """Returns True if the server cast a conflicting second vote, which does not prove that it lost the first."""
     old, new = regression.before.granted, regression.after.granted
     return regression.what == "vote" and old is not None and new is not None and new.contradicts(old)
 
 
-def _repeated_error(group: Group, violation: ViolationRecord, scope: Scope, faults: Sequence[InjectedFault]) -> str:
+def _repeated_error(
+    group: Group, violation: ViolationRecord, scope: Scope, faults: Sequence[InjectedFault], stuck: Sequence[str]
+) -> str:
     """Returns a sentence about the most frequent error in the scope, or "" if no error kept repeating.
 
-    Errors during the violation are preferred over earlier errors, and timeouts come last. Apart from failed writes,
-    client errors count only for the operations that failed in the proof. Errors through a proxy count only if the proof
-    has a failure through that proxy. If no error repeats, the sentence quotes a repeated response from the evidence of
-    `faults`.
+    What the `stuck` servers logged comes first, because clients only see its consequences. Errors during the violation
+    are preferred over earlier errors, and timeouts come last. Apart from failed writes, client errors count only for
+    the operations that failed in the proof. Errors through a proxy count only if the proof has a failure through that
+    proxy. If no error repeats, the sentence quotes a repeated response from the evidence of `faults`.
     """
     failures = [op for op in group.record.proof(violation) if op.error and isinstance(op.process, int)]
     kinds, vias = {op.f for op in failures} | {"create"}, {op.via for op in failures}
@@ -326,6 +354,8 @@ def _repeated_error(group: Group, violation: ViolationRecord, scope: Scope, faul
     timely_ns = 0.9 * group.run.client_timeout_ns  # a later error is only the client giving up
     answered = [error for error in errors if error.op.f != "connect" and error.waited_ns < timely_ns]
     since = scope.since if violation.since is None else violation.since
+    if logged := _describe_logged([error for error in errors if error.op.time >= since], stuck, since):
+        return logged
     for candidates in ([error for error in answered if error.op.time >= since], answered, errors):
         if len(repeats := _most_common(candidates)) >= REPEATS_MIN:
             return _describe_repeats(repeats, since)
@@ -335,6 +365,15 @@ def _repeated_error(group: Group, violation: ViolationRecord, scope: Scope, faul
         return ""
     text, count = refusals[0]
     return f"{count} requests got the response {in_quotes(text, ERROR_MAX)}" if count > 1 else ""
+
+
+def _describe_logged(errors: Sequence[Error], hosts: Sequence[str], since: int) -> str:
+    """Returns a sentence for each different error that one of these servers kept logging, or "" if none did."""
+    by_signature: defaultdict[str, list[Error]] = defaultdict(list)
+    for host in hosts:
+        for error in first_recurring([error for error in errors if error.op.process == host]):
+            by_signature[error.signature].append(error)
+    return ". ".join(_describe_repeats(each, since) for each in list(by_signature.values())[:QUOTED_SERVERS_MAX])
 
 
 def _most_common(errors: Sequence[Error]) -> list[Error]:

@@ -8,17 +8,21 @@ from __future__ import annotations
 
 import copy
 from bisect import bisect_left, bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
+from itertools import islice, pairwise
+from pathlib import Path
 from typing import Literal, NamedTuple
 
-from onethrone.checker.history import Op, ordered
+from onethrone.checker.history import FILE_NAMES, History, Op, ordered
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
 from onethrone.harness.report.fault_index import FaultIndex
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.outages import OutageAnalyzer
+from onethrone.harness.report.server_logs.logs import SCANNED_LINES_MAX, LogLine, ServerLogs
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.timeline.leaders import Leadership
 from onethrone.harness.timeline.timeline import Timeline
 from onethrone.harness.timeline.transitions import ServerTransition
@@ -27,6 +31,8 @@ SLACK_NS = 100_000_000
 """Two events that are this close may have happened in either order, or may be two reports of one event."""
 FOREVER = 1 << 62
 """A time after the end of any run."""
+REPEATS_MIN = 3
+"""How often an error must occur to be mentioned."""
 
 
 class Error(NamedTuple):
@@ -57,11 +63,40 @@ def is_settled(state: ServerTransition | None) -> bool:
     return state.established or state.phase in ("broadcast", None)
 
 
-class RunEvidence:
-    """Collects the ops needed to explain the given violations, and passes every op on to `timeline`."""
+def first_recurring(errors: Sequence[Error]) -> list[Error]:
+    """Returns all occurrences of the first error among those that a server kept logging, or [] if there is none.
 
-    def __init__(self, timeline: Timeline, violations: Sequence[ViolationRecord], is_shrunk: bool = False) -> None:
+    A server that retries logs the same series of errors each time, and the first of them is the cause of the others.
+    Errors that are less than half as frequent as the most frequent one are not part of that series.
+    """
+    counts = Counter(error.signature for error in errors)
+    needed = max(REPEATS_MIN, max(counts.values(), default=0) / 2)
+    series = [error for error in errors if counts[error.signature] >= needed]
+    # The period may begin in the middle of a series, so look for the error after the longest pause.
+    pauses = [(after.op.time - before.op.time, after) for before, after in pairwise(series)]
+    if not pauses:
+        return []
+    _, first = max(pauses, key=lambda pause: pause[0])
+    return [error for error in series if error.signature == first.signature]
+
+
+class RunEvidence:
+    """Collects the ops needed to explain the given violations, and passes every op on to `timeline`.
+
+    `logs` are the run's server logs, which the caller reads before it asks for an explanation.
+    """
+
+    def __init__(
+        self,
+        timeline: Timeline,
+        violations: Sequence[ViolationRecord],
+        is_shrunk: bool = False,
+        logs: ServerLogs | None = None,
+    ) -> None:
         self.timeline = timeline
+        self._logs = logs or ServerLogs()
+        self._unread_folder: Path | None = None
+        """The run's folder, until its logs have been read. Few explanations need them, and they may be large."""
         self.violations = violations
         self.is_shrunk = is_shrunk
         """True if `shrink` produced the run, in which case an explanation lists all of its faults."""
@@ -73,8 +108,14 @@ class RunEvidence:
         """The last `read-all` that each server answered."""
         self.errors: list[Error] = []
         self.snapshots: list[Op] = []
+        self.addresses: defaultdict[str, set[str]] = defaultdict(set)
+        """The addresses and names that each host had during the run."""
+        self.exits: list[Op] = []
+        """The exits that nobody asked for, and that left some output."""
         self.served: defaultdict[str | None, list[int]] = defaultdict(list)
         """When each server answered a client with `ok`."""
+        self.written: defaultdict[str | None, list[int]] = defaultdict(list)
+        """When each server acknowledged a write."""
         self.served_via: defaultdict[str | None, list[int]] = defaultdict(list)
         """When a client got `ok` through each proxy or discovery address."""
         self._sent: dict[int, int] = {}
@@ -89,11 +130,18 @@ class RunEvidence:
 
     @classmethod
     def of(cls, ops: Iterable[Op], violations: Sequence[ViolationRecord], is_shrunk: bool = False) -> RunEvidence:
-        """Builds the evidence from a whole history. The ops may be in file order instead of time order."""
+        """Builds the evidence from a whole history. The ops may be in file order instead of time order.
+
+        If `ops` is the history in a run's folder, the server logs in that folder are evidence too.
+        """
         record = cls(Timeline(), violations, is_shrunk)
+        if isinstance(ops, History) and ops.path.name in FILE_NAMES:
+            record._unread_folder = ops.path.parent
 
         def without_clients() -> Iterator[Op]:
             for op in ops:
+                if record._unread_folder:
+                    record._logs.feed(op)
                 if isinstance(op.process, int):
                     record.feed(op)
                 else:
@@ -127,7 +175,7 @@ class RunEvidence:
             self._transitions[transition.group].append(transition)
 
     def _note(self, op: Op) -> None:
-        """Records the op if it is a client's op, a logged error, or a snapshot installation."""
+        """Records the op if it is a client's op, a logged error, a snapshot, an exit with output, or has addresses."""
         if isinstance(op.process, int):
             self._note_request(op.process, op)
         elif op.f == "complaint" and (signature := as_dict(op.value).get("signature")):
@@ -136,6 +184,13 @@ class RunEvidence:
             self.errors.append(Error(op, message, str(signature)))
         elif op.f == "snapshot":
             self.snapshots.append(op)
+        elif op.f == "stopped" and as_dict(op.value).get("last_lines"):
+            self.exits.append(op)
+        elif op.f == "address":
+            self.addresses[str(op.process)].add(str(as_dict(op.value).get("address")))
+        elif op.f == "run":
+            for host, entry in as_dict(as_dict(op.value).get("ensemble")).items():
+                self.addresses[host] |= {host, *(str(as_dict(entry).get(key)) for key in ("address", "name", "system"))}
 
     def _note_request(self, client: int, op: Op) -> None:
         """Records a client's op in `writes`, `listings`, `served` or `errors`, as applicable."""
@@ -147,10 +202,24 @@ class RunEvidence:
             self.listings[str(op.server)] = op
         elif op.type == "ok":
             self.served[op.server].append(op.time)
+            if op.f == "create":
+                self.written[op.server].append(op.time)
             if op.via:
                 self.served_via[op.via].append(op.time)
         elif op.error and op.f != "read-all":
             self.errors.append(Error(op, op.error, op.error, op.time - self._sent.get(client, op.time)))
+
+    def logged(self, host: str, since: int, until: int) -> Iterator[LogLine]:
+        """Yields the lines that a server itself logged in a period, without Onethrone's own records, such as polls."""
+        if self._unread_folder:
+            self._logs.read(self._unread_folder, self.timeline)
+            self._unread_folder = None
+        lines = islice(self._logs.between(host, since, until), SCANNED_LINES_MAX)
+        return (line for line in lines if PREFIX not in line.text and not line.file.endswith(".jsonl"))
+
+    def cite(self, line: LogLine) -> None:
+        """Marks a log line as quoted, so that a report includes it even if the logs are truncated."""
+        self._logs.cite(line)
 
     def proof(self, violation: ViolationRecord) -> list[Op]:
         """Returns the ops that the checker cites as evidence of the violation, in time order."""
@@ -220,6 +289,19 @@ class Group:
             return self.run.host(state.leader)
         leadership = self.leadership_at(state.time + SLACK_NS)
         return leadership.host if leadership and leadership.host != state.host else None
+
+    def follows(self, host: str, leader: str, time: int) -> bool:
+        """Returns True if the host is a settled follower of `leader` at `time`, directly or through other replicas.
+
+        As in the checker, a follower that does not name its leader follows any leader.
+        """
+        for _ in self.run.ensemble:  # Replicas may follow each other in a circle.
+            state = self.state_at(host, time)
+            if state is None or state.role == "LEADING" or not is_settled(state):
+                return False
+            if state.leader is None or (host := self.run.host(state.leader)) == leader:
+                return True
+        return False
 
     def leadership_at(self, time: int, host: str | None = None) -> Leadership | None:
         """Returns the last leadership (of `host`, if given) that began by `time`, even if it has ended."""

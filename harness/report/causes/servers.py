@@ -19,9 +19,11 @@ from onethrone.harness.report.causes.lines import (
     in_quotes,
     reason_suffix,
 )
-from onethrone.harness.report.causes.record import SLACK_NS, Group, is_settled
+from onethrone.harness.report.causes.record import SLACK_NS, Group, first_recurring, is_settled
 from onethrone.harness.report.formatting import as_dict, timestamp
 from onethrone.harness.report.narrative import describe_op
+from onethrone.harness.systems.logs import log_layout
+from onethrone.harness.systems.logs.log_parsing import signature_of
 from onethrone.harness.timeline.leaders import Leadership
 from onethrone.harness.timeline.transitions import typed
 from onethrone.nemesis.formatting import join_names
@@ -102,7 +104,7 @@ def wrong_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> D
         ahead = [server for server in violation.servers if server != host]
         flaw = f"although its log was behind that of {join_names(ahead) if ahead else 'its quorum'}"
     elif "shown" in numbers:
-        flaw = f"with the support of only {numbers['shown']} of {numbers.get('voters')} voters"
+        flaw = f"without a quorum, with the support of only {numbers['shown']} of {numbers.get('voters')} voters"
     leadership = group.leading_at(op.time, host)
     line = (
         elected_line(group, leadership)
@@ -197,10 +199,7 @@ def crash(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosi
     states = [state for state in group.between(host, 0, op.time) if state.time < op.time or state.is_report]
     served = max((state.time for state in states if is_settled(state)), default=0)
     if op.f == "complaint":  # The server's agent stays up, so there is no exit to show.
-        line = str(as_dict(op.value).get("line") or as_dict(op.value).get("signature"))
-        lines = [
-            ExplanationLine(op.time, f"{host} logs the error again: {in_quotes(line, OUTPUT_MAX)}", op.index, host)
-        ]
+        lines = [_failed_start_line(group, host, served) or _logged_line(op)]
         why = f"{host} never started again, even after all faults had ended"
     else:
         role = {
@@ -217,7 +216,33 @@ def crash(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosi
     restart = next((state.time for state in group.between(host, since + 1) if state.role != "down"), op.time)
     if op.f != "complaint":
         why = f"{host} exited every time it was started, even after all faults had ended"
+        lines[1:1] = _first_exit_lines(group, op, served)
     return Diagnosis(why, lines, (since, op.time), scope=Scope([host], since - SLACK_NS, min(restart, op.time)))
+
+
+def _failed_start_line(group: Group, host: str, served: int) -> ExplanationLine | None:
+    """Returns a line for the first of the errors that a server kept logging after it last `served`, or None."""
+    errors = [error for error in group.record.errors if error.op.process == host and error.op.time >= served]
+    repeats = first_recurring(errors)
+    return _logged_line(repeats[0].op) if repeats else None
+
+
+def _logged_line(op: Op) -> ExplanationLine:
+    """Returns the line that quotes an error that made a server's start fail."""
+    line = str(as_dict(op.value).get("line") or as_dict(op.value).get("signature"))
+    text = f"{op.process} fails to start: {in_quotes(log_layout.message(line), OUTPUT_MAX)}"
+    return ExplanationLine(op.time, text, op.index, str(op.process))
+
+
+def _first_exit_lines(group: Group, last: Op, served: int) -> list[ExplanationLine]:
+    """Returns a line for the server's first failure after it last `served`, if its error differs from that of `last`.
+
+    The first failure may have caused the others, for example by leaving a lock file behind.
+    """
+    exits = (op for op in group.record.exits if op.process == last.process and op.time >= served)
+    first = next(exits, last)
+    words = {signature_of(typed(as_dict(op.value), Stopped).last_words) for op in (first, last)}
+    return _describe_exit(first, str(last.process), " for the first time")[0][:1] if len(words) > 1 else []
 
 
 def restart_loop(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
@@ -235,8 +260,10 @@ def _describe_exit(op: Op, host: str, role: str) -> tuple[list[ExplanationLine],
     `role` is a suffix such as " while it was the leader", or "".
     """
     stopped = typed(as_dict(op.value), Stopped)
-    output = [str(stopped.reason)] if stopped.reason else [*stopped.last_lines[:1], *stopped.last_lines[1:][-2:]]
-    quotes = [in_quotes(line, OUTPUT_MAX) for line in output]
+    # An indented line is a stack frame, which says nothing without the rest of its trace.
+    others = [line for line in stopped.last_lines[1:] if not line[:1].isspace()]
+    output = [str(stopped.reason)] if stopped.reason else [*stopped.last_lines[:1], *others[-2:]]
+    quotes = [in_quotes(log_layout.message(line), OUTPUT_MAX) for line in output]
     who = host if op.f == "stopped" else f"a child process of {host}'s server"
     ending = f": {quotes[0]}" if quotes else ", with no output"
     lines = [ExplanationLine(op.time, f"{who} {stopped.describe()}{role}{ending}", op.index, host)]

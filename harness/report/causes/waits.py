@@ -7,16 +7,25 @@ long, the faults that led up to the wait are relevant too.
 from __future__ import annotations
 
 from collections import Counter
+from itertools import pairwise
 
 from onethrone.checker import gray_faults
 from onethrone.checker.guarantees.convergence import describe_obstacle
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import ViolationRecord
-from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, elected_line, reason_suffix
+from onethrone.harness.report.causes.lines import (
+    Diagnosis,
+    ExplanationLine,
+    Scope,
+    describe_lingering_leader,
+    elected_line,
+    reason_suffix,
+)
 from onethrone.harness.report.causes.record import SLACK_NS, Group, is_settled
 from onethrone.harness.report.election_text import describe_time_spent
 from onethrone.harness.report.formatting import duration
+from onethrone.harness.timeline.transitions import ServerTransition
 from onethrone.nemesis.formatting import join_names
 
 
@@ -40,14 +49,17 @@ def _scope(group: Group, violation: ViolationRecord, hosts: list[str] | None = N
 
 
 def _leaders(group: Group, violation: ViolationRecord) -> list[str]:
-    """Returns those of the violation's servers that were leader when the deadline passed."""
-    return [host for host in violation.servers if group.leading_at(violation.time, host)]
+    """Returns those of the violation's servers that were leader when the deadline passed, the newest one last."""
+    leaderships = filter(None, (group.leading_at(violation.time, host) for host in violation.servers))
+    return [leadership.host for leadership in sorted(leaderships, key=lambda one: (one.epoch or 0, one.since))]
 
 
-def _ending_line(group: Group, violation: ViolationRecord, outcome: str | None) -> ExplanationLine:
+def _ending_line(
+    group: Group, violation: ViolationRecord, outcome: str | None, subject: str = "The cluster"
+) -> ExplanationLine:
     """Returns the line for the end of a wait, with its duration, its deadline and `outcome`.
 
-    If `outcome` is None, the line says that there was no recovery: the run ended, or the faults changed.
+    If `outcome` is None, the line says that `subject` did not recover: the run ended, or the faults changed.
     """
     since, until = _span(violation)
     waited = duration(until - since)
@@ -55,7 +67,7 @@ def _ending_line(group: Group, violation: ViolationRecord, outcome: str | None) 
         waited += f" (the deadline was {violation.numbers['deadline_s']:g} s)"
     if outcome is not None:
         return ExplanationLine(until, f"After {waited}, {outcome}")
-    text = f"The cluster still has not recovered after {waited}"
+    text = f"{subject} still {'have' if ' and ' in subject else 'has'} not recovered after {waited}"
     if group.is_over(until + SLACK_NS) or until >= group.timeline.now - SLACK_NS:
         text += ". The run ends here"
     return ExplanationLine(until, text)
@@ -68,12 +80,7 @@ def no_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diag
     """Explains why a healthy majority did not agree on a leader in time, or why no replica was promoted."""
     (since, until), hosts, leader = _span(violation), join_names(violation.servers), group.words.leader
     leaders = _leaders(group, violation)
-    states = {host: group.state_at(host, violation.time) for host in violation.servers}
-    stuck = [host for host, state in states.items() if not (is_settled(state) and group.leader_of(state) in leaders)]
-    if len(leaders) > 1:
-        stuck = leaders
-    elif not stuck:
-        stuck = violation.servers
+    stuck = _stuck_servers(group, violation, leaders)
     start = f"From here on, {hosts} are a healthy majority"
     if group.timeline.shows_membership:
         start += f" (the voters are {join_names(group.timeline.voters_at(violation.time))})"
@@ -92,13 +99,55 @@ def no_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diag
         why = _describe_stall(group, violation, leaders, stuck)
     outcome = None
     if "recovered_s" in violation.numbers:
-        outcome = f"there is a {leader} again"
+        outcome = f"the servers agree on the {leader}" if leaders else f"there is a {leader} again"
         winner = group.leadership_at(until + SLACK_NS)
         if winner and group.timeline.until(winner) >= until:
             outcome += f" ({winner.host})"
     lines = [ExplanationLine(since, start), _ending_line(group, violation, outcome)]
     activity = None if violation.leader else _activity_line(group, stuck[0], since, violation.time, until)
     return Diagnosis(why, [*lines, activity], (since, until), servers=stuck, scope=_scope(group, violation))
+
+
+def _stuck_servers(group: Group, violation: ViolationRecord, leaders: list[str]) -> list[str]:
+    """Returns the servers that kept the majority from agreeing, given the `leaders` when the deadline passed.
+
+    Of several leaders, those are all but the newest. With one leader, they are the servers that did not follow it, or
+    else those that had dropped out during the wait. Otherwise they are all servers of the majority.
+    """
+    if len(leaders) > 1:
+        return leaders[:-1]
+    if not leaders:
+        return violation.servers
+    since, time = _span(violation)[0], violation.time
+    others = [host for host in violation.servers if host not in leaders]
+    absent = [host for host in others if not group.follows(host, leaders[0], time)]
+    return absent or [host for host in others if _dropouts(group, host, since, time)] or violation.servers
+
+
+def _dropouts(group: Group, host: str, since: int, until: int) -> list[ServerTransition]:
+    """Returns the host's state changes in this period in which it stopped following a leader."""
+    states = pairwise(group.between(host, since, until))
+    return [after for before, after in states if is_settled(before) and not is_settled(after)]
+
+
+def _describe_stragglers(group: Group, hosts: list[str], leader: str, time: int) -> str:
+    """Says that these servers did not follow `leader`, or, if they did at `time`, that they kept dropping out."""
+    subject = f"{join_names(hosts)} could reach the {group.words.leader}, {leader}"
+    if all(group.follows(host, leader, time) for host in hosts):
+        return f"{subject}, but only followed it briefly each time"
+    return f"{subject}, but did not follow it"
+
+
+def _describe_absence(group: Group, leader: str, follower: str, time: int) -> str:
+    """Returns a suffix such as ", although n3 was paused," if a fault kept `leader` from its follower, or else ""."""
+    for impact in group.record.faults.during(time, time):
+        if leader in impact.down:
+            return f", although {leader} was down,"
+        if leader in impact.paused:
+            return f", although {leader} was paused,"
+        if impact.keeps_from(follower, leader):
+            return f", although {leader} was unreachable,"
+    return ""
 
 
 def _describe_stall(group: Group, violation: ViolationRecord, leaders: list[str], stuck: list[str]) -> str:
@@ -117,15 +166,21 @@ def _describe_stall(group: Group, violation: ViolationRecord, leaders: list[str]
         times = plural(brief, "time")
         return f"{join_names(violation.servers)} elected a {leader} {times}, but quickly lost it each time{gray}"
     if len(leaders) > 1:
-        names = join_names(leaders)
-        return f"{names} were {group.words.leaders} at the same time, although they could reach each other{gray}"
+        stance = describe_lingering_leader(
+            group, stuck[0], group.leadership_at(violation.time, leaders[-1]), violation.time
+        )
+        return (
+            f"{hosts} {stance} after {leaders[-1]} took over. So {join_names(sorted(leaders))} were "
+            f"{group.words.leaders} at the same time, although they could reach each other{gray}"
+        )
     if leaders:
-        sentence = f"{hosts} could reach the {leader}, {leaders[0]}, but did not follow it"
+        sentence = _describe_stragglers(group, stuck, leaders[0], violation.time)
         if leaders[0] in stuck:  # no single follower could be blamed
             sentence = f"{leaders[0]} was the {leader} and was reachable, but the cluster did not converge on it"
         return sentence + gray
     if len(followed) == 1 and (absent := followed.pop()) and absent not in violation.servers:
-        return f"{hosts} still considered {absent} the {leader} and did not elect a new one{gray}"
+        absence = _describe_absence(group, absent, stuck[0], violation.time)
+        return f"{hosts} still considered {absent} the {leader}{absence} and did not elect a new one{gray}"
     if len(violation.servers) == 1:
         return f"{violation.servers[0]} was a majority by itself, but did not become the {leader}{gray}"
     return f"{join_names(violation.servers)} could reach each other, but did not agree on a {leader}{gray}"
@@ -146,28 +201,27 @@ def _activity_line(group: Group, host: str, since: int, deadline: int, until: in
     if (activity := max(activities, key=lambda each: each.duration_ns, default=None)) is None:
         return None
     doing = describe_time_spent(activity._replace(faults=(), backoff_ns=0), group.words)
-    text = f"The deadline passes. While the cluster was stuck, {host} {doing}"
+    text = f"The deadline passes. Until then, {host} {doing}"
     if backoff_ns := max(each.backoff_ns for each in (activity, *group.outage_analyzer.activities(host, since, until))):
         text += f". TCP backoff may have stalled connections for up to {duration(backoff_ns)} after the fault ended"
     return ExplanationLine(deadline, text, activity.state.op, host)
 
 
 def not_following(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
-    """Explains members that did not follow a leader, which had a quorum without them."""
-    (since, until), hosts = _span(violation), join_names(violation.servers)
-    leader = f"the {group.words.leader}, {violation.leader}"
-    why = f"{hosts} could reach {leader}, but did not follow it"
+    """Explains members that did not follow a leader which had a quorum without them."""
+    (since, until), hosts, leader = _span(violation), violation.servers, str(violation.leader)
+    names, is_one = join_names(hosts), len(hosts) == 1
+    why = _describe_stragglers(group, hosts, leader, violation.time)
     if "restarted" in violation.numbers:
-        why = f"{hosts} restarted, but did not rejoin in time. {violation.leader} was the {group.words.leader}"
-    outcome = None
-    if "recovered_s" in violation.numbers:
-        outcome = f"every member follows the {group.words.leader} again"
+        why = f"After a restart, {why}"
+    outcome = f"{names} {'follows' if is_one else 'follow'} {leader}" if "recovered_s" in violation.numbers else None
     lines = [
-        ExplanationLine(since, f"From here on, {hosts} should follow {leader}"),
-        _ending_line(group, violation, outcome),
-        _activity_line(group, violation.servers[0], since, violation.time, until),
+        ExplanationLine(since, f"From here on, {names} {'is' if is_one else 'are'} up and can reach {leader}"),
+        _ending_line(group, violation, outcome, subject=names),
+        _activity_line(group, hosts[0], since, violation.time, until),
     ]
-    return Diagnosis(why, lines, (since, until), servers=violation.servers, scope=_scope(group, violation))
+    why += f". {leader} was the {group.words.leader} without {'it' if is_one else 'them'}"
+    return Diagnosis(why, lines, (since, until), servers=hosts, scope=_scope(group, violation, hosts))
 
 
 def stale_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
@@ -211,17 +265,32 @@ def not_serving(group: Group, violation: ViolationRecord, proof: list[Op]) -> Di
 
 
 def not_forwarding(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
-    """Explains a member through which no write succeeded, although followers forwarded writes before the faults."""
+    """Explains a follower that kept failing writes. The scope goes back to the last write that it acknowledged."""
     host, (since, until) = violation.servers[0], _span(violation)
-    start = f"From here on, all faults are healed, but no write through {host} succeeds"
+    written = max((time for time in group.record.written[host] if time <= since), default=since)
+    outcome = f"a write through {host} succeeds" if "recovered_s" in violation.numbers else None
     lines = [
-        ExplanationLine(since, start, proof[0].index, host),
-        ExplanationLine(until, f"After {duration(until - since)}, writes through {host} are still failing", host=host),
+        ExplanationLine(since, f"From here on, all faults are healed, but writes through {host} fail", proof[0].index),
+        _ending_line(group, violation, outcome, subject=host),
+        ExplanationLine(written, f"{host} last acknowledges a write", host=host) if written < since else None,
     ]
-    why = f"{host} rejoined the cluster, but did not forward writes to the {group.words.leader} as followers did before"
-    restarts = [state.time for state in group.between(host, 0, since) if state.role == "starting"]
-    broken_at = restarts[-1] if len(restarts) > 1 else since
-    return Diagnosis(why, lines, (since, until), scope=Scope([host], group.start_of_faults_before(broken_at), since))
+    why = f"{host} followed the {group.words.leader} again, but no longer forwarded writes to it"
+    return Diagnosis(why, lines, (written, until), servers=[host], scope=Scope([host], written, since))
+
+
+def writes_rejected(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a period in which most writes failed, although a healthy majority had a leader."""
+    (since, until), numbers = _span(violation), violation.numbers
+    lines = [
+        ExplanationLine(since, "From here on, most writes fail", proof[0].index),
+        ExplanationLine(until, f"The last of these writes fails, after {duration(until - since)}", proof[-1].index),
+    ]
+    why = (
+        f"{int(numbers['failed']):,} of {int(numbers['writes']):,} writes failed, "
+        f"although a healthy majority had a {group.words.leader}"
+    )
+    scope = Scope(group.voters, group.start_of_faults_before(since), since)
+    return Diagnosis(why, lines, (since, until), servers=violation.servers, scope=scope)
 
 
 def did_not_reconnect(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
@@ -250,7 +319,7 @@ def did_not_reconnect(group: Group, violation: ViolationRecord, proof: list[Op])
 
 
 def did_not_rejoin(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis | None:
-    """Explains a member that was left behind by a failover, and had not rejoined at the end of the run.
+    """Explains a member that was left behind by a failover, and did not rejoin.
 
     Returns None if no other member became primary after it last led or followed.
     """
@@ -267,8 +336,10 @@ def did_not_rejoin(group: Group, violation: ViolationRecord, proof: list[Op]) ->
         ExplanationLine(end, f"All faults are healed, but {host} {ending}", state.op if state else None, host),
     ]
     why = f"{host} never rejoined after {successor.host} took over. It may have writes that {successor.host} lacks"
+    if violation.code == "not-rewound":
+        why = violation.message
     scope = Scope([host], group.start_of_faults_before(successor.since), end)
-    return Diagnosis(why, lines, (successor.since, successor.since), scope=scope)
+    return Diagnosis(why, lines, (successor.since, successor.since), servers=[host], scope=scope)
 
 
 def not_caught_up(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
@@ -286,11 +357,11 @@ def not_caught_up(group: Group, violation: ViolationRecord, proof: list[Op]) -> 
             f"From here on, all faults are healed, but {host} does not serve the data that the other servers have",
             host=host,
         ),
-        _ending_line(group, violation, outcome),
+        _ending_line(group, violation, outcome, subject=host),
         ExplanationLine(served, f"{host} responds to a client for the last time before it falls behind", host=host)
         if served < since
         else None,
     ]
     why = f"{host} rejoined the cluster, but did not catch up with the other servers"
     scope = Scope([host], group.start_of_faults_before(served), since)
-    return Diagnosis(why, lines, (served, until), scope=scope)
+    return Diagnosis(why, lines, (served, until), servers=[host], scope=scope)

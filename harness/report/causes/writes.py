@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from itertools import islice, zip_longest
 from typing import NamedTuple
 
+from onethrone.checker import indefinite_errors
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.replicas import POLL_NS
 from onethrone.checker.facts.values import as_ranges
@@ -293,7 +294,8 @@ def duplicate(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diag
         ),
     ]
     moment = write.time, answer.time
-    return Diagnosis("A write that was sent once was applied twice", lines, moment, scope=Scope(group.voters, *moment))
+    why = "A write that was sent once was applied twice. Check whether the client or its library retries writes"
+    return Diagnosis(why, lines, moment, scope=Scope(group.voters, *moment))
 
 
 def wrong_read(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
@@ -311,10 +313,24 @@ def wrong_read(group: Group, violation: ViolationRecord, proof: list[Op]) -> Dia
         )
     failed = write["fail"]
     answer = f" ({in_quotes(failed.error)})" if failed.error else ""
-    lines = [ExplanationLine(failed.time, f"{_server(failed)} rejects a write{answer}", failed.index, failed.server)]
+    event = f"The client answers `fail` for a write to {_server(failed)}{answer}"
+    lines = [ExplanationLine(failed.time, event, failed.index, failed.server), None if last.f == "create" else read]
     moment = _sent_at(group, failed), failed.time
-    why = "A write took effect, although the client was told that it had definitely failed"
-    return Diagnosis(why, [*lines, None if last.f == "create" else read], moment, scope=Scope(group.voters, *moment))
+    return Diagnosis(_describe_failed_write(failed), lines, moment, scope=Scope(group.voters, *moment))
+
+
+def _describe_failed_write(failed: Op) -> str:
+    """Returns the summary for a write that took effect although it ended as `fail`, which may be the client's fault."""
+    if indefinite_errors.is_indefinite(failed.error):
+        return (
+            f"The client is the likely cause, not the servers. It answered `fail` for {in_quotes(failed.error or '')}, "
+            "and the write took effect anyway. A timeout or a lost connection must be `info`, which means that the "
+            "outcome is unknown"
+        )
+    return (
+        "A write took effect, although the client had answered that it definitely failed. "
+        "Unless the server really rejected it, check the client: a timeout or any other unclear outcome must be `info`"
+    )
 
 
 def stale_read(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis | None:
@@ -368,4 +384,7 @@ def list_anomaly(group: Group, violation: ViolationRecord, proof: list[Op]) -> D
     moment = proof[0].time, violation.time
     leaders = (group.leader_of(group.state_at(call.server, call.last.time)) for call in calls)
     hosts = sorted({host for host in (*leaders, *(op.server for op in proof)) if host})
-    return Diagnosis(LIST_ANOMALIES[violation.code], lines, moment, scope=Scope(hosts, *moment))
+    why = LIST_ANOMALIES[violation.code]
+    if violation.code == "phantom-append" and (failures := [op for op in proof if op.type == "fail"]):
+        why = _describe_failed_write(failures[0])
+    return Diagnosis(why, lines, moment, scope=Scope(hosts, *moment))
