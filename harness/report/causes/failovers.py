@@ -48,8 +48,9 @@ def wrong_promotion(group: Group, violation: ViolationRecord, proof: list[Op]) -
         return None
     acknowledgements = [op for op in proof if (op.f, op.type) == ("create", "ok") and "writes" in violation.numbers]
     lines = [elected_line(group, new)]
-    for op in acknowledgements[:1]:
-        lines.append(ExplanationLine(op.time, f"{op.server} acknowledges a write that {new.host} lacks", op.index))
+    if first := next(iter(acknowledgements), None):
+        text = f"{first.server} acknowledges a write that {new.host} lacks"
+        lines.append(ExplanationLine(first.time, text, first.index, first.server))
     scope = Scope(group.voters, group.start_of_faults_before(new.since), new.since)
     return Diagnosis(violation.message, lines, (new.since, new.since), scope=scope)
 

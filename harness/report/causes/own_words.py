@@ -37,25 +37,25 @@ _REPLICA_OF = re.compile(r"(?i)\b(?:replica|slave) ?of (?P<address>\S+):\d+ enab
 """Redis logs this when a Sentinel or a user makes it a replica."""
 
 
-class StepDown(NamedTuple):
+class LoggedReason(NamedTuple):
     """The log lines that explain why a leader stepped down. Either may be None."""
 
     trouble: LogLine | None
     announcement: LogLine | None
 
 
-def step_down(group: Group, leadership: Leadership) -> StepDown:
+def step_down(group: Group, leadership: Leadership) -> LoggedReason:
     """Returns what a leader logged just before it reported that it no longer leads."""
     end = leadership.ended_by
     if end is None or not end.is_report:
-        return StepDown(None, None)
+        return LoggedReason(None, None)
     since = max(leadership.since - SLACK_NS, end.time - end.time_error - LOOK_BACK_NS)
     lines = list(group.record.logged(leadership.host, since, end.time + SLACK_NS))
     announcement = next((line for line in lines if _STEPS_DOWN.search(line.message)), None)
     if announcement:
         lines = lines[: lines.index(announcement)]
     refusals = [line for line in lines if _REFUSAL.search(line.message)]
-    return StepDown(next(reversed(refusals or list(filter(_is_trouble, lines))), None), announcement)
+    return LoggedReason(next(reversed(refusals or list(filter(_is_trouble, lines))), None), announcement)
 
 
 def last_words(group: Group, leadership: Leadership) -> list[ExplanationLine]:

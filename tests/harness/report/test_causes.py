@@ -116,7 +116,9 @@ def test_a_warning_is_explained_like_a_violation(name: str, code: str, why: str)
         ("epoch-not-above-own", "was still its leader"),
         ("epoch-from-own-log", "a second time, after a restart"),
         ("newleader-acked-before-logging", "forgotten its latest log entries"),
-        ("leader-silence-ignored", "still considered n3 the leader"),
+        ("half-quorum", "n3 became the leader without a quorum"),
+        ("leader-silence-ignored", "still considered n3 the leader, although n3 was paused"),
+        ("never-steps-down", "n3 had never stepped down after n2 took over"),
         ("trunc-skipped", "were never acknowledged"),
         ("trunc-too-much", "The servers diverged"),
         ("votes-by-sid", "although its log was behind"),
@@ -128,7 +130,7 @@ def test_the_explanation_of_a_planted_bug_describes_it(bug: str, why: str) -> No
     assert explanation is not None
     assert_well_formed(explanation)
     assert why in explanation.why
-    assert explanation.faults
+    assert explanation.faults or bug == "half-quorum"
 
 
 def test_all_faults_of_a_shrunk_run_are_its_explanation() -> None:
@@ -413,3 +415,52 @@ def test_a_leader_that_gives_up_just_after_the_heal_did_not_step_down_before_it(
     history.follow("n3", "n2", 2, at=8.03)
     history.end(at=9)
     assert explanation_in(history, tmp_path, "stepping-down").lines[-1].text.endswith("n3 is still the leader.")
+
+
+# ---- who is to blame -------------------------------------------------------------------------------------------------
+
+
+def test_a_follower_that_does_not_name_its_leader_is_not_blamed(tmp_path: Path) -> None:
+    history = histories.HistoryBuilder(5)
+    history.elect("n5", epoch=1, at=0.5)
+    history.add("n1", "info", "state", {"sid": 1, "role": "FOLLOWING"}, at=1)
+    history.state("n5", at=2)
+    history.elect("n4", epoch=2, at=2.5, voters="n2 n3 n4")
+    history.end(at=20)
+    explanation = explanation_in(history, tmp_path, "convergence")
+    assert explanation.why.startswith("n5 could reach the leader, n4, but did not follow it")
+    assert explanation.servers == ["n5"]
+
+
+@pytest.mark.parametrize(
+    ("error", "blames_client"), [("timed out", True), ("Connection reset by peer", True), ("not the leader", False)]
+)
+def test_a_client_that_takes_a_timeout_for_a_refusal_is_blamed(error: str, blames_client: bool, tmp_path: Path) -> None:
+    history = led()
+    history.add(7, "invoke", "create", 1, at=1, server="n2")
+    history.add(7, "fail", "create", 1, at=1.7, server="n2", error=error)
+    history.read_all("n1", [[1, 1]], at=3)
+    path = history.write(tmp_path / "history.jsonl")
+    verdict, explanation = check(path), told(path)
+    assert verdict.outcome == "failed"
+    assert "must be `info`" in explanation.why
+    assert explanation.why.startswith("The client is the likely cause") is blames_client
+    assert verdict.impact[0].text.startswith("The client may be at fault") is blames_client
+    assert ("must be `info`" in verdict.findings[0].advice) is blames_client
+
+
+def test_each_stuck_replica_is_quoted_with_its_first_error(tmp_path: Path) -> None:
+    history = histories.HistoryBuilder(3, replication={"epoch_setting": "check_timeline"})
+    history.elect("n1", epoch=4, at=0.5)
+    history.state("n1", at=1)
+    history.state("n3", at=1)
+    history.elect("n2", epoch=4, at=1.5, voters="n2")
+    errors = [("n1", "according to history file"), ("n1", "shutting down"), ("n3", "has already been removed")]
+    history.add("n1", "info", "complaint", {"signature": "shutting down"}, at=1.9)
+    for at in range(2, 30, 2):
+        for position, (host, error) in enumerate(errors):
+            history.add(host, "info", "complaint", {"signature": error}, at=at + 0.5 + position / 100)
+    history.end(at=30)
+    why = explanation_in(history, tmp_path, "convergence").why
+    assert 'n1 kept logging "according to history file". n3 kept logging "has already been removed"' in why
+    assert "n2 was promoted to epoch 4, which n1 had already used. Turn on check_timeline" in why

@@ -53,7 +53,7 @@ def test_only_an_exit_by_design_is_followed_by_a_restart(
 
 
 def test_the_last_lines_begin_with_an_exception_and_not_with_its_stack(tmp_path: Path) -> None:
-    script = r"printf 'java.io.IOException: gone\n\tat a.B.c(B.java:1)\n\t... 3 more\n'; exit 1"
+    script = r"printf 'java.io.IOException: gone\n\tat a.B.c(B.java:1)\n\t... 3 more\nERROR Exiting\n'; exit 1"
     assert run_until_exit(script, tmp_path)[0]["last_lines"][0] == "java.io.IOException: gone"
 
 
