@@ -7,7 +7,7 @@ from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.causes import own_words
 from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, elected_line, reason_suffix
 from onethrone.harness.report.causes.record import SLACK_NS, Group
-from onethrone.harness.report.formatting import duration
+from onethrone.harness.report.formatting import duration, timestamp
 from onethrone.harness.timeline.leaders import Leadership
 
 
@@ -80,23 +80,28 @@ def two_promotions(group: Group, violation: ViolationRecord, proof: list[Op]) ->
 
 
 def with_own_replica(diagnosis: Diagnosis, group: Group) -> Diagnosis:
-    """Returns the diagnosis with its real cause first, if a new primary was made a replica of itself around the harm.
+    """Returns the diagnosis with a sentence and two lines added if a new primary was made a replica of itself.
 
-    Sentinels do that if they know a replica twice, by its name and by its address. The cluster then has no primary.
+    Sentinels do that if they know a replica twice, and the cluster then has no primary. If that happened around the
+    harm, it is the real cause, and comes first. Otherwise it is still a bug that the user wants to know about.
     """
     since, until = diagnosis.moment
-    for leadership in group.leaderships:
-        end = leadership.until
-        is_near = end is not None and since - group.run.detection_ns <= end <= until + SLACK_NS
-        if is_near and (order := own_words.own_replica_order(group, leadership)):
-            host, delay = leadership.host, duration(max(0, order.time - leadership.since))
-            why = (
-                f"{host} was promoted, and {delay} later made a replica of its own address. Sentinels do that if they "
-                f"know a replica twice, by name and by address. {diagnosis.why}"
-            )
-            lines = [elected_line(group, leadership), own_words.quote(group, order), *diagnosis.lines]
-            return diagnosis._replace(why=why, lines=lines)
-    return diagnosis
+    orders = own_words.own_replica_orders(group)
+    if not orders:
+        return diagnosis
+    near = [pair for pair in orders if since - 2 * group.run.detection_ns <= pair[1].time <= until + SLACK_NS]
+    leadership, order = (near or orders)[0]
+    delay = duration(max(0, order.time - leadership.since))
+    cause = (
+        f"{leadership.host} was promoted, and {delay} later made a replica of its own address. "
+        "Sentinels do that if they know a replica twice, by name and by address"
+    )
+    quote = own_words.quote(group, order)
+    if near:
+        lines = [elected_line(group, leadership), quote, *diagnosis.lines]
+        return diagnosis._replace(why=f"{cause}. {diagnosis.why}", lines=lines)
+    why = f"{diagnosis.why}. Also, at {timestamp(leadership.since)}, {cause}"
+    return diagnosis._replace(why=why, lines=[*diagnosis.lines[:2], quote, *diagnosis.lines[2:]])
 
 
 def _successor(group: Group, old: Leadership) -> Leadership | None:

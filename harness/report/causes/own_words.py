@@ -13,6 +13,7 @@ before the announcement, or else the last error or warning. Without the logs, an
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import NamedTuple
 
 from onethrone.harness import masking
@@ -71,11 +72,18 @@ def last_words(group: Group, leadership: Leadership) -> list[ExplanationLine]:
     return [quote(group, line) for line in lines]
 
 
-def own_replica_order(group: Group, leadership: Leadership) -> LogLine | None:
-    """Returns the line in which a primary was made a replica of its own address, or None if it was not."""
-    line = step_down(group, leadership).announcement if group.run.replication else None
-    match = _REPLICA_OF.search(line.message) if line else None
-    return line if match and match["address"] in group.record.addresses[leadership.host] else None
+@lru_cache(maxsize=1)  # A report explains many findings of one group in a row.
+def own_replica_orders(group: Group) -> list[tuple[Leadership, LogLine]]:
+    """Returns each leadership of a primary that was made a replica of its own address, with the line that says so."""
+    if group.run.replication is None:
+        return []
+    orders = []
+    for leadership in group.leaderships:
+        line = step_down(group, leadership).announcement
+        match = _REPLICA_OF.search(line.message) if line else None
+        if line and match and match["address"] in group.record.addresses[leadership.host]:
+            orders.append((leadership, line))
+    return orders
 
 
 def quote(group: Group, line: LogLine) -> ExplanationLine:

@@ -242,7 +242,7 @@ def _describe_succession(group: Group, loss: _Loss) -> str:
     if old.since > new.since:
         return f"{old.host} took over from {new.host}, but {new.host}'s writes survived instead of {old.host}'s"
     stance = describe_lingering_leader(group, old.host, new, last.time)
-    if stance and last.server == old.host and _sent_at(group, last) > new.since:
+    if stance and last.server in (old.host, None) and _sent_at(group, last) > new.since:
         return f"{old.host} {stance} and kept acknowledging writes after {new.host} took over"
     return f"{new.host} took over{fate}" if fate else ""
 
