@@ -57,8 +57,6 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     "not-forwarding": waits.not_forwarding,
     **dict.fromkeys(["did-not-reconnect", "slow-reconnect"], waits.did_not_reconnect),
     **dict.fromkeys(["did-not-rejoin", "not-rewound"], waits.did_not_rejoin),
-    "not-following": waits.not_following,
-    "not-forwarding": waits.not_forwarding,
     "writes-rejected": waits.writes_rejected,
     "unprovoked-failover": failovers.unprovoked_failover,
     "failsafe-demotion": failovers.failsafe_demotion,

@@ -213,14 +213,13 @@ def not_following(group: Group, violation: ViolationRecord, proof: list[Op]) -> 
     names, is_one = join_names(hosts), len(hosts) == 1
     why = _describe_stragglers(group, hosts, leader, violation.time)
     if "restarted" in violation.numbers:
-        why = f"After a restart, {why}"
+        why = f"{names} restarted, but did not rejoin in time. {leader} was the {group.words.leader}"
     outcome = f"{names} {'follows' if is_one else 'follow'} {leader}" if "recovered_s" in violation.numbers else None
     lines = [
         ExplanationLine(since, f"From here on, {names} {'is' if is_one else 'are'} up and can reach {leader}"),
         _ending_line(group, violation, outcome, subject=names),
         _activity_line(group, hosts[0], since, violation.time, until),
     ]
-    why += f". {leader} was the {group.words.leader} without {'it' if is_one else 'them'}"
     return Diagnosis(why, lines, (since, until), servers=hosts, scope=_scope(group, violation, hosts))
 
 
