@@ -22,9 +22,10 @@ def unprovoked_failover(group: Group, violation: ViolationRecord, proof: list[Op
     why = f"{old.host} lost its role as {group.words.leader} after {tenure}, with no fault to explain it"
     errors = [error for error in group.record.errors if error.op.f == "complaint" and error.op in proof]
     lines = [
-        _loss_line(group, old, time),
         *(own_words.last_words(group, old) or map(own_words.quote_error, errors)),
+        _loss_line(group, old, time),
         elected_line(group, new) if new and new.since <= until + SLACK_NS else None,
+        *own_words.first_trouble(group, [host for host in group.voters if host != old.host], old.since, time),
         elected_line(group, old),
     ]
     # The checker has ruled the faults out, so none is listed.

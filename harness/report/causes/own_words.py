@@ -13,6 +13,7 @@ before the announcement, or else the last error or warning. Without the logs, an
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -34,6 +35,7 @@ _STEPS_DOWN = re.compile(
     r"|bec(?:ame|oming) (?:a )?follower|entering follower state)"
 )
 _REFUSAL = re.compile(r"(?i)\b(?:denied|forbidden|unauthorized)\b")
+_TIMEOUT = re.compile(r"(?i)\btimed out|(?:heartbeat|election) timeout|starting a new election")
 _REPLICA_OF = re.compile(r"(?i)\b(?:replica|slave) ?of (?P<address>\S+):\d+ enabled")
 """Redis logs this when a Sentinel or a user makes it a replica."""
 
@@ -70,6 +72,17 @@ def last_words(group: Group, leadership: Leadership) -> list[ExplanationLine]:
         since = max(leadership.since, end.time - LOOK_BACK_NS)
         lines = list(group.record.logged(leadership.host, since, end.time))[-1:]
     return [quote(group, line) for line in lines]
+
+
+def first_trouble(group: Group, hosts: Sequence[str], since: int, until: int) -> list[ExplanationLine]:
+    """Returns a line for the first of these servers to log an error, a warning or a timeout shortly before `until`.
+
+    A follower may have started the failover. The result is empty if none of them logged such a line after `since`.
+    """
+    since = max(since, until - LOOK_BACK_NS)
+    lines = (line for host in hosts for line in group.record.logged(host, since, until))
+    troubles = [line for line in lines if _is_trouble(line) or _TIMEOUT.search(line.message)]
+    return [quote(group, min(troubles, key=lambda line: line.time))] if troubles else []
 
 
 @lru_cache(maxsize=1)  # A report explains many findings of one group in a row.
