@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.explanation import explanation_of
+from onethrone.harness.report.causes.record import RunEvidence
+from onethrone.harness.report.explanation import explain_violation, explanation_of
 from onethrone.harness.report.outputs.page import write_report
 from tests.checker.history_builder import partition
 from tests.checker.primary_builder import DEADLINES, PrimaryHistoryBuilder
@@ -90,6 +91,22 @@ def test_a_diverged_member_is_named_and_the_loss_is_that_of_the_primary(tmp_path
     assert "Lost 20 of 76 acknowledged writes on the primary (the servers diverged)" in verdict.headline
     (absent,) = [warning for warning in verdict.warnings if warning.code == "did-not-rejoin"]
     assert (absent.servers, "use_pg_rewind" in absent.advice) == (["n1"], True)
+    why = explain_violation(RunEvidence.of(builder.ops, [absent]), absent).why
+    assert why.startswith("n1 never rejoined after n2 took over")
+
+
+def test_no_replication_setting_is_advised_if_the_primary_fell_without_a_fault(tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(loss_setting="min-replicas")
+    builder.writes("n1", 1, 1, 30)
+    builder.idles("n1 n2", 30)
+    builder.promote("n2", 34, "n1")
+    builder.writes("n2", 135, 35, 62)
+    kept = [[1, 27], [135, 161]]
+    lost = builder.finish(n1=kept, n2=kept).check(tmp_path).warnings[0]
+    assert (lost.code, lost.advice) == (
+        "lost-write",
+        "No fault explains why n1 stopped being the primary. Check its log",
+    )
 
 
 @pytest.mark.parametrize("run", [None, enforcing("durability")])
@@ -212,6 +229,10 @@ def test_an_application_that_does_not_find_the_primary_is_a_warning(
         builder.add(9, "fail" if 10 <= second < until else "ok", "create", 100 + second, at=second + 0.1, via="proxy")
     slow = [warning for warning in builder.finish().check(tmp_path).warnings if warning.code == "slow-reconnect"]
     assert [round(warning.numbers["duration_s"]) for warning in slow] == ([51] if is_named else [])
+    for warning in slow:
+        explanation = explain_violation(RunEvidence.of(builder.ops, [warning]), warning)
+        assert explanation.why.startswith("Writes through proxy failed although n1 was accepting writes")
+        assert explanation.lines[-1].text.endswith("a write succeeds.")
 
 
 @pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])

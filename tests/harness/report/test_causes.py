@@ -93,8 +93,7 @@ def test_every_violation_of_a_history_has_an_explanation(path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "code", "why"),
     [
-        ("application-never-gets-a-write-through", "slow-reconnect", "Writes through lb:5000 failed although"),
-        ("old-primary-never-demotes-without-rewind", "did-not-rejoin", "n1 never rejoined after n2 took over"),
+        ("one-write-in-fifty-succeeds-after-the-failover", "writes-rejected", "1,380 of 1,410 writes failed"),
         ("old-primary-never-demotes-without-rewind", "two-primaries", "n1 had never stepped down"),
         ("the-bug-report-quotes-the-old-holder-and-keeps-limits-apart", "overlap", "After n2 was paused"),
     ],
