@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from onethrone.checker import fault_impact, lost_appends
+from onethrone.checker import fault_impact, indefinite_errors, lost_appends
 from onethrone.checker.facts import clients, lists, values
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.lists import ListCall
@@ -141,6 +141,8 @@ def _report_violation(table: Table, findings: Findings, key: int, anomaly: Anoma
     servers = [op.server for op in blamed_ops if op.server]
     time = max(op.time for op in ops if op.type != "info")
     finding = findings.new(kind, f"in list {key}, {text}", [op.index for op in ops], servers, time, key=key, **numbers)
+    if kind is PHANTOM_APPEND and len(proof) > 1:
+        indefinite_errors.blame_client(finding, [proof[1].last.error])
     is_untried = kind is PHANTOM_APPEND and len(proof) == 1
     causes = fault_impact.causes_of_disorder(table, ops, first_used)
     # A missing line could be the append of the phantom value, or a later list that has the lost one.

@@ -307,7 +307,7 @@ def did_not_reconnect(group: Group, violation: ViolationRecord, proof: list[Op])
         start = f"{primary} accepts writes, but {start}"
     lines = [
         ExplanationLine(since, f"From here on, {start}", proof[0].index),
-        _ending_line(group, violation, "a write succeeds" if has_recovered else None),
+        _ending_line(group, violation, "a write succeeds" if has_recovered else None, subject="The application"),
     ]
     why = (
         f"Writes through {via} failed although {primary} was accepting writes. "

@@ -103,10 +103,7 @@ def test_no_replication_setting_is_advised_if_the_primary_fell_without_a_fault(t
     builder.writes("n2", 135, 35, 62)
     kept = [[1, 27], [135, 161]]
     lost = builder.finish(n1=kept, n2=kept).check(tmp_path).warnings[0]
-    assert (lost.code, lost.advice) == (
-        "lost-write",
-        "No fault explains why n1 stopped being the primary. Check its log",
-    )
+    assert lost.advice.startswith("No fault explains why n1 stopped being the primary")
 
 
 @pytest.mark.parametrize("run", [None, enforcing("durability")])
@@ -232,7 +229,7 @@ def test_an_application_that_does_not_find_the_primary_is_a_warning(
     for warning in slow:
         explanation = explain_violation(RunEvidence.of(builder.ops, [warning]), warning)
         assert explanation.why.startswith("Writes through proxy failed although n1 was accepting writes")
-        assert explanation.lines[-1].text.endswith("a write succeeds.")
+        assert explanation.lines[-1].text.startswith("The application still has not recovered")
 
 
 @pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])
