@@ -35,6 +35,7 @@ MODULES = (
     "guarantees.linearizable",
     "guarantees.evidence",
     "guarantees.no_crash",
+    "guarantees.settings",
     "guarantees.convergence",
     "guarantees.gray_failures",
     "guarantees.stepping_down",

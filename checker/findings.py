@@ -211,7 +211,7 @@ class Findings:
                 f"a possible violation was not counted, because {uncertainty.message}. Observed: {finding.message}"
             )
             result.inconclusive.append(Reason(uncertainty.code, message, tuple(finding.servers)))
-            result.needs_proof |= finding.is_promoted
+            result.needs_proof |= finding.is_promoted or (finding.level == "failure" and not result.checked)
         if finding.level == "warning":
             message = f"{finding.message} (not counted, because {uncertainty.message})"
             result.noted.append(msgspec.structs.replace(finding, level="unproven", message=message))

@@ -21,13 +21,16 @@ from typing import Any, Literal, NamedTuple, get_args
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.facts.table import Table
 from onethrone.checker.results import Result, Severity, ViolationRecord
+from onethrone.checker.schema import RunOp
 from onethrone.checker.vocabulary import ZAB
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 Category = Literal["safety", "liveness"]
 """Safety: something bad happened, and nothing can undo it. Liveness: something did not happen within a deadline."""
 
-Need = Literal["epochs", "votes", "disk", "restarts", "internals", "clients", "appends", "deadlines", "step-downs"]
+Need = Literal[
+    "epochs", "votes", "disk", "restarts", "internals", "clients", "appends", "deadlines", "step-downs", "replication"
+]
 """What a system must provide for a guarantee to be checked, beyond who the leader is.
 
     epochs       the epoch of each leader
@@ -39,6 +42,7 @@ Need = Literal["epochs", "votes", "disk", "restarts", "internals", "clients", "a
     appends      clients that append to lists
     deadlines    the timeouts from which deadlines are derived
     step-downs   a report when a leader steps down
+    replication  the failover settings of a primary and its replicas
 """
 
 DataFaultRule = Literal["forgotten state", "second leader", "outdated leader", "corrupt read", "outage", "refusal"]
@@ -107,6 +111,7 @@ class Guarantee:
         check: Checks the guarantee against a table of facts.
         violation_types: The ways in which it can be violated.
         needs: What a system must provide for it. System files and attached servers cannot provide everything.
+        applies_to: Returns False for a run that has nothing for it to check. Such a run has no result for it.
         opt_in: Whether it is only enforced for a system that declares it. Otherwise a system has to opt out.
         presumed: Whether it is enforced for every system file without being declared. A run that checks nothing else
             is inconclusive.
@@ -128,6 +133,7 @@ class Guarantee:
     check: Callable[[Table], Result]
     violation_types: tuple[ViolationType, ...]
     needs: tuple[Need, ...] = ()
+    applies_to: Callable[[RunOp], bool] = lambda _: True
     opt_in: bool = False
     presumed: bool = False
     declared_with: str = ""

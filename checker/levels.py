@@ -50,6 +50,8 @@ LEVELS: Final[Mapping[str, Levels]] = {
     "slow-reconnect": ALWAYS_WARNING,
     "unprovoked-failover": ALWAYS_WARNING,
     "writes-rejected": ALWAYS_WARNING,
+    # A lock rules this out, even in a system that tolerates an old primary and so does not enforce `unique-leader`.
+    "two-promotions": Levels("failure", "failure"),
     # A system without the `evidence` guarantee simply does not report the votes behind its elections.
     "no-evidence": HARMLESS_UNLESS_RULED_OUT,
     "no-quorum": HARMLESS_UNLESS_RULED_OUT,

@@ -6,6 +6,11 @@ import msgspec
 
 from onethrone.checker.units import Seconds
 
+USUAL_REPLICA_LAG_S = 10.0
+"""Redis's default for `min-replicas-max-lag`, which is assumed if the real value is unknown."""
+LAG_ROUNDING_S = 3.0
+"""How late a primary may notice a replica's lag. Redis counts it in whole seconds, once a second."""
+
 _Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
@@ -22,8 +27,12 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     """Whether the primary holds a lock in a DCS, and steps down when it cannot renew the lock."""
     failsafe: bool = False
     """Whether a primary that cannot renew its lock stays primary as long as it can reach every replica."""
+    ttl_s: Seconds = 0.0
+    """How long the lock lasts without being renewed, in seconds, or 0 if that is unknown."""
     replicas_required: _Count = 0
     """How many replicas the primary must be able to reach to acknowledge a write."""
+    replica_lag_s: Seconds = 0.0
+    """For how many seconds a silent asynchronous replica still counts toward `replicas_required`, or 0 if unknown."""
     synchronous: bool = False
     """Whether commits wait for a synchronous standby, and only that standby can be promoted."""
     agent: str = ""
@@ -33,10 +42,23 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     rewinds: bool = True
     """Whether a member that has diverged from the primary is rewound so that it can rejoin."""
     rewind_setting: str = ""
-    """The setting that enables rewinding, such as "use_pg_rewind". Only used in messages."""
+    """The setting that enables rewinding, such as "use_pg_rewind". It is only checked if it is named here."""
+    lossless_setting: str = ""
+    """The setting that promises that a failover loses no write, such as "synchronous_mode", if it is in force."""
+    ineligible_setting: str = ""
+    """The setting behind `ineligible`, such as "nofailover". Only used in messages."""
+    replicas_setting: str = ""
+    """The setting behind `replicas_required`, such as "min-replicas-to-write". Only used in messages."""
+    untested_settings: tuple[str, ...] = ()
+    """The settings that are on but cannot be checked, such as "watchdog". They are reported as not tested."""
     epoch_setting: str = ""
     """The setting that keeps a member on an old epoch from being promoted, if it is off. Only used in messages."""
     loss_setting: str = ""
     """The setting that reduces lost writes, such as "synchronous_mode_strict". Only used in messages."""
     fencing_setting: str = ""
     """The setting that shortens the time with two primaries, such as "watchdog". Only used in messages."""
+
+    @property
+    def write_grace_s(self) -> float:
+        """For how many seconds a primary may keep acknowledging writes after it has lost the required replicas."""
+        return 0.0 if self.synchronous else (self.replica_lag_s or USUAL_REPLICA_LAG_S) + LAG_ROUNDING_S

@@ -65,7 +65,7 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     """The host with a special role in the violation, which depends on the code.
 
     For `leader-behind`, the leader. For `stale-read`, the successor of a deposed leader. For `overlap` and for fencing
-    tokens, the newer candidate. For a missed failover, the lost primary.
+    tokens, the newer candidate. For a missed failover, the lost primary. For a setting, the server at fault.
     """
     explained_by: str | None = None
     """Why the finding does not count as a violation, if there is such an explanation.
@@ -84,6 +84,17 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     """Whether this would be a warning, and is a failure only because of `--fail-on`."""
     advice: str = ""
     """What the user can change to avoid it, as a sentence without a period, or "" if we do not know."""
+    setting: str = ""
+    """For a finding of the `settings` guarantee, the name of the setting that did not work."""
+
+
+class SettingResult(msgspec.Struct, frozen=True):
+    """Whether one of the system's settings, such as `failsafe_mode`, did what it promises."""
+
+    name: str
+    status: Literal["worked", "did not work", "not tested"]
+    reason: str
+    """The evidence, or what the run lacked, as a sentence without a period."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -128,6 +139,8 @@ class Result(msgspec.Struct):
     """The findings that data faults explain. `results.json` lists them at its top level."""
     dns_outages: list[ViolationRecord] = []
     """The outages during DNS faults. `Verdict.dns_outages` has them without duplicates."""
+    settings: list[SettingResult] = []
+    """For the `settings` guarantee, the outcome of each setting. `results.json` lists them at its top level."""
 
     @property
     def reasons(self) -> list[str]:

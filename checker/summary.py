@@ -100,6 +100,7 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
             name: str(why.get(name) or f"not enforced for {run.system or 'this system'}")
             for name, guarantee in catalog.guarantees_of(run.election).items()
             if name in run.unchecked or (guarantee.opt_in and name not in run.enforced_opt_ins)
+            if guarantee.applies_to(run)
         }
         guarantees |= {name: reason for name, reason in unreported.items() if name not in guarantees}
         if run.lease:  # a missed deadline is reported even if it is not enforced

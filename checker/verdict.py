@@ -39,7 +39,7 @@ from onethrone.checker.interface import Guarantee
 from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.loading import load, tabulate
 from onethrone.checker.reported_errors import LoggedError, LoggedErrorCounter
-from onethrone.checker.results import Reason, Result, Valid, ViolationRecord, not_reported, seconds
+from onethrone.checker.results import Reason, Result, SettingResult, Valid, ViolationRecord, not_reported, seconds
 from onethrone.checker.scenarios import Reach
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.summary import LongestTimes, Untestable
@@ -188,6 +188,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return sorted((finding for result in self.results for finding in result.noted), key=lambda one: one.time)
 
     @property
+    def settings(self) -> list[SettingResult]:
+        """Whether each failover setting that is on worked, did not work or was not tested. Only a primary has any."""
+        return [setting for result in self.results for setting in result.settings]
+
+    @property
     def allowed_overlaps(self) -> list[ViolationRecord]:
         """The overlaps of two leaders that no lease could have prevented and that do not fail the run, by time."""
         listed = [finding for result in self.results for finding in result.findings if finding.level != "failure"]
@@ -266,13 +271,15 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
-            del plain["fault_impact"]
+            del plain["fault_impact"], plain["settings"]
             for name in ("description", "warnings", "noted", "needs_proof", "unconfirmed", "dns_outages"):
                 if not plain[name]:
                     del plain[name]
         impact = [impact._asdict() for impact in self.impact]
         fields["outcome"] = self.outcome
         fields["warnings"] = [warning._asdict() for warning in self.warning_impact]
+        if self.settings:
+            fields["settings"] = msgspec.to_builtins(self.settings)
         fields["longest"] = msgspec.to_builtins(self.longest)
         return fields | ({"impact": impact} if impact else {}) | {"reasons": self.reasons, "results": by_name}
 
@@ -386,7 +393,7 @@ def check_guarantees(
     table: Table, guarantees: Iterable[Guarantee]
 ) -> tuple[dict[str, Result], dict[str | None, dict[str, Result]]]:
     """Checks these built-in guarantees, and returns (merged results by name, results by group and name)."""
-    guarantees = list(guarantees)
+    guarantees = [guarantee for guarantee in guarantees if guarantee.applies_to(table.run)]
     by_group: dict[str | None, dict[str, Result]] = {group: {} for group in [None, *table.groups]}
     for guarantee in guarantees:
         if guarantee.per_group:

@@ -40,7 +40,7 @@ from onethrone.nemesis.member_rounds import REMOVE
 from onethrone.nemesis.membership_validation import VOTERS_MIN
 from onethrone.nemesis.scenarios import SCENARIOS, Scenario
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
-from onethrone.nemesis.script import DETECTED, GAP, Context, Impossible, ScenarioScript
+from onethrone.nemesis.script import DETECTED, GAP, Context, Impossible, Primary, ScenarioScript
 
 MIN_DURATION_S = 20.0
 WARM_UP_S = 1.0
@@ -53,12 +53,19 @@ PRIMARY_BASIC = (
     scenarios.dead_primary,
     scenarios.primary_loses_coordinators,
     scenarios.coordinators_down,
+    scenarios.primary_loses_replicas,
+    scenarios.only_ineligible_left,
     scenarios.frozen_agent,
     scenarios.failover_without_coordinator,
 )
-"""The scenarios that show whether a primary is replaced, which writes are lost, and if there is split brain."""
+"""The scenarios that show whether a primary is replaced, which writes are lost, and if there is split brain.
+
+They also put each failover setting that is on into the situation that it exists for.
+"""
 PRIMARY_TIMEOUTS, PRIMARY_EXTRA_S = 12, 90
 """About how long those scenarios and the recovery phases take: in timeouts, plus seconds for restarts."""
+SETTING_TIMEOUTS, SETTING_EXTRA_S = 2, 20
+"""About how much longer they take for each scenario that only runs with a certain setting."""
 OPENING = 3 * len(BASIC) // 2
 """The number of rounds until every `BASIC` scenario has run. These rounds never overlap."""
 OVERLAP = 0.15
@@ -131,9 +138,11 @@ def generate(
     )
 
 
-def default_primary_limit_s(detect_s: float) -> float:
+def default_primary_limit_s(detect_s: float, primary: Primary) -> float:
     """Returns a time limit that fits the `PRIMARY_BASIC` scenarios, in seconds, rounded up to half a minute."""
-    return 30.0 * math.ceil((PRIMARY_TIMEOUTS * detect_s + PRIMARY_EXTRA_S) / 30)
+    for_settings = [each for each in PRIMARY_BASIC if each.has_setting and each.has_setting(primary)]
+    settings_s = len(for_settings) * (SETTING_TIMEOUTS * detect_s + SETTING_EXTRA_S) + (primary.needs_replicas_s or 0)
+    return 30.0 * math.ceil((PRIMARY_TIMEOUTS * detect_s + PRIMARY_EXTRA_S + settings_s) / 30)
 
 
 def _possible(context: Context, chosen: Sequence[str]) -> list[Scenario]:

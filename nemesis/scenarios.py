@@ -51,10 +51,12 @@ from onethrone.nemesis.script import (
     VOTED,
     Context,
     Impossible,
+    Primary,
     ScenarioScript,
     all_but,
     several,
 )
+from onethrone.nemesis.target_lists import HOST_PREFIX
 from onethrone.nemesis.targets import REPORTER, SPARE
 
 WRITERS = 15
@@ -74,6 +76,8 @@ PARTITION_SETUP_S = 0.2
 """How long busy hosts take to put a partition into effect."""
 ATTEMPTS_MAX = 5
 """How many times to generate a scenario before giving up on staying within `max_down`."""
+REJECTED_WRITES_S = 5.0
+"""How long clients get to try writes that a primary must not acknowledge. One such write may hang for seconds."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_PARTITION_S = (27.0, 33.0)
 """TCP retransmits 25 s into a partition, and then not for 26 s. These durations leave the longest silence."""
@@ -139,6 +143,7 @@ class Scenario(NamedTuple):
         lasts_long: Whether it takes tens of seconds, even with shortened timeouts.
         is_race: Whether a fault must land within a small part of a timeout, which is rare with shortened timeouts.
         among: The types of cluster that it is for.
+        has_setting: For a scenario that tests a setting of a primary, returns whether that setting is on.
     """
 
     name: str
@@ -149,9 +154,15 @@ class Scenario(NamedTuple):
     lasts_long: bool
     is_race: bool
     among: Among
+    has_setting: Callable[[Primary], bool] | None = None
 
     def suits(self, context: Context) -> bool:
-        """Returns True if the scenario is for this type of cluster (voting servers, or a primary with replicas)."""
+        """Returns True if the scenario is for this type of cluster (voting servers, or a primary with replicas).
+
+        A scenario that tests a setting is only for clusters that have that setting.
+        """
+        if self.has_setting:
+            return context.primary is not None and self.has_setting(context.primary)
         return (Among.VOTERS if context.primary is None else Among.REPLICAS) in self.among
 
     def generate(self, script: ScenarioScript) -> list[FaultSpec]:
@@ -159,6 +170,8 @@ class Scenario(NamedTuple):
 
         A sequence is pointless with some steps missing, so the scenario must stay within `max_down` as a whole.
         """
+        if self.has_setting and script.context.primary and not self.suits(script.context):
+            raise Impossible(needs="the setting that it tests (docs/scenarios.md)")
         if not self.suits(script.context):
             raise Impossible(
                 needs="servers that elect their own leader" if script.context.primary else "a primary with replicas"
@@ -207,12 +220,13 @@ def scenario(
     lasts_long: bool = False,
     is_race: bool = False,
     among: Among = Among.VOTERS,
+    has_setting: Callable[[Primary], bool] | None = None,
 ) -> Callable[[Callable[[ScenarioScript], None]], Scenario]:
     """Returns a decorator that registers a function as a `Scenario`, with its name and its docstring's first line."""
 
     def register(write: Callable[[ScenarioScript], None]) -> Scenario:
         name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
-        SCENARIOS[name] = Scenario(name, doc, write, shows, introduces, lasts_long, is_race, among)
+        SCENARIOS[name] = Scenario(name, doc, write, shows, introduces, lasts_long, is_race, among, has_setting)
         return SCENARIOS[name]
 
     return register
@@ -500,6 +514,24 @@ def returning_primary(script: ScenarioScript) -> None:
     script.start(CRASH, f"leader except {old}")
     script.stop(old)
     script.sleep(DETECTED)
+
+
+@scenario(among=Among.REPLICAS, has_setting=lambda primary: primary.needs_replicas_s is not None)
+def primary_loses_replicas(script: ScenarioScript) -> None:
+    """A primary that needs replicas to acknowledge writes loses all of them, while clients keep writing."""
+    primary = script.context.primary
+    assert primary is not None
+    # A silent standby blocks commits in any synchronous mode. Only a closed connection shows if the mode is strict.
+    script.start(CRASH + PARTITION if primary.is_synchronous else SILENT_PARTITION + CRASH, "followers", FROM_PEERS)
+    script.sleep(seconds=(primary.needs_replicas_s or 0) + REJECTED_WRITES_S)
+
+
+@scenario(among=Among.REPLICAS, has_setting=lambda primary: bool(primary.ineligible))
+def only_ineligible_left(script: ScenarioScript) -> None:
+    """The primary and all eligible replicas are down, so only a replica that must never be promoted could take over."""
+    assert script.context.primary is not None
+    ineligible = [f"{HOST_PREFIX}{host}" for host in script.context.primary.ineligible]
+    script.hit(CRASH, f"leader, {all_but(*ineligible)}", DETECTED + GAP)
 
 
 def _require_coordinators(script: ScenarioScript, count: int) -> None:

@@ -70,11 +70,18 @@ class Primary(NamedTuple):
         coordinators: The number of DCS servers or Sentinels that faults can reach.
         are_members: Whether they share the members' hosts, so that no fault hits one of them alone.
         agent: The program that promotes and demotes each server, if that is not the server itself.
+        ineligible: The hosts that are configured never to be promoted.
+        needs_replicas_s: If the primary needs replicas to acknowledge writes, how long it must be without them to show
+            that, in seconds. Otherwise None.
+        is_synchronous: Whether each commit waits for a standby.
     """
 
     coordinators: int = 0
     are_members: bool = False
     agent: str = ""
+    ineligible: tuple[str, ...] = ()
+    needs_replicas_s: float | None = None
+    is_synchronous: bool = False
 
     @property
     def apart(self) -> int:

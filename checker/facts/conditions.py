@@ -278,7 +278,7 @@ class PrimaryConditions(Conditions):
     @cached_property
     def majority(self) -> HealthyMajority | None:
         """The healthy majority as the class defines it, or None if there is none."""
-        primary, backed = self.primary, frozenset(filter(self._is_backed, self._fit))
+        primary, backed = self.primary, frozenset(filter(self.is_backed, self._fit))
         if not primary:
             return self._majority(backed, backed) if backed == self.voters else None
         if self._is_failover_due(backed):
@@ -341,7 +341,7 @@ class PrimaryConditions(Conditions):
         ends = [{link.host, link.peer} for link in self._links]
         return frozenset([other for other in others if {host, other} not in ends])
 
-    def _is_backed(self, host: str) -> bool:
+    def is_backed(self, host: str) -> bool:
         """Returns True if enough healthy, connected coordinators have good links to `host`, or if none are needed."""
         return not self._needed or bool(self._agreeing(self._linked_with(host, self.rules.coordinators), self._needed))
 
@@ -350,11 +350,11 @@ class PrimaryConditions(Conditions):
         if self.settings.holds_lock:
             if host in self.hosts("leads"):
                 return not self.has_quorum(host, NOBODY)
-            return not self._reaches_store(host)
+            return not self.reaches_store(host)
         apart = self.rules.coordinators - self._talking_with(host, self.rules.coordinators)
         return bool(self._agreeing(apart, self.rules.coordinators_needed))
 
-    def _reaches_store(self, host: str) -> bool:
+    def reaches_store(self, host: str) -> bool:
         """Returns True if `host` can reach a majority of the DCS, whose servers forward requests, or if there is no
         DCS.
         """
@@ -375,9 +375,9 @@ class PrimaryConditions(Conditions):
 
         Failsafe mode requires contact only with the replicas that still register with the DCS. `followers` is ignored.
         """
-        if not self.settings.holds_lock or self._reaches_store(leader):
+        if not self.settings.holds_lock or self.reaches_store(leader):
             return True
-        registered = frozenset(filter(self._reaches_store, self.voters - self.offline))
+        registered = frozenset(filter(self.reaches_store, self.voters - self.offline))
         return self.settings.failsafe and self._talking_with(leader, registered) == registered
 
     def leaders(self, parties: Iterable[Party]) -> Hosts:

@@ -12,6 +12,7 @@ The rules:
 
 1.  A replica that begins to lead was promoted. Any other member that leads takes over only from a lost primary, so an
     old primary that returns as primary does not take over. With a lock, neither does one that has not stepped down yet.
+    But if two members were promoted together, the one that stays takes over when the other steps down.
 2.  While the primary is lost, each replica keeps the status that it had. But a fault on the replica ends `caught-up`.
     So does the restart of a coordinator that is not a DCS, because it may not know the replicas or find them stale.
 3.  Coordinators promote the most advanced replica. So a replica that they could have chosen has not diverged, unless
@@ -29,7 +30,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import Final
+from typing import Final, NamedTuple
 
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.fact import IMPAIRING, ON_LINKS, Extent, Fact, Rows
@@ -37,10 +38,20 @@ from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span, 
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.replication import Replication
+from onethrone.checker.schema import RunOp
 
 KINDS: Final = ("primary", "caught-up", "standby", "diverged")
 POLL_NS: Final = 2_000_000_000
 """The maximum error in the time of a role change that is observed by polling."""
+
+
+class Takeover(NamedTuple):
+    """A change of the primary: `new` replaced `old` at `time`. `old` had been primary from `old_since`, both in ns."""
+
+    old: str
+    new: str
+    time: int
+    old_since: int
 
 
 def facts(table: Table) -> Rows:
@@ -54,7 +65,7 @@ def facts(table: Table) -> Rows:
                 for kind, times in _as_replica(table, settings, host, primary).items():
                     yield Fact(kind, host), Extent.exactly(times.within(since, until))
                 if not settings.rewinds and _may_diverge(table, settings, host, since):
-                    apart = Intervals([(since, _rejoined_at(table, host, since))])
+                    apart = Intervals([(since, rejoined_at(table, host, since))])
                     yield Fact("diverged", host), _without(apart, _acts_as_primary(table, host))
 
 
@@ -83,26 +94,56 @@ def primaries(table: Table) -> StepFunction[str]:
     """
     changes, voters = [(-FOREVER, "")], table.run.voters
     holds_lock = table.run.replication is not None and table.run.replication.holds_lock
-    promotions = {time: host for host in voters for time in _promotions(table, host)}
+    promoted = {time: host for host in voters for time in promotions(table, host)}
     able = sweep({host: ALWAYS - lost(table, host) for host in voters}, frozenset)
-    for time in sorted({*promotions, *able.times}):
+    for time in sorted({*promoted, *able.times}):
         since, primary = changes[-1]
         rivals = [(_leads_since(table, host, time), host) for host in able.at(time)]
-        heirs = [(began, host) for began, host in rivals if began >= since or not holds_lock]
-        if time in promotions:
-            changes.append((time, promotions[time]))
+        # A member that has been able to lead all along may be the one that really has the lock.
+        heirs = [
+            (began, host)
+            for began, host in rivals
+            if began >= since or not holds_lock or not lost(table, host).overlapping(since, time)
+        ]
+        if time in promoted:
+            changes.append((time, promoted[time]))
         elif heirs and primary not in able.at(time):
             changes.append((time, max(heirs)[1]))
     return StepFunction(changes)
 
 
-def _promotions(table: Table, host: str) -> Iterator[int]:
-    """Yields the times at which a host began to lead after its current process had reported being a replica."""
+@derived
+def takeovers(table: Table) -> list[Takeover]:
+    """Returns each change from one primary to another, in the order of time."""
+    tenures = pairwise(primaries(table))
+    return [Takeover(old, new, time, since) for (since, _, old), (time, _, new) in tenures if old]
+
+
+def lock_ttl_ns(run: RunOp) -> int:
+    """Returns how long the primary's lock lasts. Without `ttl_s`, that is at most the step-down deadline."""
+    return round(run.replication.ttl_s * 1e9) if run.replication and run.replication.ttl_s else run.stepping_down_ns
+
+
+def requests_to(table: Table, hosts: frozenset[str]) -> Intervals:
+    """Returns the times of the faults that only ask something of one of these hosts, such as to step down."""
+    return Intervals(
+        (fault.since, fault.until)
+        for fault in table.faults
+        if not (fault.effects or fault.value.is_load or fault.value.shape)
+        if hosts.intersection(fault.value.hosts)
+    )
+
+
+@derived
+def promotions(table: Table, host: str) -> list[int]:
+    """Returns the times at which a host began to lead after its current process had reported being a replica."""
     follows, assumed, stopped = (table.when(kind, of=host).recorded for kind in ("follows", "assumed", "stopped"))
+    times = []
     for since, until in table.when("leads", of=host).recorded.gaps(-FOREVER, FOREVER):
         started_at = max([since, *(end for _, end in stopped.overlapping(since, until))])
         if until < FOREVER and (follows - assumed).overlapping(started_at, until):
-            yield until
+            times.append(until)
+    return times
 
 
 def _leads_since(table: Table, host: str, time: int) -> int:
@@ -186,7 +227,7 @@ def _others(table: Table, host: str) -> Iterator[str]:
     return (other for other in (*table.run.voters, *table.run.coordinators) if other != host)
 
 
-def _rejoined_at(table: Table, host: str, time: int) -> int:
+def rejoined_at(table: Table, host: str, time: int) -> int:
     """Returns when a host next became primary or steadily followed the primary, from `time` on, or else `FOREVER`.
 
     Following only briefly does not count, because a diverged replica may stream for an instant each time that it tries.

@@ -18,6 +18,9 @@ The rules:
     `restarts_epochs` starts the numbering of epochs again, and makes the result inconclusive.
 6.  Primaries may reuse an epoch, even that of another primary. With `replication`, only writes can prove a split brain
     (`checker.failover_cost`), which is only a warning within the limit `two_primaries_s`.
+7.  A lock lets only one replica win a failover. Two promoted replicas that lead at the same time fail the run even if
+    the guarantee is not enforced, unless a fault touched either of them or the DCS, from one `ttl` before the first
+    promotion until the second.
 """
 
 from __future__ import annotations
@@ -25,22 +28,42 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
-from itertools import groupby, pairwise, takewhile
+from itertools import groupby, pairwise, permutations, takewhile
 from operator import attrgetter
+from typing import NamedTuple
 
 from onethrone.checker import failover_cost
 from onethrone.checker.facts import replicas, writes
+from onethrone.checker.facts.fact import EFFECTS, Proof
 from onethrone.checker.facts.leaderships import stretches
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, format_duration
+from onethrone.checker.results import Reason, Result, format_duration, seconds
 from onethrone.checker.wording import GuaranteeSummary
 
 UNNAMED_MAX_NS = 2_000_000_000
 """A leadership without any epoch is ignored if it is shorter than this, just as polling could have missed it."""
+
+
+class DoublePromotion(NamedTuple):
+    """The reports of two promoted replicas, and for how many ns both then certainly led."""
+
+    first: Op
+    second: Op
+    overlap_ns: int
+
+    @property
+    def hosts(self) -> frozenset[str]:
+        """The two replicas."""
+        return frozenset([str(self.first.process), str(self.second.process)])
+
+    @property
+    def is_simultaneous(self) -> bool:
+        """Whether the promotions are so close that the first server cannot have stepped down unnoticed in between."""
+        return self.second.time - self.first.time < replicas.POLL_NS
 
 
 def check(table: Table) -> Result:
@@ -81,7 +104,10 @@ def _check_primaries(table: Table, setting: str) -> Result:
     `setting` names the system's fencing setting, for the finding's advice.
     """
     findings, limit_s = Findings(table, GUARANTEE.name, rests_on_timing=True), table.run.deadlines.two_primaries_s
-    splits = failover_cost.split_brains(table)
+    splits, doubles = failover_cost.split_brains(table), list(_double_promotions(table))
+    for double in doubles:
+        if not _was_disturbed(table, double):
+            _report_double_promotion(table, findings, double)
     for split in splits:
         new, old, last = split.new, split.old[0], split.old[-1]
         message = (
@@ -93,7 +119,13 @@ def _check_primaries(table: Table, setting: str) -> Result:
         numbers = {"duration_s": split.length_s, "writes": len(split.old), "deadline_s": limit_s}
         finding = findings.new(TWO_PRIMARIES, message, ops, servers, old.time, **numbers)
         finding.since, finding.until = new.time, last.time
-        finding.advice = f"Configure {setting} to shorten a split brain" if setting else ""
+        # Fencing stops a primary that has lost its lock. It does not stop a replica that believes that it has won.
+        is_race = any(
+            double.is_simultaneous and double.hosts == set(servers)
+            for double in doubles
+            if double.first.time <= new.time <= double.second.latest + double.overlap_ns
+        )
+        finding.advice = f"Configure {setting} to shorten a split brain" if setting and not is_race else ""
         findings.append(finding, ("presence", "absence"), is_tolerated=bool(limit_s and split.length_s <= limit_s))
     writers = {op.server for op in writes.acknowledgements(table)} - {None}
     stats = {
@@ -103,6 +135,65 @@ def _check_primaries(table: Table, setting: str) -> Result:
         "splits": len(splits),
     }
     return findings.result(stats, untested=None if len(writers) > 1 else "at most one server acknowledged writes")
+
+
+def _double_promotions(table: Table) -> Iterator[DoublePromotion]:
+    """Yields each promotion at which another promoted replica was certainly still leading, in a system with a lock."""
+    if not (table.run.replication and table.run.replication.holds_lock):
+        return
+    for one, other in permutations(table.run.voters, 2):
+        leads = table.when("leads", of=one)
+        both = (leads.sure & table.when("leads", of=other).sure) - table.when("assumed", of=frozenset([one, other])).may
+        for time in replicas.promotions(table, other):
+            for since, until in leads.recorded.overlapping(time, time + 1):
+                first, second = table.report_at(one, since), table.report_at(other, time)
+                if not (first and second) or (first.time, first.index) > (second.time, second.index):
+                    continue
+                overlap_ns = sum(end - start for start, end in both.within(time, min(until, table.last_time)).spans[:1])
+                double = DoublePromotion(first, second, overlap_ns)
+                # Otherwise, a late poll may only make a quick handover look like an overlap.
+                is_proven = double.is_simultaneous or overlap_ns > replicas.POLL_NS or _shared_epoch(double) is not None
+                if overlap_ns and is_proven and since in replicas.promotions(table, one):
+                    yield double
+
+
+def _shared_epoch(double: DoublePromotion) -> int | None:
+    """Returns the epoch that both promoted replicas reported, or None if they did not report the same one."""
+    first, second = double.first, double.second
+    is_shared = _names_epoch(first) and _names_epoch(second) and first.value.epoch == second.value.epoch
+    return first.value.epoch if is_shared else None
+
+
+def _was_disturbed(table: Table, double: DoublePromotion) -> bool:
+    """Returns True if a fault may have touched either replica or the DCS from one `ttl` before the first promotion on.
+
+    Faults on other members, such as the old primary, and on their links do not count. They only start the failover.
+    """
+    since, until = double.first.earliest - replicas.lock_ttl_ns(table.run), double.second.latest
+    bystanders = table.run.ensemble.keys() - double.hosts - set(table.run.coordinators)
+    return replicas.requests_to(table, double.hosts).touches(since, until) or any(
+        extent.may.touches(since, until)
+        for fact, extent in table.rows(*EFFECTS, "service-down")
+        if bystanders.isdisjoint([fact.host, fact.peer])
+    )
+
+
+def _report_double_promotion(table: Table, findings: Findings, double: DoublePromotion) -> None:
+    """Adds a `two-promotions` violation."""
+    first, second, epoch = double.first, double.second, _shared_epoch(double)
+    in_epoch = "" if epoch is None else f" to {table.run.words.epoch} {epoch}"
+    message = (
+        f"{first.process} (op {first.index}) and {second.process} (op {second.index}) were both promoted{in_epoch}, "
+        f"{format_duration(seconds(second.time - first.time))} apart, although only one of them can hold the lock; "
+        f"both were primary for {format_duration(seconds(double.overlap_ns))}"
+    )
+    ops, numbers = [first.index, second.index], {"epoch": epoch, "duration_s": seconds(double.overlap_ns)}
+    finding = findings.new(TWO_PROMOTIONS, message, ops, double.hosts, second.time, **numbers)
+    # A stall is like a pause: the first replica may have lost the lock before it got to promote its server.
+    stalled = table.when("stalled", of=double.hosts).may
+    is_stalled = stalled.touches(first.earliest - replicas.lock_ttl_ns(table.run), second.latest)
+    rests_on: list[Proof] = ["presence", "lines"] if double.is_simultaneous else ["presence", "lines", "absence"]
+    findings.append(finding, rests_on, Reason("starved", "a host was short of CPU time") if is_stalled else None)
 
 
 def _names_epoch(op: Op) -> bool:
@@ -253,6 +344,15 @@ TWO_PRIMARIES = ViolationType(
     extent=by_number("duration_s"),
 )
 
+TWO_PROMOTIONS = ViolationType(
+    code="two-promotions",
+    severity="critical",
+    title="two replicas were promoted at the same time",
+    impact=lambda of: f"Two replicas, {of.worst_servers}, were promoted at the same time",
+    rank=49,
+    extent=by_number("duration_s"),
+)
+
 EPOCH_REUSED = ViolationType(
     code="epoch-reused",
     severity="high",
@@ -268,7 +368,7 @@ GUARANTEE = Guarantee(
     statement="No two servers become the {leader} of the same {epoch}.",
     category="safety",
     check=check,
-    violation_types=(TWO_LEADERS, TWO_PRIMARIES, EPOCH_REUSED),
+    violation_types=(TWO_LEADERS, TWO_PRIMARIES, TWO_PROMOTIONS, EPOCH_REUSED),
     needs=("epochs",),
     needs_faults=False,
     stat_labels={

@@ -9,6 +9,7 @@ import msgspec
 
 from onethrone.checker import schema, synonyms
 from onethrone.checker.facts.dns import allowance_ns
+from onethrone.checker.replication import Replication
 from onethrone.checker.watch import longest_clock_ns
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.interface import Profile, Timing
@@ -28,12 +29,26 @@ def context(run: Mapping[str, Any], timing: Timing, fault_types: Collection[str]
     are_members = not run_op.ensemble.keys().isdisjoint(coordinators)
     return Context(
         servers=len(run_op.voters),
-        primary=Primary(len(coordinators), are_members, replication.agent) if replication else None,
+        primary=primary_of(replication, len(coordinators), are_members) if replication else None,
         fault_types=fault_types,
         detect_s=timing.detect_s,
         settle_s=SETTLE_S + timing.typical_boot_s,
         recovery_s=recovery_phase_s(run),
         snapshot_writes=timing.snapshot_writes,
+    )
+
+
+def primary_of(replication: Replication, coordinators: int = 0, are_members: bool = False) -> Primary:
+    """Returns what the schedule generator needs to know about a primary. See `Primary` for the other arguments."""
+    # An agent needs `settle_s` to drop a synchronous standby, after which only strict mode still blocks commits.
+    wait_s = replication.settle_s if replication.synchronous else replication.write_grace_s
+    return Primary(
+        coordinators,
+        are_members,
+        replication.agent,
+        ineligible=replication.ineligible,
+        needs_replicas_s=wait_s if replication.replicas_required else None,
+        is_synchronous=replication.synchronous,
     )
 
 

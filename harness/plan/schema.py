@@ -37,6 +37,7 @@ import msgspec
 from onethrone.checker.schema import KnownLimit
 from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.attach import AttachPlan
+from onethrone.harness.plan.generated_schedule import primary_of
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of, spares_of
 from onethrone.harness.plan.options import (
@@ -230,7 +231,7 @@ def time_limit_s(plan: Plan, system: System) -> float:
         return plan.time.limit_s
     profile = system.profile()
     if profile.replication:  # its deadline allows for rare retries, and can be far longer than any usual failover
-        return generator.default_primary_limit_s(profile.timing.detect_s)
+        return generator.default_primary_limit_s(profile.timing.detect_s, primary_of(profile.replication))
     if plan.time.speedup == 1 or profile.lease:  # a lock test's default already scales with the lease
         return profile.timing.run_s
     return max(FAST_RUN_S, 10.0 * math.ceil(FAST_RUN_DETECTIONS * profile.timing.detect_s / 10))

@@ -206,6 +206,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "violation_count": len(violations),
         "replay_command": _replay_command(run.folder, rows),
         "proofs": [_proof_row(op, timeline.words) for op in run.proofs.values()],
+        "setting_results": verdict.settings,
         "guarantees": [guarantee_row(result, facts["explanations"], timeline.words) for result in verdict.results],
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),

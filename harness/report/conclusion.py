@@ -23,7 +23,7 @@ from onethrone.checker import dns_outages, summary
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.impact import ImpactSentence, impact_of, name_cluster
 from onethrone.checker.insufficient_testing import NO_FAULT, NO_LEADER_EVER
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import format_duration
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.wording import describe_cluster
@@ -79,6 +79,7 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
         "Accepted": [_with_code(accepted) for accepted in verdict.accepted_impact],
         **_advice_row(verdict),
         "Outage": _outage(verdict) if verdict.valid is True else "",
+        "Settings": _describe_settings(verdict),
         "Tested": tested,
         "Not tested": next(_untested(verdict), other_faults),
         "Report": report_in(resolve(path)) or "",
@@ -125,6 +126,17 @@ def _describe_warnings(verdict: Verdict) -> list[str]:
         code = verdict.warning_impact[0].code
         lines[0] = f"{code}: add --fail-on {code} to fail such runs, or --accept {code} if this is expected"
     return lines
+
+
+def _describe_settings(verdict: Verdict) -> list[str]:
+    """Returns a line with the settings that worked or did not work, and a line for each one that was not tested."""
+    outcomes = []
+    for status in ("did not work", "worked"):
+        names = [setting.name for setting in verdict.settings if setting.status == status]
+        if names:
+            outcomes.append(f"{join_with_and(names)} {status}")
+    untested = [f"{one.name} not tested: {one.reason}" for one in verdict.settings if one.status == "not tested"]
+    return ["; ".join(outcomes), *untested] if outcomes else untested
 
 
 def _with_code(impact: ImpactSentence) -> str:
@@ -213,7 +225,8 @@ def _untested(verdict: Verdict) -> Iterator[str]:
 
     Faults and scenarios that cannot apply to the system appear only in the HTML report.
     """
-    guarantees = [result.name for result in verdict.results if result.status == "not tested"]
+    # Settings have a row of their own.
+    guarantees = [result.name for result in verdict.results if result.status == "not tested" and not result.settings]
     scenarios = [name for name, reach in verdict.scenarios.items() if not (reach.reached or reach.impossible)]
     # An outage that is reported as a warning already shows what became of the failover.
     has_outage = any(result.name in ("convergence", "failover") and result.findings for result in verdict.results)

@@ -26,14 +26,21 @@ from onethrone.harness.systems.toml_system.tables import SystemFile, declared_s
 
 UNENFORCED_ROUNDS = 3
 """The deadline of an unenforced guarantee, in multiples of `detect_s`. It sets the length of the recovery phases."""
-_WORDS = {"unique-leader": ("always", "strict", "durable"), "no-crash": ("always", "reported")}
+_WORDS = {
+    "unique-leader": ("always", "strict", "durable"),
+    "no-crash": ("always", "reported"),
+    "settings": ("always", "reported"),
+}
 """The allowed values of the guarantees that accept more than "always"."""
 
 
 def specs_of(file: SystemFile) -> tuple[GuaranteeSpec, ...]:
-    """Returns a `GuaranteeSpec` for each guarantee of an election among servers, declared or not."""
+    """Returns a `GuaranteeSpec` for each guarantee of an election among servers that can apply, declared or not."""
     return tuple(
-        spec_of(file, name) for name in catalog.guarantees_of(AMONG_SERVERS) if catalog.declared_as(name) == name
+        spec_of(file, name)
+        for name, guarantee in catalog.guarantees_of(AMONG_SERVERS).items()
+        if catalog.declared_as(name) == name
+        if file.replication is not None or name in file.guarantees or "replication" not in guarantee.needs
     )
 
 
@@ -139,6 +146,10 @@ def _unmet_needs(file: SystemFile, guarantee: Guarantee) -> list[str]:
         "appends": (
             file.clients is None or bool(file.clients.command or file.clients.append),
             "needs an `append` command in [clients], to add a value to a list",
+        ),
+        "replication": (
+            file.replication is not None or bool(file.compose),
+            "needs a [replication] table, which says what the settings promise",
         ),
         "step-downs": (
             bool(file.sources("no_leader", "steps_down")),

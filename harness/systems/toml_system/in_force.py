@@ -67,6 +67,8 @@ class InForceAnswer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     votes: bool = True
     voters: int = 0
     eligible: bool = True
+    ineligible_setting: _Sentence = ""
+    untested_settings: _Sentences = ()
     has_data: bool = True
     delay_s: Annotated[float, Meta(ge=0, lt=1e9)] = 0.0
     decides: bool = False
@@ -163,6 +165,8 @@ def combine_answers(
         client_ports={name: answer.client_port for name, answer in answers.items() if answer.client_port},
         names={name: tuple(map(printable, answer.names)) for name, answer in answers.items() if answer.names},
         ineligible=tuple(name for name, answer in answers.items() if not answer.eligible),
+        ineligible_setting=printable(" or ".join(sorted({answer.ineligible_setting for answer in every} - {""}))),
+        untested_settings=tuple(sorted({printable(name) for answer in every for name in answer.untested_settings})),
         without_data=tuple(name for name, answer in answers.items() if not answer.has_data),
         learners=tuple(name for name, answer in answers.items() if answer.is_learner),
         delays_s={name: answer.delay_s for name, answer in answers.items() if answer.delay_s},

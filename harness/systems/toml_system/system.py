@@ -310,7 +310,13 @@ class TomlSystem:
         ineligible = tuple(dict.fromkeys([*own.ineligible, *detected, *self._roles.witnesses]))
         is_detected = self._file.assumed is not None and self._attached and self._file.in_force.command
         coordinators = self._assumed.coordinators if is_detected else own.coordinators
-        return msgspec.structs.replace(own, ineligible=ineligible, coordinators=coordinators)
+        return msgspec.structs.replace(
+            own,
+            ineligible=ineligible,
+            coordinators=coordinators,
+            ineligible_setting=self._assumed.ineligible_setting or own.ineligible_setting,
+            untested_settings=tuple(dict.fromkeys([*own.untested_settings, *self._assumed.untested_settings])),
+        )
 
     def _services(self) -> Iterator[ServerSpec]:
         """Yields a `ServerSpec` for each instance of each entry of `[services]`.

@@ -273,6 +273,10 @@ class AssumedTable(msgspec.Struct, frozen=True):
     """The names by which each member is known to its peers."""
     ineligible: Texts = ()
     """The members that are never promoted."""
+    ineligible_setting: str = ""
+    """The name of the setting that makes those members ineligible."""
+    untested_settings: Texts = ()
+    """The settings that are on, but that no run can test."""
     without_data: Texts = ()
     """The members that vote but hold no data. No clients connect to them."""
     learners: Texts = ()

@@ -87,18 +87,18 @@ def settings(dynamic: dict[str, Any], local: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def why_never_promoted(dynamic: dict[str, Any], local: dict[str, Any]) -> str | None:
-    """Returns why Patroni would never promote this member, or None if it may."""
+def why_never_promoted(dynamic: dict[str, Any], local: dict[str, Any]) -> tuple[str, str] | None:
+    """Returns the setting that keeps Patroni from promoting this member, with an explanation, or None."""
     if is_on(dynamic.get("pause")):
-        return "the cluster is paused"
+        return "pause", "the cluster is paused"
     pairs = [("nofailover", "failover_priority")]
     if synchronous_mode(dynamic, local) in ("on", "strict"):
         pairs.append(("nosync", "sync_priority"))
     for flag, priority in pairs:
         if is_on(local.get(f"tags.{flag}")):
-            return f"it has the tag {flag}"
+            return flag, f"it has the tag {flag}"
         if local.get(f"tags.{flag}") is None and int(local.get(f"tags.{priority}", 1)) <= 0:
-            return f"its tag {priority} is 0 or negative"
+            return f"{priority} 0", f"its tag {priority} is 0 or negative"
     return None
 
 
@@ -114,6 +114,16 @@ def apply_delay_s(dynamic: dict[str, Any], local: dict[str, Any]) -> float:
             value = query(f"SHOW {APPLY_DELAY}")
     match = re.fullmatch(r"(\d+(?:\.\d+)?) *(us|ms|s|min|h|d|)", str(value).strip())
     return float(match[1]) * UNITS_S[match[2]] if match else 0.0
+
+
+def untested_settings(dynamic: dict[str, Any], local: dict[str, Any]) -> list[str]:
+    """Returns the failover settings that the user has configured, but that no run can test."""
+    names = ["maximum_lag_on_failover"] if "maximum_lag_on_failover" in dynamic else []
+    # YAML reads a bare `off` as false.
+    is_watchdog_off = str(local.get("watchdog.mode")).lower() in ("off", "false")
+    if any(key.startswith("watchdog.") for key in local) and not is_watchdog_off:
+        names.append("watchdog")
+    return names
 
 
 def store_hosts(local: dict[str, Any]) -> list[str]:
@@ -207,7 +217,8 @@ def answer() -> dict[str, Any]:
     """Returns everything that this script prints: the settings, ports, versions and role of this host's Patroni."""
     local = patroni().values
     dynamic, (in_session, no_clients) = dynamic_configuration(local), client_settings()
-    port, why = patroni().port("postgresql", 5432), why_never_promoted(dynamic, local)
+    port = patroni().port("postgresql", 5432)
+    ineligible_setting, why = why_never_promoted(dynamic, local) or ("", "")
     is_standby = any(dynamic.get(f"standby_cluster.{key}") for key in ("host", "port", "restore_command"))
     return {
         "settings": settings(dynamic, local) | in_session,
@@ -217,6 +228,8 @@ def answer() -> dict[str, Any]:
         "releases": releases(local),
         "eligible": not why,
         "delay_s": apply_delay_s(dynamic, local),
+        "ineligible_setting": ineligible_setting,
+        "untested_settings": untested_settings(dynamic, local),
         "decides": "raft.self_addr" in local,
         "coordinators": store_hosts(local),
         "no_deadlines": "this is a standby cluster, which has no primary" if is_standby else "",

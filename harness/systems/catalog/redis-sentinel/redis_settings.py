@@ -69,7 +69,8 @@ def _server_settings(process: on_host.Process) -> dict[str, Any]:
         **timeouts,
         "valkey": "valkey_version" in about,
         "min_replicas": int(config["min-replicas-to-write"]) if lag_s else 0,
-        "max_lag_s": lag_s,
+        # Without CONFIG, the lag is unknown and the number of replicas is a guess, so neither may fail a run.
+        "max_lag_s": lag_s if "min-replicas-max-lag" in config else 0,
     }
     answer = {"settings": settings, "client_port": connection.port, "ports": [connection.port]}
     answer["releases"] = {"Redis": about["redis_version"]}
