@@ -93,7 +93,7 @@ def check(table: Table) -> Result:
     settings, findings = table.run.replication, Findings(table, GUARANTEE.name)
     assert settings is not None
     trials = []
-    for name, check_setting in _checks(settings):
+    for name, check_setting in _checks(table.run, settings):
         own = SettingFindings(findings, name)
         trials.append((own, check_setting(table, settings, own)))
     is_tested = any(trial.evidence for _, trial in trials)
@@ -108,14 +108,14 @@ def check(table: Table) -> Result:
 def has_settings(run: RunOp) -> bool:
     """Returns True if the run has a primary, and at least one setting that this guarantee reports on."""
     settings = run.replication
-    return settings is not None and bool(settings.untested_settings or any(_checks(settings)))
+    return settings is not None and bool(settings.untested_settings or any(_checks(run, settings)))
 
 
-def _checks(settings: Replication) -> Iterator[tuple[str, SettingCheck]]:
+def _checks(run: RunOp, settings: Replication) -> Iterator[tuple[str, SettingCheck]]:
     """Yields the name and the check of each setting that is on. The default names are Patroni's or Redis's."""
     if settings.failsafe and settings.holds_lock:
         yield FAILSAFE_MODE, _check_failsafe
-    if settings.ineligible:
+    if set(settings.ineligible) - set(run.without_data):  # a witness is ineligible by nature, not by a setting
         usual = "nofailover" if settings.holds_lock else "replica-priority 0"
         yield settings.ineligible_setting or usual, _check_ineligible
     if settings.synchronous and settings.lossless_setting:
@@ -239,7 +239,7 @@ def _report_demotion(table: Table, findings: SettingFindings, primary: str, sinc
 
 def _check_ineligible(table: Table, settings: Replication, findings: SettingFindings) -> Trial:
     """Checks that no ineligible replica was promoted."""
-    ineligible = [host for host in settings.ineligible if host in table.run.ensemble]
+    ineligible = [host for host in settings.ineligible if host not in table.run.without_data]
     failovers = replicas.takeovers(table)
     for takeover in (one for one in failovers if one.new in ineligible):
         # A server that restarts as a primary because of its own configuration was not promoted by anyone.
@@ -248,8 +248,8 @@ def _check_ineligible(table: Table, settings: Replication, findings: SettingFind
             message = f"{takeover.new} was promoted in place of {takeover.old}, although it must never be promoted"
             ops = table.ops_around(takeover.time, takeover.time)
             findings.add(INELIGIBLE_PROMOTED, message, ops, [takeover.new], takeover.time, rests_on=("order",))
-    if_untested = f"the primary was never lost while {join_with_and(list(settings.ineligible))} could have replaced it"
-    alone_ns = _longest_without_candidates(table, frozenset(ineligible))
+    if_untested = f"the primary was never lost while {join_with_and(ineligible)} could have replaced it"
+    alone_ns = _longest_without_candidates(table, frozenset(settings.ineligible))
     if alone_ns >= max(round(settings.ttl_s * 1e9), table.run.detection_ns):
         return Trial(f"no replica was promoted in {_duration(alone_ns)} with only ineligible ones left", if_untested)
     fit = union(table.when("caught-up", of=host).sure for host in ineligible)

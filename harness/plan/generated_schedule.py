@@ -29,7 +29,7 @@ def context(run: Mapping[str, Any], timing: Timing, fault_types: Collection[str]
     are_members = not run_op.ensemble.keys().isdisjoint(coordinators)
     return Context(
         servers=len(run_op.voters),
-        primary=primary_of(replication, len(coordinators), are_members) if replication else None,
+        primary=primary_of(replication, run_op.without_data, len(coordinators), are_members) if replication else None,
         fault_types=fault_types,
         detect_s=timing.detect_s,
         settle_s=SETTLE_S + timing.typical_boot_s,
@@ -38,7 +38,9 @@ def context(run: Mapping[str, Any], timing: Timing, fault_types: Collection[str]
     )
 
 
-def primary_of(replication: Replication, coordinators: int = 0, are_members: bool = False) -> Primary:
+def primary_of(
+    replication: Replication, witnesses: Collection[str], coordinators: int = 0, are_members: bool = False
+) -> Primary:
     """Returns what the schedule generator needs to know about a primary. See `Primary` for the other arguments."""
     # An agent needs `settle_s` to drop a synchronous standby, after which only strict mode still blocks commits.
     wait_s = replication.settle_s if replication.synchronous else replication.write_grace_s
@@ -46,7 +48,7 @@ def primary_of(replication: Replication, coordinators: int = 0, are_members: boo
         coordinators,
         are_members,
         replication.agent,
-        ineligible=replication.ineligible,
+        ineligible=tuple(host for host in replication.ineligible if host not in witnesses),
         needs_replicas_s=wait_s if replication.replicas_required else None,
         is_synchronous=replication.synchronous,
     )

@@ -231,7 +231,8 @@ def time_limit_s(plan: Plan, system: System) -> float:
         return plan.time.limit_s
     profile = system.profile()
     if profile.replication:  # its deadline allows for rare retries, and can be far longer than any usual failover
-        return generator.default_primary_limit_s(profile.timing.detect_s, primary_of(profile.replication))
+        primary = primary_of(profile.replication, profile.roles.witnesses)
+        return generator.default_primary_limit_s(profile.timing.detect_s, primary)
     if plan.time.speedup == 1 or profile.lease:  # a lock test's default already scales with the lease
         return profile.timing.run_s
     return max(FAST_RUN_S, 10.0 * math.ceil(FAST_RUN_DETECTIONS * profile.timing.detect_s / 10))

@@ -115,7 +115,7 @@ class LiveChecker:
 
 def _is_refutable(violation: ViolationRecord) -> bool:
     """Returns True if a violation rests on missing reports, so that a late report could still disprove it."""
-    return violation.since is not None or violation.guarantee in ("evidence", "no-crash")
+    return violation.since is not None or violation.guarantee in ("evidence", "no-crash", "settings")
 
 
 class HistoryWatcher:

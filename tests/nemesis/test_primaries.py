@@ -106,7 +106,7 @@ def scenarios_of(schedule: Schedule) -> list[str]:
 
 
 def test_a_default_schedule_has_time_for_a_held_failover_and_faults_of_the_coordinators() -> None:
-    cursor = ScheduleCursor(generator.generate(1, PATRONI, generator.default_primary_limit_s(30.0)))
+    cursor = ScheduleCursor(generator.generate(1, PATRONI, generator.default_primary_limit_s(30.0, Primary(3))))
     while (entry := cursor.next) is not None:  # each wait takes about as long as a server needs to rejoin
         cursor.advance(15.0 if entry.step == WAIT else 0.0)
     ran = cursor.recorded()
@@ -139,3 +139,12 @@ def test_a_generated_schedule_leaves_most_coordinators_up_if_only_one_may_be_dow
     names = scenarios_of(generator.generate(1, PATRONI._replace(max_down=1), 2000.0))
     assert "failover-without-coordinator" in names
     assert "coordinators-down" not in names
+
+
+def test_a_default_schedule_also_has_time_for_the_scenario_of_each_setting() -> None:
+    primary = Primary(3, agent="a", ineligible=("db2",), needs_replicas_s=22.0, is_synchronous=True)
+    limit_s = generator.default_primary_limit_s(30.0, primary)
+    cursor = ScheduleCursor(generator.generate(1, PATRONI._replace(primary=primary), limit_s))
+    while (entry := cursor.next) is not None:
+        cursor.advance(15.0 if entry.step == WAIT else 0.0)
+    assert scenarios_of(cursor.recorded())[3:6] == ["primary-loses-replicas", "only-ineligible-left", "frozen-agent"]
