@@ -44,6 +44,9 @@ WHY_UNTESTABLE: Final = {
     "maximum_lag_on_failover": "the history does not record WAL positions",
 }
 """Why some well-known settings are never tested."""
+STARVED: Final = Reason("starved", "a host was short of CPU time just then")
+STANDSTILL_SHARE: Final = 0.99
+"""The share of its time that a server must spend waiting for a CPU before it may miss even a trivial request."""
 
 
 class Trial(NamedTuple):
@@ -163,11 +166,18 @@ def _link_faults(table: Table, hosts: frozenset[str], peers: frozenset[str]) -> 
     )
 
 
-def _starvation(table: Table, hosts: frozenset[str], since: int, until: int) -> Reason | None:
-    """Returns an inconclusive reason if one of these hosts may have missed a timeout for lack of CPU time, or None."""
-    stalls = cpu_waits.delay(table, hosts, Intervals([(since, until)])).stalls
-    if stalls or table.when("starved", of=hosts).may.touches(since, until):
-        return Reason("starved", "a host was short of CPU time just then")
+def _standstill(table: Table, hosts: frozenset[str], since: int, until: int) -> Reason | None:
+    """Returns `STARVED` if one of these hosts may have got almost no CPU time for a whole detection time, or None.
+
+    Answering a peer or running a timer takes only milliseconds, so a server that is merely slow still does it in time.
+    """
+    if table.when("starved", of=hosts).may.touches(since, until):
+        return STARVED
+    length_ns = max(table.run.detection_ns, 10**9)
+    for start in range(since, until, length_ns // 2):
+        lost_ns = cpu_waits.delay(table, hosts, Intervals([(start, start + length_ns)])).lost_ns
+        if lost_ns >= STANDSTILL_SHARE * length_ns:
+            return STARVED
     return None
 
 
@@ -229,7 +239,7 @@ def _report_demotion(table: Table, findings: SettingFindings, primary: str, sinc
     reports = [table.report_at(successor, ended_at)]
     ops = [table.ops_around(since, since)[0], *(report.index for report in reports if report)]
     # Only the last round of requests to the members decides, and each request has one detection time.
-    uncertainty = _starvation(table, _members(table), max(since, ended_at - 3 * table.run.detection_ns), ended_at)
+    uncertainty = _standstill(table, _members(table), max(since, ended_at - 3 * table.run.detection_ns), ended_at)
     servers = list(dict.fromkeys([primary, successor]))
     findings.add(FAILSAFE_DEMOTION, message, ops, servers, ended_at, rests_on=("wait",), uncertainty=uncertainty)
 
@@ -290,7 +300,7 @@ def _check_required_replicas(table: Table, settings: Replication, findings: Sett
                     f"the last one {_duration(oks[-1].time - since)} after it lost contact"
                 )
                 ops = [table.ops_around(since, since)[0], oks[0].index, oks[-1].index]
-                stall = _starvation(table, frozenset([primary]), since, oks[-1].time) if grace_ns else None
+                stall = _standstill(table, frozenset([primary]), since, oks[-1].time) if grace_ns else None
                 findings.add(
                     UNREPLICATED_WRITE,
                     message,
@@ -418,6 +428,8 @@ def _report_if_overdue(table: Table, findings: SettingFindings, host: str, repla
         is_booting = table.when("booting", of=host).may.touches(since, until)
         deadline_ns = max(run.convergence_ns, run.boot_deadline_ns) if is_booting else run.convergence_ns
         if until - since > deadline_ns and not table.when("data", of=host).may:
+            explained_ns = cpu_waits.delay(table, everyone, Intervals([(since, until)])).explained_ns(deadline_ns)
+            explained_ns += table.when("starved", of=everyone).may.within(since, until).length_ns
             message = f"{host}, a diverged old primary, did not rejoin in {_duration(until - since)} without a fault"
             findings.add(
                 NOT_REWOUND,
@@ -426,7 +438,7 @@ def _report_if_overdue(table: Table, findings: SettingFindings, host: str, repla
                 [host],
                 since + deadline_ns,
                 rests_on=("absence", "wait"),
-                uncertainty=_starvation(table, everyone, since, until),
+                uncertainty=STARVED if until - since - explained_ns <= deadline_ns else None,
                 duration_s=seconds(until - since),
             )
             return

@@ -52,14 +52,15 @@ def test_failsafe_mode_keeps_a_primary_that_reaches_every_member(
     assert status(builder.finish().check(tmp_path)) == expected
 
 
-def test_a_demotion_on_a_starved_machine_is_inconclusive(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("cpu_share", "expected"), [(0.002, (UNTESTED, "unknown")), (0.1, (BROKEN, False))])
+def test_only_a_standstill_explains_a_demotion(cpu_share: float, expected: tuple[str, Any], tmp_path: Path) -> None:
     builder = PrimaryHistoryBuilder(3, failsafe=True, **LOCK)
     builder.hit(STORE_DOWN, 20, 40)
-    builder.wait_for_cpu("n3", 20, 23)
+    builder.wait_for_cpu("n3", 20, 23, ran=cpu_share, waited=1 - cpu_share)
     builder.idles("n1 n2 n3", 23)
     builder.promote("n1", 41, "n2", "n3")
     verdict = builder.finish().check(tmp_path)
-    assert (status(verdict), verdict.valid) == (UNTESTED, "unknown")
+    assert (status(verdict), verdict.valid) == expected
 
 
 @pytest.mark.parametrize(("promoted", "other", "expected"), [("n2", "n3", BROKEN), ("n3", "n2", WORKED)])
@@ -72,9 +73,7 @@ def test_an_ineligible_replica_is_passed_over(promoted: str, other: str, expecte
 
 
 @pytest.mark.parametrize(("killed", "expected"), [("n1 n3", WORKED), ("n3", UNTESTED)])
-def test_an_ineligible_replica_is_not_promoted_as_a_last_resort(
-    killed: str, expected: str, tmp_path: Path
-) -> None:
+def test_an_ineligible_replica_is_not_promoted_as_a_last_resort(killed: str, expected: str, tmp_path: Path) -> None:
     builder = PrimaryHistoryBuilder(3, ineligible=["n2"])
     for host in killed.split():
         builder.kill(host, 10, 20)
