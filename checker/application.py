@@ -106,7 +106,8 @@ def why_never_served(table: Table) -> Reason | None:
     errors = Counter(answer.error for _, answer in failures if answer and answer.error)
     quoted = "".join(f"; it got {error[:200]!r} ({plural(count, 'time')})" for error, count in errors.most_common(1))
     message = f"none of the application's writes through {failures[0].invoke.via} succeeded{quoted}"
-    return Reason("no-application-writes", message)
+    advice = "check that address, the client's credentials and the proxy's configuration"
+    return Reason("no-application-writes", f"{message}; {advice}")
 
 
 def failed_attempts(table: Table, since: int, until: int) -> list[writes.Attempt]:

@@ -47,6 +47,7 @@ class Refusal(NamedTuple):
     counted: Intervals
 
 
+@derived
 def required(table: Table, host: str, before: writes.BeforeFaults) -> Intervals:
     """Returns the times at which a member had to accept writes, given what the members did `before` the faults."""
     if host in before.refusing:
@@ -133,6 +134,8 @@ def unfinished(table: Table) -> Iterator[Refusal]:
     for refusal in refusals(table):
         (first, answer), last = refusal.failures[0], refusal.failures[-1].invoke
         if answer and answer.time >= last_write_at:  # stopping the clients aborts the writes that are in progress
+            continue
+        if table.run.workload and len(refusal.failures) == 1:  # a client that writes rarely finds its connection dead
             continue
         is_final = first.time >= recovery.healed(table).spans[-1][0] and last_write_at - last.time < RETRY_NS
         if is_final and not _has_recovered(table, refusal.host):

@@ -63,7 +63,8 @@ def _read_final_values(context: RunContext, workload: Workload) -> None:
     # Keep trying long enough to prove that a server missed its deadline for catching up, if `collect_s` allows.
     collect_s = context.plan.time.collect_s
     longest_delay_s = max(context.run_op.delays_s.values(), default=0.0)
-    proof_s = PAST_DEADLINE * (recovery.deadline_ns(context.run_op) / 1e9 + longest_delay_s)
+    deadline_ns = max(recovery.deadline_ns(context.run_op), context.run_op.boot_deadline_ns)  # it may have restarted
+    proof_s = PAST_DEADLINE * (deadline_ns / 1e9 + longest_delay_s)
     timeout_s = min(collect_s, max(collect_s / 2, proof_s))
     for host, problem in workload.final(timeout_s, ruined).items():
         context.progress.log(f"the final read from {host} failed: {problem}")
