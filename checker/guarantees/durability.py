@@ -22,7 +22,7 @@ The rules:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from statistics import median
 from typing import Any, Final
 
@@ -120,8 +120,22 @@ def _add_losses(table: Table, findings: Findings, losses: list[LostValues]) -> N
             lost_in_all=len(in_all) if reads_differ else None,
             only_read_in_all=len(in_all.difference(known.acknowledged)) if reads_differ else None,
         )
+        finding.spans = _when_written(table, lost)
         causes = {cause for value in lost for cause in fault_impact.causes_of_loss(table, read, value)}
         findings.append(finding, ["presence"], causes=causes)
+
+
+def _when_written(table: Table, lost: Collection[int]) -> list[tuple[int, int]]:
+    """Returns the periods in which the lost values were sent and acknowledged, in ns.
+
+    If none of them was acknowledged, it returns the period in which clients first read them.
+    """
+    known = values.of(table)
+    acknowledged = [value for value in lost if value in known.acknowledged and value in known.tried]
+    if windows := failover_cost.windows(table, acknowledged):
+        return [(window.since, window.acknowledgements[-1].time) for window in windows]
+    read_at = [known.commits[value].time for value in lost if value in known.commits]
+    return [(min(read_at), max(read_at))] if read_at else []
 
 
 def _add_primary_loss(table: Table, findings: Findings, losses: list[LostValues]) -> None:
@@ -284,7 +298,7 @@ def _lost_writes(of: Phrases) -> str:
     if "window_s" in numbers:
         where = " on the primary (the servers diverged)" if "diverged" in numbers else ""
         return f"Lost {int(numbers['lost']):,} of {plural(int(numbers['acknowledged']), 'acknowledged write')}{where}"
-    acknowledged, only_read = _count_lost(of.worst.numbers)
+    acknowledged, only_read = count_lost(of.worst.numbers)
     where = f" on {of.servers} (the servers diverged)" if _has_diverged(of) and len(of.hosts) == 1 else ""
     if only_read and not acknowledged:
         return f"Lost {plural(only_read, 'write')} that clients had read{where}"
@@ -301,13 +315,13 @@ def _lost_write_details(of: Phrases) -> str:
     sentences = []
     if _has_diverged(of) and len(of.hosts) != 1:
         sentences.append("The servers ended up with different data.")
-    acknowledged, only_read = _count_lost(of.worst.numbers)
+    acknowledged, only_read = count_lost(of.worst.numbers)
     if acknowledged and only_read:
         sentences.append(f"Clients read {plural(only_read, 'unacknowledged write')} that later disappeared.")
     return " ".join(sentences)
 
 
-def _count_lost(numbers: Mapping[str, float]) -> tuple[int, int]:
+def count_lost(numbers: Mapping[str, float]) -> tuple[int, int]:
     """Returns how many lost writes had been acknowledged, and how many had only been read."""
     only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
     return int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read, only_read

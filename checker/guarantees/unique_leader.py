@@ -372,7 +372,7 @@ GUARANTEE = Guarantee(
     needs=("epochs",),
     needs_faults=False,
     stat_labels={
-        "established": "leaders elected",
+        "established": "leaders elected, including the first",
         "splits": "periods with two primaries",
         "two_primaries_s": "longest time with two primaries",
     },

@@ -315,7 +315,7 @@ GUARANTEE = Guarantee(
     violation_types=(FAILOVER_TIMEOUT,),
     stat_labels={
         "deadline_s": "failover deadline",
-        "holder_changes": "leader changes",
+        "holder_changes": "leader changes to a different candidate",
         "holder_change_times_s": "time without a leader before each leader change",
         "longest_wait_s": "longest time counted against the deadline",
         **run_stats.LABELS,

@@ -413,7 +413,7 @@ GUARANTEE = Guarantee(
         "work_reports": "ACT lines",
         "tenures": "leadership periods",
         "overlaps": "overlaps between two leaders",
-        "longest_overlap_s": "longest overlap",
+        "longest_overlap_s": "longest overlap, including any that is allowed",
         "slow_pace_s": "typical time between ACT lines",
         "limits": "overlaps that no lease can prevent",
         "longest_limit_s": "longest overlap that no lease can prevent",

@@ -1,7 +1,7 @@
 """Builds the *view* of a run, which is everything that its page shows, from its history and its verdict.
 
     history.jsonl --> timeline, clients, connectivity, the ops that prove a violation --> view
-    verdict       --> headline, guarantees, violations
+    verdict       --> headline, figures, guarantees, violations and warnings
 
 Memory use grows with the number of state changes and faults, not with the number of client requests. The view has two
 parts: the values that the templates write as text and tables, and `data`, the columns that the page's script draws.
@@ -19,6 +19,7 @@ from onethrone.checker import run_stats, scenarios
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
+from onethrone.checker.impact import ImpactSentence
 from onethrone.checker.loading import load_readable
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.summary import Untestable
@@ -38,6 +39,7 @@ from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX,
 from onethrone.harness.report.elections.lease_view import lease_view
 from onethrone.harness.report.explanation import explain_violation
 from onethrone.harness.report.faults import describe_latency, fault_row, fault_type_descriptions
+from onethrone.harness.report.figures import key_figures
 from onethrone.harness.report.formatting import (
     as_dict,
     compact,
@@ -47,6 +49,7 @@ from onethrone.harness.report.formatting import (
     truncate,
     visible,
 )
+from onethrone.harness.report.host_roles import role_label
 from onethrone.harness.report.incident_hooks import NO_INCIDENTS, ImportedRunReport, IncidentHooks
 from onethrone.harness.report.inconclusive import group_reasons
 from onethrone.harness.report.members import member_table
@@ -59,7 +62,9 @@ from onethrone.harness.report.violations import (
     ViolationRow,
     by_impact,
     guarantee_row,
+    harm_of,
     headline,
+    noted_groups,
     span_of,
 )
 from onethrone.harness.results import folder as folders
@@ -99,6 +104,8 @@ class _Run:
         self.header: dict[str, Any] = {}
         """The value of the first op, including the fields that the checker's type lacks."""
         self.proofs: dict[int, Op] = {}
+        self.routes: set[str] = set()
+        """The proxies or Sentinels that clients sent requests through."""
         self.clients = ClientRequests()
         self.lines = HistoryLines(proof_indexes)
         self.logs = ServerLogs()
@@ -125,13 +132,18 @@ class _Run:
             if (op.process, op.f) == ("controller", "run"):
                 self.header = as_dict(op.value)
             if isinstance(op.process, int):
+                if op.via:
+                    self.routes.add(op.via)
                 self.clients.feed(op)
                 self.record.feed(op)
             else:
                 yield op
 
     def _host(self, host: str) -> dict[str, str]:
-        """Returns the display fields of a server or service: its name, server ID, role, address and system."""
+        """Returns the display fields of a server or service: its name, server ID, role, address and system.
+
+        The script draws a lane according to its `role`, while `label` is the role in words.
+        """
         server = as_dict(as_dict(self.header.get("ensemble")).get(host))
         is_service, run = host in self.timeline.services, self.timeline.run
         if is_service and run and host in run.coordinators:
@@ -140,6 +152,7 @@ class _Run:
             "name": visible(format_value(server.get("name")) if is_service else host),
             "sid": format_value(server.get("sid")),
             "role": format_value(server.get("role")) or "participant",
+            "label": role_label(run, host, self.routes) if run else "",
             "address": format_value(server.get("address")),
             "system": "" if server.get("system") == host else format_value(server.get("system")),
         }
@@ -159,10 +172,10 @@ def build(
     Raises:
         HistoryError: The history cannot be read.
     """
-    violations, imported = verdict.worst_first, incidents.imported_run(history, verdict)
+    violations, imported = verdict.findings, incidents.imported_run(history, verdict)
     preferred = [group, *(violation.group for violation in violations), imported.group if imported else None]
     groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
-    run = _Run(history, groups[0] if groups else None, [*violations, *verdict.allowed_overlaps], imported)
+    run = _Run(history, groups[0] if groups else None, violations, imported)
     view = _view(history, verdict, run, groups, imported)
     if imported is not None:
         return imported.adapt_view(view, run.timeline, list(run.hosts))
@@ -171,7 +184,7 @@ def build(
 
 def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], imported: ImportedRunReport | None) -> Row:
     """Assembles the view from the collected run. `groups` has the group names, with the timeline's group first."""
-    violations = verdict.worst_first
+    violations, noted = verdict.findings, noted_groups(verdict)
     timeline, facts = run.timeline, _facts(run)
     table = load_readable(islice(read(history), 1)) if imported else table_of(read(history), timeline)
     links, outages = connectivity(table, timeline), run_stats.outages(table)
@@ -184,9 +197,14 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         for name, ops in histories_of(history, groups[1:])
     }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
-    lease = lease_view(run.record, table, violations, verdict.allowed_overlaps)
+    lease = lease_view(run.record, table, violations, verdict.noted)
     who_led = imported or lease or election_view(timeline, table, run.logs, violations)
-    opening = rows[0].explanation if rows else who_led.explanation
+    # The page of imported logs is about their incident, unless they prove a violation.
+    has_finding = bool(verdict.violations if imported else rows)
+    opening = rows[0].explanation if has_finding else who_led.explanation
+    leaders = _leader_metrics(timeline, table, verdict)
+    # The timeline shows every proven case of lost writes or two leaders. Other noted findings can only be searched for.
+    searchable = [one for group in noted for one in (group.findings if harm_of(group.findings[0]) else group.shown)]
     view: dict[str, Any] = {
         "run": facts,
         "folder": str(folders.resolve(history)),
@@ -199,29 +217,36 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "words": timeline.words,
         "explanation_log": run.logs.leading_to(line.op for line in opening.lines if line.op is not None),
         "verdict": headline(verdict),
-        "impact": [impact._replace(text=visible(impact.text)) for impact in verdict.impact],
+        "figures": key_figures(verdict, is_outage_on_timeline=not leaders["is_longest_elsewhere"]),
+        "impact": _printable(verdict.impact),
+        "warning_impact": _printable(verdict.warning_impact),
+        "accepted_impact": _printable(verdict.accepted_impact),
         "unharmed": verdict.unharmed,
         "untestable": visible(Untestable(verdict.untestable.faults).sentence),
-        "violated": by_impact(rows, verdict),
-        "violation_count": len(violations),
+        "violated": by_impact(rows, verdict.impact, verdict),
+        "warned": by_impact(rows, verdict.warning_impact, verdict),
+        "noted": noted,
+        "violation_count": len(verdict.violations),
+        "warning_count": len(verdict.warnings),
+        "failovers": verdict.failovers,
         "replay_command": _replay_command(run.folder, rows),
         "proofs": [_proof_row(op, timeline.words) for op in run.proofs.values()],
         "setting_results": verdict.settings,
         "guarantees": [guarantee_row(result, facts["explanations"], timeline.words) for result in verdict.results],
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),
+        "roles": {host["name"]: host["label"] for host in run.lanes.values() if host["label"]},
         "faults": _fault_table(timeline),
         **({"members": members} if (members := member_table(timeline)) else {}),
         "clients": run.clients.view(),
-        "longest_without_leader": verdict.without_leader,
         "longest_without_write": verdict.without_write,
-        "leaders": _leader_metrics(timeline, table, verdict),
+        "leaders": leaders,
         "changes": who_led.changes,
         "elections": who_led if isinstance(who_led, ElectionView) else None,
         "group_elections": {name: view for name, (_, view) in other_groups.items()},
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
-        "data": run_data(timeline, lanes, opening, rows, on_timeline)
+        "data": run_data(timeline, lanes, opening, rows, searchable, on_timeline)
         | group_data(timeline, list(run.lanes), lanes, links, outages)
         | {"hosts": list(run.lanes.values()), "ops": run.lines.columns()}
         | {"clients": run.clients.columns(verdict.without_write)}
@@ -240,6 +265,11 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
 
 
 # ---- text and tables -----------------------------------------------------------------------------------------------
+
+
+def _printable(sentences: Iterable[ImpactSentence]) -> list[ImpactSentence]:
+    """Returns the impact sentences with their control characters escaped."""
+    return [impact._replace(text=visible(impact.text), advice=visible(impact.advice)) for impact in sentences]
 
 
 def _facts(run: _Run) -> dict[str, Any]:
@@ -276,7 +306,7 @@ def _program(fields: dict[str, Any]) -> tuple[str, str]:
 
 
 def _violation_rows(run: _Run, violations: Sequence[ViolationRecord], messages: Messages) -> list[ViolationRow]:
-    """Builds a numbered row with an explanation for each violation.
+    """Builds a numbered row with an explanation for each violation and warning.
 
     It also marks the log lines behind the first explanation as cited, so that the page includes them.
     """

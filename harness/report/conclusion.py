@@ -200,7 +200,7 @@ def _tested(verdict: Verdict) -> Iterator[str]:
     if changes := verdict.counts.get("changes", {}).get("decided"):
         yield plural(changes, "membership change")
     if writes := _acknowledged(verdict):
-        yield plural(writes, "write") + (" (none lost)" if _kept_all(verdict) else "")
+        yield plural(writes, "write") + (" (none lost)" if kept_all_writes(verdict) else "")
     if verdict.speedup > 1:
         yield f"timeouts shortened {verdict.speedup:g}x"
 
@@ -210,7 +210,7 @@ def _acknowledged(verdict: Verdict) -> int:
     return next((result.stats.get("acknowledged", 0) for result in verdict.results if result.name == "durability"), 0)
 
 
-def _kept_all(verdict: Verdict) -> bool:
+def kept_all_writes(verdict: Verdict) -> bool:
     """Returns True if the run showed that no acknowledged write was lost."""
     durability = next(result for result in verdict.results if result.name == "durability")
     if verdict.fault_impact or "linearizable" in verdict.violated:

@@ -1,4 +1,8 @@
-"""Builds the report's rows for guarantees, and for violations grouped by their impact."""
+"""Builds the report's rows for guarantees and for findings (`checker.levels`).
+
+Violations and warnings are shown alike. They share one numbering (`Verdict.findings`), and are grouped into cards by
+their impact. Other findings, such as accepted warnings, have no number and are only listed.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +10,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from onethrone.checker import catalog
-from onethrone.checker.results import Result, ViolationRecord
+from onethrone.checker.impact import ImpactSentence
+from onethrone.checker.results import Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.summary import stat_labels
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.explanation import Explanation
-from onethrone.harness.report.formatting import US, as_dict, format_field, visible
+from onethrone.harness.report.formatting import US, as_dict, duration, format_field, timestamp, visible
 from onethrone.harness.report.list_picture import ListPicture
 
 FORMULA_0_1 = {"convergence": "3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s"}
@@ -20,9 +25,28 @@ FORMULA_0_1 = {"convergence": "3 * init_limit * tick + sync_limit * tick + max_n
 A test compares it with the checker's formula.
 """
 
+NOTED_MAX = 10
+"""Maximum number of findings of one type that the page lists under "Also noted"."""
+
+_HARMS = {"lost-write": "lost", "overlap": "split", "two-primaries": "split", "two-leaders": "split"}
+_NOUNS = {
+    "failure": "violation",
+    "warning": "warning",
+    "accepted": "accepted warning",
+    "statistic": "harmless finding",
+    "unproven": "unproven finding",
+}
+_WHY_ONLY_NOTED = {
+    "accepted": "A warning that you accepted with --accept.",
+    "statistic": "This system allows it, and it is not counted as harm.",
+    "unproven": "It would be a warning, but the history does not prove it.",
+}
+_FENCED = "Two leaders that no lease can prevent. Harmless if the protected resource checks the fencing tokens."
+_VERDICT_WORDS = {"warnings": "passed with warnings"}
+
 
 class ViolationRow(NamedTuple):
-    """A violation as the page lists it."""
+    """A violation or a warning as the page lists it."""
 
     number: int
     violation: ViolationRecord
@@ -34,9 +58,21 @@ class ViolationRow(NamedTuple):
     """The messages that were lost during the violation, if they are known."""
     picture: ListPicture | None = None
 
+    @property
+    def has_deadline(self) -> bool:
+        """Whether the finding is a missed deadline, so that its `time` is when the deadline passed."""
+        return is_missed_deadline(self.violation)
+
+    @property
+    def length(self) -> str:
+        """How long the finding lasted, such as "4.2 s", or "3.0 s of that time" if its period had interruptions."""
+        since, until = span_of(self.violation)
+        length = format_duration(length_s(self.violation))
+        return length if length == duration(until - since) else f"{length} of that time"
+
 
 class ImpactCard(NamedTuple):
-    """A card on the page that lists the violations of one type, under a sentence on their impact."""
+    """A card on the page that lists the violations or warnings of one type, under a sentence on their impact."""
 
     impact: str
     guarantee: str
@@ -44,6 +80,21 @@ class ImpactCard(NamedTuple):
     rows: list[ViolationRow]
     unlisted: int
     """The number of violations that were only counted. Only set on a guarantee's last card."""
+
+
+class NotedGroup(NamedTuple):
+    """The findings with one code and one level that do not affect the verdict, by time."""
+
+    code: str
+    why: str
+    """A sentence that says why they are only listed."""
+    findings: list[ViolationRecord]
+
+    @property
+    def shown(self) -> list[ViolationRecord]:
+        """The findings that the page has room for: the longest, by time."""
+        longest = sorted(self.findings, key=length_s, reverse=True)[:NOTED_MAX]
+        return sorted(longest, key=lambda finding: finding.time)
 
 
 def statement_of(guarantee: str, words: Vocabulary) -> str:
@@ -63,6 +114,27 @@ def span_of(violation: ViolationRecord) -> tuple[int, int]:
     return violation.since, violation.until
 
 
+def length_s(finding: ViolationRecord) -> float:
+    """Returns how long a finding lasted according to the checker, which leaves out pauses of a split brain."""
+    since, until = span_of(finding)
+    return finding.numbers.get("overlap_s", finding.numbers.get("duration_s", seconds(until - since)))
+
+
+def is_missed_deadline(finding: ViolationRecord) -> bool:
+    """Returns True if the finding is a wait that took longer than its deadline."""
+    return "waited_s" in finding.numbers
+
+
+def harm_of(finding: ViolationRecord) -> str:
+    """Returns "lost" for lost writes, "split" for two leaders or primaries, and "" for any other finding."""
+    return _HARMS.get(finding.code, "")
+
+
+def noun_of(finding: ViolationRecord) -> str:
+    """Returns what the page calls a finding of this level, such as "violation" or "warning"."""
+    return _NOUNS[finding.level]
+
+
 # ---- rows ----------------------------------------------------------------------------------------------------------
 
 
@@ -74,11 +146,13 @@ def headline(verdict: Verdict) -> dict[str, Any]:
         "fault_impact": [_impact_row(impact, verdict) for impact in verdict.fault_impact],
     }
     return {
-        "status": {True: "passed", False: "failed", "unknown": "inconclusive"}[verdict.valid],
+        "status": verdict.outcome,
+        "word": _VERDICT_WORDS.get(verdict.outcome, verdict.outcome),
         "cluster_under_test": visible(verdict.cluster_under_test),
         "headline": visible(verdict.headline or verdict.summary),
         "details": visible(verdict.details),
         "caveats": visible(verdict.caveats),
+        "dns": visible(verdict.dns_text),
         "reasons": [visible(reason) for reason in verdict.reasons],
         **({"fast_misses": misses} if misses else {}),
     } | (fault_impact if verdict.fault_impact else {})
@@ -106,55 +180,123 @@ def guarantee_row(result: Result, explanations: Mapping[str, str], words: Vocabu
     labels, stats = stat_labels(result.name), []
     for name, value in metrics.items():
         if value is not None:
-            label, text = format_field(name, value)
+            label, text = _format_stat(name, value)
             stats.append((labels.get(name, in_own_words(label, words)), text))
     reasons = [visible(reason) for reason in result.reasons]
     if (explanation := explanations.get(result.name)) and result.checked:
         stats.append(("how the deadline is calculated", explanation))
     elif explanation:
         reasons.insert(0, f"not checked: {explanation}")
-    undecided = "inconclusive" if result.tested or result.must_be_tested else "not tested"
     return {
         "name": in_own_words(result.name, words),
         "statement": visible(result.description) or statement_of(result.name, words),
-        "status": {True: "held", False: "violated", "unknown": undecided}[result.valid],
+        "status": _status(result),
         "violations": result.violation_count,
-        "checked": result.checked,
+        "warnings": len(result.warnings),
+        "is_listed": bool(result.checked or result.violations or result.warnings),
         "stats": stats,
         "reasons": reasons,
     }
 
 
-def violation_data(row: ViolationRow, words: Vocabulary) -> dict[str, Any]:
-    """Returns the data for drawing a violation: its time `t`, and its period from `a` to `b`, in microseconds.
+def _status(result: Result) -> str:
+    """Returns the word that the page shows for a guarantee's result, such as "held", "violated" or "warning"."""
+    if result.accepted and result.status in ("passed", "reported"):
+        return "accepted"
+    words = {"passed": "held", "failed": "violated", "reported": "not enforced", "not checked": "not enforced"}
+    return words.get(result.status, result.status)
 
-    A violation that was only discovered later, such as a lost write, also has the period of its `cause`.
+
+def _format_stat(name: str, value: Any) -> tuple[str, str]:
+    """Returns the label and the value of a statistic, with measured times rounded as everywhere else on the page.
+
+    >>> _format_stat("longest_s", 4.25), _format_stat("outage_from_s", 4.25), _format_stat("deadline_s", 4.25)
+    (('longest', '4.3 s'), ('outage from', '4.250 s'), ('deadline', '4.25 s'))
     """
-    number, violation, focus = row.number, row.violation, row.explanation.focus
-    guarantee = catalog.guarantees().get(violation.guarantee)
+    label, text = format_field(name, value)
+    if not name.endswith("_s") or name.endswith(("_per_s", "deadline_s")):
+        return label, text
+    if isinstance(value, list):
+        return label, ", ".join(map(format_duration, value)) or "none"
+    if not isinstance(value, int | float):
+        return label, text
+    return label, timestamp(round(value * 1e9)) if name.endswith("_from_s") else format_duration(value)
+
+
+def violation_data(finding: ViolationRecord, words: Vocabulary, row: ViolationRow | None = None) -> dict[str, Any]:
+    """Returns the data for drawing a finding: its time `t`, and its period from `a` to `b`, in microseconds.
+
+    `row` is None for a finding that is only noted, which has no number `n`. A finding that was only discovered later,
+    such as a lost write, also has the period of its `cause`.
+    """
+    focus = row.explanation.focus if row else None
     return {
-        "n": number,
-        "t": violation.time // US,
-        "a": None if violation.since is None else violation.since // US,
-        "b": None if violation.until is None else violation.until // US,
-        **({"cause": [time // US for time in focus]} if focus and focus[1] < violation.time else {}),
-        "condition": words.fill(guarantee.condition) if guarantee else "",
-        "guarantee": in_own_words(violation.guarantee, words),
-        "message": visible(violation.message),
-        "op": violation.ops[0] if violation.ops else 0,
-        **({"quorumless": list(map(visible, violation.servers))} if violation.guarantee == "stepping-down" else {}),
+        "n": row.number if row else None,
+        "level": finding.level,
+        "noun": noun_of(finding),
+        "code": visible(finding.code),
+        "harm": harm_of(finding),
+        "t": finding.time // US,
+        "a": None if finding.since is None else finding.since // US,
+        "b": None if finding.until is None else finding.until // US,
+        **({"cause": [time // US for time in focus]} if focus and focus[1] < finding.time else {}),
+        "length": format_duration(length_s(finding)),
+        "hasDeadline": is_missed_deadline(finding),
+        "condition": _condition(finding, words),
+        "bars": [{"a": since // US, "b": until // US, "length": length} for since, until, length in _bars(finding)],
+        "guarantee": in_own_words(finding.guarantee, words),
+        "message": visible(finding.message),
+        "op": finding.ops[0] if finding.ops else 0,
+        **({"quorumless": list(map(visible, finding.servers))} if finding.guarantee == "stepping-down" else {}),
     }
 
 
-def by_impact(rows: Sequence[ViolationRow], verdict: Verdict) -> list[ImpactCard]:
-    """Groups the violations into one card per sentence of the verdict's impact. `rows` must be worst first."""
+def _condition(finding: ViolationRecord, words: Vocabulary) -> str:
+    """Returns a few words for the finding's bar on the timeline, such as "no agreement on a leader"."""
+    labels = {"lost-write": "writes that were later lost", "two-primaries": "two primaries"}
+    if finding.code in labels:
+        return labels[finding.code]
+    guarantee, kind = catalog.guarantees().get(finding.guarantee), catalog.violation_types().get(finding.code)
+    # A guarantee's condition describes its main type of violation, and would be wrong for its other findings.
+    if guarantee and guarantee.condition and kind in (None, guarantee.violation_types[0]):
+        return words.fill(guarantee.condition)
+    return words.fill(kind.title) if kind else in_own_words(finding.guarantee, words)
+
+
+def _bars(finding: ViolationRecord) -> list[tuple[int, int, str]]:
+    """Returns the start and end in nanoseconds of each bar that shows a finding, and the length to write on it."""
+    if harm_of(finding) == "lost":
+        return [(since, until, "") for since, until in finding.spans]
+    if finding.spans:
+        return [(since, until, duration(until - since)) for since, until in finding.spans]
+    if finding.since is None or finding.until is None:
+        return []
+    # The headline of a missed lease failover gives the whole outage, which the leader row shows.
+    has_length = length_s(finding) > 0 and "outage_s" not in finding.numbers
+    return [(finding.since, finding.until, format_duration(length_s(finding)) if has_length else "")]
+
+
+def by_impact(rows: Sequence[ViolationRow], sentences: Sequence[ImpactSentence], verdict: Verdict) -> list[ImpactCard]:
+    """Returns a card for each of the verdict's impact `sentences`. `rows` has a row for each of `Verdict.findings`."""
     unlisted = {result.name: result.more_violations for result in verdict.results}
     descriptions = {result.name: visible(result.description) for result in verdict.results}
-    cards, end = [], len(rows)
-    for impact in reversed(verdict.impact):
-        of_type, end = list(rows[impact.violation - 1 : end]), impact.violation - 1
+    cards = []
+    for impact in reversed(sentences):
+        of_type = list(rows[impact.violation - 1 : impact.violation - 1 + impact.occurrences])
         guarantee = of_type[0].violation.guarantee
         name = in_own_words(guarantee, verdict.words)
         statement = descriptions.get(guarantee) or statement_of(guarantee, verdict.words)
-        cards.append(ImpactCard(visible(impact.text), name, statement, of_type, unlisted.pop(guarantee, 0)))
+        more = unlisted.pop(guarantee, 0) if of_type[0].violation.level == "failure" else 0
+        cards.append(ImpactCard(visible(impact.text), name, statement, of_type, more))
     return cards[::-1]
+
+
+def noted_groups(verdict: Verdict) -> list[NotedGroup]:
+    """Groups the findings that do not affect the verdict by level and code, with accepted warnings first."""
+    groups: dict[tuple[str, str], NotedGroup] = {}
+    for finding in sorted(verdict.noted, key=lambda finding: finding.level):
+        is_fenced = (finding.level, finding.code) == ("statistic", "overlap")
+        why = _FENCED if is_fenced else _WHY_ONLY_NOTED[finding.level]
+        group = groups.setdefault((finding.level, finding.code), NotedGroup(visible(finding.code), why, []))
+        group.findings.append(finding)
+    return list(groups.values())

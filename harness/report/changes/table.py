@@ -35,7 +35,9 @@ class DurationCell(NamedTuple):
     text: str
     note: str = ""
     link: str = ""
-    """The HTML ID of a violation, or of the section on unavoidable overlaps."""
+    """The HTML ID of a violation or warning, or of the section on findings that are only noted."""
+    level: str = ""
+    """The level of the finding that `link` leads to."""
 
 
 class ChangeRow(NamedTuple):

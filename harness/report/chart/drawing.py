@@ -10,6 +10,7 @@ from typing import Any, get_args
 
 import msgspec
 
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import Role
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.chart.lanes import Lanes
@@ -42,14 +43,21 @@ def run_data(
     lanes: Lanes,
     opening: Explanation,
     violations: Sequence[ViolationRow],
+    noted: Sequence[ViolationRecord],
     on_timeline: Mapping[str, int],
 ) -> Row:
-    """Returns the timeline data that all groups share: phases, faults, violations and the opening explanation.
+    """Returns the timeline data that all groups share: phases, faults, findings and the opening explanation.
 
-    `on_timeline` maps the groups that the page can show to their indexes. Any other group gets the index -1.
+    `violations` includes the warnings, and `noted` has the findings without a number. `on_timeline` maps the groups
+    that the page can show to their indexes. Any other group gets the index -1.
     """
     lane_of = {host: lane for lane, host in enumerate(timeline.lanes)}
-    groups = [None if row.violation.group is None else on_timeline.get(row.violation.group, -1) for row in violations]
+
+    def finding_data(finding: ViolationRecord, row: ViolationRow | None = None) -> Row:
+        group = None if finding.group is None else on_timeline.get(finding.group, -1)
+        return violation_data(finding, timeline.words, row) | {"g": group}
+
+    numbered = [finding_data(row.violation, row) for row in violations]
     blamed = {line.fault for line in opening.lines}
     notes = [{"t": note.time // US, "text": truncate(visible(note.text), NOTE_MAX)} for note in timeline.notes]
     return {
@@ -60,7 +68,7 @@ def run_data(
             {"n": n, "t": line.time // US, "h": lane_of.get(line.host or ""), "text": line.text}
             for n, line in enumerate(opening.lines, 1)
         ],
-        "explanationGroup": next(iter(groups), None) or 0,
+        "explanationGroup": (numbered[0]["g"] or 0) if numbered else 0,
         "words": _words(timeline.words),
         "texts": lanes.texts.texts,
         "evidence": lanes.evidence.texts,
@@ -79,9 +87,8 @@ def run_data(
             for fault in timeline.faults.values()
             if fault.happened and fault.requested is not None
         ],
-        "violations": [
-            violation_data(row, timeline.words) | {"g": group} for row, group in zip(violations, groups, strict=True)
-        ],
+        "violations": numbered,
+        "noted": [finding_data(finding) for finding in noted],
     }
 
 

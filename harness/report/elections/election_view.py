@@ -1,12 +1,16 @@
 """Builds the report's section on one group's elections, and the explanation of the most notable election.
 
-The section has a row for each leader change, and describes the long outages. If there are enough elections, it also
+The section has a row for each leader change, and describes the long outages. If there are enough outages, it also
 charts their durations by cause. The chart has a logarithmic axis, so that both 200 ms and 20 s fit.
+
+Outages and elections do not pair up. One outage may need several elections, and a paused leader may resume without any.
+The chart therefore uses the checker's outages, so that its longest is the one that the top of the page shows.
 """
 
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence
 from operator import attrgetter
@@ -14,6 +18,7 @@ from statistics import median
 from typing import NamedTuple
 
 from onethrone.checker import run_stats
+from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import plural
 from onethrone.checker.results import ViolationRecord
@@ -38,7 +43,7 @@ from onethrone.harness.report.election_text import (
 )
 from onethrone.harness.report.elections.election_explanation import explain_election, most_notable
 from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation
-from onethrone.harness.report.formatting import duration, visible
+from onethrone.harness.report.formatting import duration, timestamp, visible
 from onethrone.harness.report.outages import OutageAnalyzer
 from onethrone.harness.report.server_logs.logs import ServerLogs
 from onethrone.harness.timeline.leaders import shared_epochs
@@ -47,11 +52,11 @@ from onethrone.harness.timeline.timeline import Timeline
 LONG_NS = 3_000_000_000
 """An outage is long if it lasts this long, or as long as the failover deadline if that is shorter."""
 CHART_MIN = 10
-"""Minimum number of elections for a chart."""
+"""Minimum number of outages for a chart."""
 MEDIAN_MIN = 3
-"""Minimum number of elections for a median."""
+"""Minimum number of outages for a median."""
 P90_MIN = 20
-"""Minimum number of elections for a 90th percentile."""
+"""Minimum number of outages for a 90th percentile."""
 BINS = 60
 """Number of bins in a histogram."""
 
@@ -76,7 +81,7 @@ class LongOutage(NamedTuple):
     since: int
     until: int
     violation: int | None
-    """The violation's number in the report, or None if the outage is not a violation."""
+    """The finding's number in the report, or None if the outage is neither a violation nor a warning."""
     servers: list[ServerActivitySummary]
 
 
@@ -88,10 +93,10 @@ class Bar(NamedTuple):
 
 
 class DurationHistogram(NamedTuple):
-    """The distribution of election durations for one cause. A statistic is None if there are too few elections."""
+    """The distribution of outage durations for one cause. A statistic is None if there are too few outages."""
 
     label: str
-    elections: int
+    outages: int
     min_ns: int
     median_ns: int | None
     p90_ns: int | None
@@ -100,7 +105,7 @@ class DurationHistogram(NamedTuple):
 
 
 class Chart(NamedTuple):
-    """Histograms of election durations that share one axis."""
+    """Histograms of outage durations that share one axis."""
 
     rows: list[DurationHistogram]
     ticks: list[tuple[int, float]]
@@ -131,7 +136,7 @@ def election_view(
         timeline: The timeline of a whole run.
         table: That group's table of facts.
         logs: The server logs to quote from.
-        violations: All violations of the run, in the order in which the report numbers them.
+        violations: All violations and warnings of the run, in the order in which the report numbers them.
         rows_max: Maximum number of table rows. A tenth as many long outages are described.
     """
     words, elections, analyzer = timeline.words, elections_of(timeline, table), OutageAnalyzer(timeline)
@@ -140,28 +145,57 @@ def election_view(
     explanation = (
         explain_election(notable, quote_of(loss, logs), analyzer, words) if notable and loss else NO_EXPLANATION
     )
+    outages = _outages_after_startup(table)
+    longest = max(outages, key=lambda outage: outage[1] - outage[0], default=(0, 0))
+    if notable and longest[1] - longest[0] > notable.length_ns:
+        explanation = _with_longer_outage(explanation, notable, longest, words)
     return ElectionView(
-        _table(elections, notable, table.run, timeline, logs, rows_max),
+        _table(elections, notable, table, timeline, logs, rows_max),
         [
             LongOutage(since, until, number, _server_summaries(analyzer, since, until, logs, words))
             for since, until, number in _long_outages(table, violations, timeline.group, math.ceil(rows_max / 10))
         ],
-        _chart(elections, words),
+        _chart(outages, elections, words),
         explanation,
     )
+
+
+def _outages_after_startup(table: Table) -> list[tuple[int, int]]:
+    """Returns the periods without a leader that began after the first leader was elected."""
+    first_leader_at = run_stats.first_leader_at(table)
+    return [
+        outage for outage in run_stats.outages(table) if first_leader_at is not None and outage[0] > first_leader_at
+    ]
+
+
+def _with_longer_outage(
+    explanation: Explanation, election: Election, outage: tuple[int, int], words: Vocabulary
+) -> Explanation:
+    """Returns the explanation of an election with a sentence that tells it apart from a longer outage."""
+    length = duration(outage[1] - outage[0])
+    if length == duration(election.length_ns):
+        return explanation
+    longest = f"The longest time without a {words.leader} was {length}, starting at {timestamp(outage[0])}."
+    return explanation._replace(why=f"{explanation.why} {longest}")
 
 
 # ---- the table -----------------------------------------------------------------------------------------------------
 
 
 def _table(
-    elections: list[Election], notable: Election | None, run: RunOp, timeline: Timeline, logs: ServerLogs, rows_max: int
+    elections: list[Election],
+    notable: Election | None,
+    table: Table,
+    timeline: Timeline,
+    logs: ServerLogs,
+    rows_max: int,
 ) -> ChangeTable:
     """Builds the table of elections.
 
     If there are more than `rows_max`, it keeps the `notable` election, those whose epoch had two leaders, and the
     longest.
     """
+    run, outages = table.run, Intervals(_outages_after_startup(table))
     leader, shared = run.words.leader, shared_epochs(timeline.leaderships_of(timeline.group))
 
     def importance(election: Election) -> tuple[bool, bool, int]:
@@ -182,22 +216,28 @@ def _table(
         "election",
         [lead],
         [f"Why the old {leader} was lost", *phases, f"Without a {leader}", f"New {leader}"],
-        [_row(election, phases, shared, logs, run) for election in shown],
+        [_row(election, phases, shared, outages, logs, run) for election in shown],
         len(elections),
         no_cause="The first election.",
         footnote=f"{detection}The election lasts until the new {leader} has enough votes.{catch_up}",
     )
 
 
-def _row(election: Election, phases: list[str], shared: set[int], logs: ServerLogs, run: RunOp) -> ChangeRow:
+def _row(
+    election: Election, phases: list[str], shared: set[int], outages: Intervals, logs: ServerLogs, run: RunOp
+) -> ChangeRow:
     """Builds the table row of an election.
 
     `phases` names the duration columns to fill, and `shared` has the epochs that had more than one leader.
+    `outages` are the times without a leader, one of which may span this election and others.
     """
     loss, winner, words = election.loss, election.winner, run.words
     quote = quote_of(loss, logs) if loss else None
     no_majority = f"including {duration(election.no_majority_ns)} without a healthy majority"
     total = DurationCell(duration(election.length_ns), no_majority if election.no_majority_ns else "")
+    whole_ns = max((until - since for since, until in outages.overlapping(election.since, election.until)), default=0)
+    if whole_ns > election.length_ns > 0 and duration(whole_ns) != total.text:
+        total = total._replace(note=f"part of an outage of {duration(whole_ns)}")
     voters = [visible(host) for host, server in run.ensemble.items() if winner and str(server.sid) in winner.votes]
     notes = [f"votes: {' '.join(voters)}"] if voters else []
     return ChangeRow(
@@ -231,7 +271,7 @@ def _long_outages(
     violated = [
         (violation.since, violation.until, number)
         for number, violation in enumerate(violations, 1)
-        if violation.guarantee == "convergence" and violation.group == group
+        if violation.guarantee == "convergence" and violation.code in ("no-leader", "") and violation.group == group
         if violation.since is not None and violation.until is not None
     ][:count_max]
     long_ns = min(LONG_NS, table.run.convergence_ns)
@@ -264,12 +304,15 @@ def _server_summaries(
 # ---- the chart -----------------------------------------------------------------------------------------------------
 
 
-def _chart(elections: Sequence[Election], words: Vocabulary) -> Chart | None:
-    """Builds histograms of election durations by cause. Returns None for fewer than `CHART_MIN` elections."""
+def _chart(outages: Sequence[tuple[int, int]], elections: Sequence[Election], words: Vocabulary) -> Chart | None:
+    """Builds histograms of outage durations by cause. Returns None for fewer than `CHART_MIN` outages."""
+    losses = sorted((election for election in elections if election.loss), key=attrgetter("since"))
     by_cause: dict[str, list[int]] = {}
-    for election in elections:
-        if election.loss and election.served and election.length_ns:
-            by_cause.setdefault(_label(election, words), []).append(election.length_ns)
+    for since, until in outages:
+        index = bisect_left(losses, since, key=attrgetter("since"))
+        has_election = index < len(losses) and losses[index].since <= until
+        cause = _label(losses[index], words) if has_election else f"the {words.leader} kept its role"
+        by_cause.setdefault(cause, []).append(until - since)
     every = [ns for times in by_cause.values() for ns in times]
     if len(every) < CHART_MIN:
         return None

@@ -17,9 +17,10 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import Op, read
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.results import ViolationRecord, format_duration
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.formatting import as_dict, format_value, visible
+from onethrone.harness.report.formatting import as_dict, visible
+from onethrone.harness.report.violations import noun_of
 from onethrone.harness.timeline.leaders import Leadership
 from onethrone.harness.timeline.timeline import Timeline
 
@@ -96,11 +97,13 @@ def group_rows(
             "members": [visible(host) for host in timeline.members.get(row["key"], ())],
             "bars": _bars(leaderships, end, min(STEPS, BARS_MAX // len(detailed))),
             "violations": [
-                {"number": number, "at": round(100 * violation.time / end, 2)}
+                {"number": number, "noun": noun_of(violation), "at": round(100 * violation.time / end, 2)}
                 for number, violation in enumerate(violations, 1)
                 if violation.group == row["key"]
             ],
         }
+        if row["violations"] and row["status"] == "held":
+            row["status"] = "warning"
     return rows
 
 
@@ -113,8 +116,8 @@ def _verdict_row(name: str, verdict: Verdict) -> Row:
         "status": {True: "held", False: "violated", "unknown": "inconclusive"}[group.valid],
         "violated": group.violated,
         "epochs": group.epochs,
-        "longest_s": format_value(group.longest_without_leader_s),
-        "leaderless_s": format_value(group.longest_leaderless_s),
+        "longest_wait": format_duration(group.longest_without_leader_s),
+        "leaderless": format_duration(group.longest_leaderless_s),
     }
 
 

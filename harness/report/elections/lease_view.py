@@ -1,7 +1,4 @@
-"""Builds what a lease run's report shows instead of elections: failovers, unavoidable overlaps and timeline data.
-
-In this module, a *limit* is an overlap that no lease can prevent, and that is therefore not a violation.
-"""
+"""Builds what a lease run's report shows instead of elections: its leader changes and its timeline data."""
 
 from __future__ import annotations
 
@@ -9,7 +6,6 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from onethrone.checker.facts.table import Table
-from onethrone.checker.leases.allowances import ALLOWANCES
 from onethrone.checker.leases.mutual_exclusion import describe_spans
 from onethrone.checker.plural import plural
 from onethrone.checker.results import ViolationRecord
@@ -33,80 +29,54 @@ from onethrone.harness.report.changes.table import (
     summarize_causes,
 )
 from onethrone.harness.report.chart.drawing import leader_row
-from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explain_violation, explanation_from
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_from
 from onethrone.harness.report.formatting import US, duration, sentence, visible
 from onethrone.harness.report.violations import span_of
 from onethrone.harness.timeline.timeline import Timeline
-
-LIMITS_MAX = 20
-"""Maximum number of unavoidable overlaps that the page lists. The timeline shows all of them."""
-
-FENCE = (
-    "No lease can prevent this. To make it harmless, use fencing: send the lease's token with every write, "
-    "and make the receiver reject any token lower than the highest it has seen."
-)
 
 _LABELS = {"crashed": "exited", "unknown": "no fault"}
 """Cause labels that differ for leases. A careful candidate exits on purpose, and may yield without a fault."""
 
 _Overlap = tuple[int | None, ViolationRecord]
-"""An overlap with its violation number, or with None if it is unavoidable."""
-
-
-class LimitRow(NamedTuple):
-    """An overlap that no lease can prevent."""
-
-    limit: ViolationRecord
-    cause: str
-    explanation: Explanation
+"""An overlap with its number in the report, or with None if it is only noted."""
 
 
 class LeaseView(NamedTuple):
-    """Everything that a report says about a lease, apart from violations."""
+    """Everything that a report says about a lease, apart from its findings."""
 
     terms: LeaseTerms
     setup: str
     """Such as "3 candidates, 15 s lease in kubernetes"."""
     changes: ChangeTable
-    limits: list[LimitRow]
-    """The unavoidable overlaps, the longest first."""
-    limit_count: int
-    longest_overlap: tuple[int, int] | None
     explanation: Explanation
-    """The explanation of the longest unavoidable overlap, or else of the slowest failover."""
+    """The explanation of the slowest leader change, or of one with an overlap."""
     data: dict[str, Any]
     """The data for `static/lease.js`. The leader row shows who works, and an "epoch" numbers a leadership."""
-    advice: str = FENCE
 
 
 def lease_view(
-    record: RunEvidence, table: Table, violations: Sequence[ViolationRecord], limits: Sequence[ViolationRecord]
+    record: RunEvidence, table: Table, findings: Sequence[ViolationRecord], noted: Sequence[ViolationRecord]
 ) -> LeaseView | None:
     """Builds the lease sections of a run's report, or returns None if the run has no lease.
 
-    `violations` are in the order in which the report numbers them, and `limits` are the unavoidable overlaps.
+    `findings` are in the order in which the report numbers them, and `noted` are those without a number.
     """
     timeline = record.timeline
     if timeline.lease is None:
         return None
-    overlaps = [(number, violation) for number, violation in enumerate(violations, 1) if violation.code == "overlap"]
-    failovers, numbered = lease_failovers_of(timeline), [*overlaps, *((None, limit) for limit in limits)]
-    rows = [_row(timeline, failover, numbered) for failover in failovers]
+    overlaps: list[_Overlap] = [(number, one) for number, one in enumerate(findings, 1) if one.code == "overlap"]
+    overlaps += [(None, one) for one in noted if one.code == "overlap" and one.level != "unproven"]
+    failovers = lease_failovers_of(timeline)
+    rows = [_row(timeline, failover, overlaps) for failover in failovers]
     slowest = max(zip(failovers, rows, strict=True), key=lambda pair: _importance(pair[1]), default=None)
-    longest = sorted(limits, key=_length_ns, reverse=True)[:LIMITS_MAX]
-    limit_rows = [LimitRow(limit, _describe_cause(limit), explain_violation(record, limit)) for limit in longest]
     explanation = explanation_from(explain_lease_failover(timeline, slowest[0]), record) if slowest else NO_EXPLANATION
-    spans = [span for _, overlap in numbered for span in overlap.spans]
     gaps = timeline.lease_leaderships.gaps(table, min(timeline.shutdown, timeline.now))
     return LeaseView(
         timeline.lease,
         _setup(timeline, timeline.lease),
         _table(timeline, rows),
-        limit_rows,
-        len(limits),
-        max(spans, key=lambda span: span[1] - span[0], default=None),
-        limit_rows[0].explanation if limit_rows else explanation,
-        _data(timeline, gaps, numbered),
+        explanation,
+        _data(timeline, gaps, overlaps),
     )
 
 
@@ -117,13 +87,12 @@ def _data(timeline: Timeline, gaps: Sequence[tuple[int, int]], overlaps: Sequenc
     spans = leaderships.spans()
     bars = [(number_of[id(own)], hosts.index(own.host), span.since, span.until) for span, own in spans]
     tokens = ["" if own.token is None else str(own.token) for own in leaderships.all]  # JavaScript has only 53 bits
-    limits_first = sorted(overlaps, key=lambda pair: pair[0] is not None)  # so that violations are drawn over them
-    drawn = [_overlap_data(timeline, overlap, is_limit=number is None) for number, overlap in limits_first]
+    drawn = [_overlap_data(timeline, overlap) for _, overlap in reversed(overlaps)]  # The worst is drawn on top.
     report_counts = [span.report_count for span, _ in spans]
     return leader_row(bars, gaps) | {"lease": {"tokens": tokens, "reportCounts": report_counts, "overlaps": drawn}}
 
 
-def _overlap_data(timeline: Timeline, overlap: ViolationRecord, *, is_limit: bool) -> dict[str, Any]:
+def _overlap_data(timeline: Timeline, overlap: ViolationRecord) -> dict[str, Any]:
     """Returns the timeline data of one overlap, with times in microseconds.
 
     The key `stale` has the old holder's lane. It is None if both leaderships began together, so that neither is older.
@@ -136,19 +105,8 @@ def _overlap_data(timeline: Timeline, overlap: ViolationRecord, *, is_limit: boo
         "spans": [[a // US, b // US] for a, b in overlap.spans or [(until, until)]],
         "hosts": [hosts.index(host) for host in overlap.servers if host in hosts],
         "stale": hosts.index(leaderships[0].host) if has_older else None,
-        "isLimit": is_limit,
-        "message": f"This is not a violation, because {_describe_cause(overlap)}." if is_limit else "",
+        "level": overlap.level,
     }
-
-
-def _describe_cause(limit: ViolationRecord) -> str:
-    """Returns a clause that says why the overlap was unavoidable."""
-    return ALLOWANCES.get(limit.explained_by or "", "no lease can prevent it")
-
-
-def _length_ns(overlap: ViolationRecord) -> int:
-    """Returns how long the overlap lasted, in nanoseconds."""
-    return round(overlap.numbers.get("overlap_s", 0) * 1e9)
 
 
 def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
@@ -169,12 +127,12 @@ def _importance(row: ChangeRow) -> tuple[bool, int]:
 def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
     """Builds the table of failovers from the `ROWS_MAX` most important rows."""
     if labels := [_LABELS.get(row.change.cause, CAUSES[row.change.cause].label) for row in rows]:
-        lead = f"The lease failed over {summarize_causes(labels)}."
+        lead = f"The leader changed {summarize_causes(labels)}."
     else:
-        lead = "There was no failover." if timeline.lease_leaderships.all else "No candidate ever worked as leader."
+        lead = "The leader never changed." if timeline.lease_leaderships.all else "No candidate ever worked as leader."
     headings = ["Why the old holder lost the lease", "Time since the fault", "Gap or overlap", "New holder"]
     return ChangeTable(
-        "Failovers", "failover", [lead], headings, most_important(rows, _importance, ROWS_MAX), len(rows)
+        "Leader changes", "leader change", [lead], headings, most_important(rows, _importance, ROWS_MAX), len(rows)
     )
 
 
@@ -203,11 +161,7 @@ def _gap_or_overlap(failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> Du
         is_then = since <= min(old.until, new.until) + SLACK_NS and new.since <= until
         if is_then and {old.host, new.host} == set(overlap.servers):
             both = f"two leaders {describe_spans(overlap.spans)}" if overlap.spans else "the old holder resumed work"
-            return (
-                DurationCell(both, link=f"violation-{number}")
-                if number
-                else DurationCell(f"{both} (unavoidable)", link="limits")
-            )
+            return DurationCell(both, link=f"violation-{number}" if number else "noted", level=overlap.level)
     if failover.length_ns < 0:
         return DurationCell(f"the old holder's last ACT line arrived {duration(-failover.length_ns)} later")
     return DurationCell(f"no leader for {duration(failover.length_ns)}")

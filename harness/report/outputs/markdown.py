@@ -1,7 +1,7 @@
 """Formats a run as Markdown: a bug report for the maintainers of the system under test, or a summary for CI.
 
 The bug report follows the order of the HTML page: the impact, what happened, a similar known bug, and the commands.
-Then come the server logs, the violations, the setup, and the ops of the proof. Its reader may not know Onethrone.
+Then come the server logs, the findings, the setup, and the ops of the proof. Its reader may not know Onethrone.
 
 Text from hosts is escaped, so that it cannot create a heading or a link, or mention somebody by `@name`.
 """
@@ -27,7 +27,7 @@ from onethrone.harness.report.formatting import duration, timestamp, truncate, v
 from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
 from onethrone.harness.report.outputs.page import start_time, system_and_version
 from onethrone.harness.report.server_logs.logs import LogLine
-from onethrone.harness.report.violations import ImpactCard
+from onethrone.harness.report.violations import ImpactCard, NotedGroup
 from onethrone.harness.results import packed_run, version
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import rerun_command
@@ -56,9 +56,10 @@ def run_markdown(path: Path, verdict: Verdict, *, incidents: IncidentHooks = NO_
         *_finding(view),
         *_commands(path, verdict),
         *_log_lines(view["explanation_log"], verdict.election.contender),
-        *_violations(view["violated"]),
+        *_findings("Violations", view["violated"]),
+        *_findings("Warnings", view["warned"]),
         *_members(view),
-        *_limits(view),
+        *_noted(view["noted"]),
         *_fault_impact(verdict),
         "### Setup",
         _table((name, value) for name, value in _set_up(path, system, verdict, view) if value),
@@ -78,10 +79,10 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "", *, incidents: I
     if verdict.valid is False:
         word = "failed"
     elif verdict.valid is True and not failure:
-        word = "passed"
+        word = view["verdict"]["word"]
     else:
         word = "inconclusive"
-    explanation = list(_explanation(view["opening"])) if verdict.valid is False else []
+    explanation = list(_explanation(view["opening"])) if verdict.findings else []
     seed = f", seed {view['run']['seed']}" if view["run"]["seed"] else ""
     rows = (f"| {text(result.name)} | {_status(result)} |" for result in verdict.results)
     parts = [
@@ -110,7 +111,9 @@ def status_of(result: Result) -> str:
 
 
 def _status(result: Result) -> str:
-    """Returns a guarantee's status for the summary table, with the number of violations in bold if it failed."""
+    """Returns a guarantee's status for the summary table, with any violations or warnings counted in bold."""
+    if result.status == "warning":
+        return f"**{plural(len(result.warnings), 'warning')}**"
     return f"**violated {plural(result.violation_count, 'time')}**" if result.status == "failed" else status_of(result)
 
 
@@ -124,6 +127,9 @@ def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterato
     elif reason_groups := view["reason_groups"]:
         yield f"## {text(f'{subject}INCONCLUSIVE: {reason_groups[0].title}')}"
         yield "\n".join(f"- {text(message)}" for group in reason_groups for message in group.messages)
+    elif warnings := verdict.warning_impact:
+        yield f"## {text(f'{subject}PASSED WITH WARNINGS: {warnings[0].brief}')}"
+        yield text(" ".join([*(warning.brief for warning in warnings[1:]), verdict.details]))
     else:
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"
         yield text(verdict.details)
@@ -179,14 +185,15 @@ def _members(view: Mapping[str, Any]) -> Iterator[str]:
         yield "\n".join(["| time | change | outcome | resulting voters |", "|---|---|---|---|", *rows])
 
 
-def _limits(view: Mapping[str, Any]) -> Iterator[str]:
-    """Yields the section on overlaps that no lease can prevent, if there were any."""
-    if (lease := view.get("lease")) and lease.limits:
-        yield "### Overlaps that no lease can prevent"
+def _noted(groups: Sequence[NotedGroup]) -> Iterator[str]:
+    """Yields the section that lists each type of finding that does not affect the verdict, with one example."""
+    if groups:
+        yield "### Also noted"
         yield "\n".join(
-            f"- At {timestamp(row.limit.since)}: {text(row.explanation.why)}" for row in lease.limits[:PROOFS_MAX]
+            f"- {text(group.code)} ({plural(len(group.findings), 'time')}): {text(group.why)} "
+            f"At {timestamp(group.shown[0].time)}: {text(group.shown[0].message)}."
+            for group in groups
         )
-        yield text(lease.advice)
 
 
 def _fault_impact(verdict: Verdict) -> Iterator[str]:
@@ -211,7 +218,7 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
 
     The commands refer to the packed run, because the reader does not have its folder.
     """
-    yield "### How to reproduce it" if verdict.valid is False else "### How to run it again"
+    yield "### How to reproduce it" if verdict.findings else "### How to run it again"
     if not path.is_dir():
         yield fenced([f"$ {rerun_command(resolve(path))}"], "console")
         return
@@ -229,15 +236,24 @@ def _log_lines(lines: Sequence[LogLine], contender: str) -> Iterator[str]:
         )
 
 
-def _violations(cards: Sequence[ImpactCard]) -> Iterator[str]:
-    """Yields the section that lists each type of violation with its first example, if there are any."""
+def _findings(title: str, cards: Sequence[ImpactCard]) -> Iterator[str]:
+    """Yields a section that lists each type of violation, or of warning, with its worst example, if there are any."""
     if cards:
-        yield "### Violations"
-        yield "\n".join(
-            f"- **{text(card.impact)}** Guarantee: {text(card.statement)} "
-            f"At {timestamp(card.rows[0].violation.time)}: {text(card.rows[0].message)}."
-            for card in cards
-        )
+        yield f"### {title}"
+        yield "\n".join(f"- {_describe_card(card)}" for card in cards)
+
+
+def _describe_card(card: ImpactCard) -> str:
+    """Describes one type of violation or warning: its impact, why it counts, its worst example, and any advice."""
+    worst = card.rows[0].violation
+    if worst.level == "warning":
+        why = f"Code: {text(worst.code)}."
+    elif worst.is_promoted:
+        why = f"This is a warning ({text(worst.code)}) that fails the run only because of `--fail-on`."
+    else:
+        why = f"Guarantee: {text(card.statement)}"
+    advice = f" {text(worst.advice)}." if worst.advice else ""
+    return f"**{text(card.impact)}** {why} At {timestamp(worst.time)}: {text(card.rows[0].message)}.{advice}"
 
 
 def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -252,7 +268,7 @@ def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) 
     if lease := view.get("lease"):
         hosts = lease.setup
         yield "Programs", "; ".join(f"{name}: {origin}" for name, origin in run["programs"])
-        yield "Lock service", ", ".join(host["name"] for host in view["hosts"] if host["role"] != "candidate")
+    yield "Hosts", ", ".join(f"{host} ({role})" for host, role in view["roles"].items())
     yield "Run", ", ".join([hosts, *where, duration(run["end"]), *seed])
     fault_types = verdict.counts.get("faults_verified", {})
     yield "Faults", f"{faults['verified']} verified: {', '.join(fault_types)}" if fault_types else ""
@@ -262,8 +278,8 @@ def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) 
 
 
 def _proof(path: Path, verdict: Verdict) -> Iterator[str]:
-    """Yields a collapsed block with the ops that prove the worst violation, if there is one."""
-    ops = [index for violation in verdict.worst_first[:1] for index in violation.ops]
+    """Yields a collapsed block with the ops that prove the worst violation or warning, if there is one."""
+    ops = [index for violation in verdict.findings[:1] for index in violation.ops]
     indexes = {*ops[: PROOFS_MAX - 1], *ops[-1:]}  # the last one shows the harm
     if indexes:
         lines = (truncate(msgspec.json.encode(op).decode(), LINE_MAX) for op in read(path) if op.index in indexes)

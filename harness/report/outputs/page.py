@@ -39,6 +39,15 @@ ENTRY = "main.js"
 OPS_PER_S = 15_000
 """Roughly how many ops per second the report is built from, for the progress display."""
 
+_ROUND_ICON = '<circle cx="12" cy="12" r="12" fill="{}"/><path d="{}" fill="none" stroke="#fff"/>'
+_ICONS = {
+    "passed": _ROUND_ICON.format("#11705a", "M6 12.5l4 4 8-9"),
+    "warnings": '<path d="M12 1l12 22H0z" fill="#f5b301"/><path d="M12 9v6m0 4.5v.1" stroke="#1d2227"/>',
+    "failed": _ROUND_ICON.format("#b3261e", "M7 7l10 10M17 7L7 17"),
+    "inconclusive": _ROUND_ICON.format("#5b6678", "M8.5 9a3.5 3.5 0 1 1 3.5 4m0 5v.1"),
+}
+"""The shapes of the tab's icon for each outcome, in the colors of report.css."""
+
 
 def write_report(
     history_path: str | Path,
@@ -133,11 +142,21 @@ def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None
             for step in view["next_steps"]
         ],
         "where_to_run": visible(where_to_run(Path(view["folder"]))),
+        "favicon": _favicon(view["verdict"]["status"]),
         "started": started,
         "program": version.full(),
     }
     defaults = {"folder_url": "", "campaign_url": "", "election": AMONG_SERVERS, "lease": None, "incident": None}
     return _PAGE.render({**defaults, **view, **context}, _script())
+
+
+def _favicon(outcome: str) -> str:
+    """Returns a data URL with the icon for the browser's tab, which shows the run's `Verdict.outcome`."""
+    svg = (
+        '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 24 24" stroke-width="3" stroke-linecap="round">'
+        f"{_ICONS[outcome]}</svg>"
+    )
+    return f"data:image/svg+xml,{quote(svg, safe='')}"
 
 
 @pass_context

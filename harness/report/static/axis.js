@@ -1,8 +1,9 @@
-/* Draws the area above the lanes: the time axis, the run's phases, a flag at each violation, and a bar for each
-   violation that lasted for a period. */
+/* Draws the area above the lanes: the time axis, the run's phases, a flag at each violation and warning, and a bar
+   for each finding that lasted for a period. */
 import { AXIS, PHASE, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
-import { duration, timestamp } from './formatting.js';
+import { colorsOf, nameOf, signOf } from './findings.js';
+import { timestamp } from './formatting.js';
 import { used } from './legend.js';
 import { run } from './run.js';
 import { selection, view, xOf } from './view.js';
@@ -49,11 +50,11 @@ export const drawAxis = () => {
 };
 
 const flagWidth = (text) => widthOf(text, true) + 10;
-const drawFlag = (x, y, text, color) => {
+const drawFlag = (x, y, text, color, textColor = colors.sheet) => {
   const left = Math.min(x - 1, size.width - flagWidth(text));
   ctx.fillStyle = color;
   ctx.fillRect(left, y, flagWidth(text), PHASE - 3);
-  drawLabel([text], left + 5, y + 8, Infinity, colors.sheet, true);
+  drawLabel([text], left + 5, y + 8, Infinity, textColor, true);
 };
 /* Draws a line and a flag at the time that the reader jumped to. */
 export const drawMarker = (t) => {
@@ -64,45 +65,45 @@ export const drawMarker = (t) => {
   drawFlag(x, 3, timestamp(t), colors.ink);
 };
 
-/* The height of one row of violation bars. */
+/* The height of one row of bars, and the width that keeps a short bar visible. */
 export const SPAN = 17;
-/* Draws each violation that lasted for a period as a bar, with a tint over the lanes below it. */
+export const SPAN_WIDTH_MIN = 4;
+/* Draws the bars of the findings that lasted for a period, with a tint over the lanes below. The worst are on top. */
 export const drawSpans = (top) => {
-  for (const v of run.spans) {
-    const x0 = Math.max(xOf(v.a), size.gutter);
-    const x1 = Math.min(Math.max(xOf(v.b), xOf(v.a) + 2), size.width);
+  for (const { a, b, row, length, finding } of [...run.spans].reverse()) {
+    const x0 = Math.max(xOf(a), size.gutter);
+    const x1 = Math.min(Math.max(xOf(b), xOf(a) + SPAN_WIDTH_MIN), size.width);
     if (x1 <= size.gutter || x0 >= size.width) continue;
-    const y = top + v.row * SPAN;
-    const color = v.isLimit ? colors.limit : colors.bad;
-    ctx.fillStyle = color;
+    const y = top + row * SPAN;
+    const { fill, text } = colorsOf(finding);
+    ctx.fillStyle = fill;
     ctx.globalAlpha = 0.05;
     ctx.fillRect(x0, y + SPAN - 3, x1 - x0, size.height);
     ctx.globalAlpha = 1;
-    ctx.fillStyle = v.isLimit ? colors.sheet : colors['bad-faint'];
     ctx.fillRect(x0, y, x1 - x0, SPAN - 3);
-    ctx.strokeStyle = color;
-    ctx.lineWidth = 1.2;
-    ctx.strokeRect(x0 + 0.6, y + 0.6, x1 - x0 - 1.2, SPAN - 4.2);
-    const text = v.isLimit ? 'unavoidable overlap' : `✕ ${v.condition || v.guarantee}`;
-    const room = x1 - x0 - 10;
-    const y1 = y + SPAN / 2 - 1;
-    // With a lease, the leader row shows the durations, because an overlap's bar also covers its pauses.
-    const length = run.lease ? '' : ` for ${duration(v.b - v.a)}`;
-    drawLabel([text + length, text, v.isLimit ? 'overlap' : '✕'], x0 + 6, y1, room, color, true);
+    if (finding.harm) used.add(`${finding.harm}-${finding.n === null ? 'noted' : finding.level}`);
+    const label = `${signOf(finding)} ${finding.condition}`;
+    const labels = length ? [`${label} for ${length}`, label, length] : [label];
+    drawLabel([...labels, signOf(finding)], x0 + 6, y + SPAN / 2 - 1, x1 - x0 - 10, text, true);
   }
 };
 
-/* Draws a flag for each violation, merging flags that would overlap. Only the selected violation gets a full-height
-   line. */
+/* Draws a flag for each violation and warning, merging flags that would overlap. Only the selected finding gets a
+   full-height line. */
 export const flagViolations = () => {
   let group = [];
   const drawGroup = () => {
     if (!group.length) return;
-    used.add('violation');
-    ctx.fillStyle = colors.bad;
-    for (const { t, n } of group) ctx.fillRect(xOf(t) - 1, AXIS, 2, n === selection.violation ? size.height : PHASE);
-    const text = group.length > 1 ? `${group.length} violations` : `violation ${group[0].n}`;
-    drawFlag(xOf(group[0].t), AXIS, `✕ ${text}`, colors.bad);
+    for (const finding of group) {
+      used.add(finding.noun);
+      ctx.fillStyle = colorsOf(finding).fill;
+      ctx.fillRect(xOf(finding.t) - 1, AXIS, 2, finding.n === selection.violation ? size.height : PHASE);
+    }
+    const worst = group.find(({ level }) => level === 'failure') ?? group[0];
+    const noun = group.every(({ level }) => level === worst.level) ? worst.noun : 'finding';
+    const name = group.length > 1 ? `${group.length} ${noun}s` : nameOf(worst);
+    const { fill, text } = colorsOf(worst);
+    drawFlag(xOf(group[0].t), AXIS, `${signOf(worst)} ${name}`, fill, text);
   };
   for (const v of [...run.violations].sort((one, other) => one.t - other.t)) {
     const x = xOf(v.t);

@@ -2,7 +2,8 @@
 import { canvas, size } from './canvas.js';
 import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';
-import { duration, lookUp, orDash, timestamp, zxid } from './formatting.js';
+import { nameOf } from './findings.js';
+import { duration, lookUp, orDash, timestamp, withRole, zxid } from './formatting.js';
 import { doingOf, isCandidate, isService } from './lease.js';
 import { logLinks } from './log_rows.js';
 import { arrival, arrived, describeMessage, messages } from './messages.js';
@@ -36,7 +37,7 @@ const spanRows = (a, b) => [
   ['to', timestamp(b)],
   ['for', duration(b - a)],
 ];
-const hostNames = (hosts) => hosts.map((h) => run.hosts[h].name).join(' ');
+const hostNames = (hosts) => hosts.map((h) => withRole(run.hosts[h])).join(' ');
 
 const messageCard = (m) =>
   card(describeMessage(m), [
@@ -96,7 +97,7 @@ const stateCard = (lane, k, whole) => {
   const inPhase = words.zab && role >= LOOKING && phase ? ` in ${phase}` : '';
   const system = lane.host.system ? ` (${lane.host.system})` : '';
   const established = words.zab && isEstablished(lane.s[k]) ? ', established' : '';
-  const title = `${lane.host.name}${system}: ${nameOfRole(role)}${inPhase}${established}`;
+  const title = `${withRole(lane.host)}${system}: ${nameOfRole(role)}${inPhase}${established}`;
   const { rest } = run;
   if (!rest) {
     const rows = [
@@ -130,19 +131,25 @@ const stateCard = (lane, k, whole) => {
 const serviceCard = (lane, k) => {
   const doing = roleOf(lane.s[k]) === DOWN ? 'down' : 'running';
   const rows = spanRows(lane.t[k], k + 1 < lane.n ? lane.t[k + 1] : run.end);
-  return card(`${lane.host.name}: ${doing}`, rows, run.rest ? lookUp(run.rest.texts, lane.w[k]) : '');
+  return card(`${withRole(lane.host)}: ${doing}`, rows, run.rest ? lookUp(run.rest.texts, lane.w[k]) : '');
+};
+
+const findingCard = (finding) => {
+  const { guarantee, code, t, a, b, length, hasDeadline, message } = finding;
+  const period = [
+    ['from', timestamp(a)],
+    ['to', timestamp(b)],
+    ['for', length],
+    ['deadline passed', hasDeadline ? timestamp(t) : ''],
+  ];
+  const name = nameOf(finding);
+  const title = `${name[0].toUpperCase()}${name.slice(1)}: ${finding.level === 'failure' ? guarantee : code}`;
+  return card(title, a === null ? [['at', timestamp(t)]] : period, message);
 };
 
 /* Builds the card for a hit from `findAt` in pointer.js. If `whole` is true, long evidence is not truncated. */
 const cardOf = (hit, whole) => {
-  if (hit.limit) return card('Unavoidable overlap', spanRows(hit.limit.a, hit.limit.b), hit.limit.message);
-  if (hit.violation) {
-    const { n, guarantee, t, a, b, message } = hit.violation;
-    const hasDeadline = !run.lease || guarantee === 'failover';
-    const deadline = ['deadline', hasDeadline ? `${duration(t - a)}, until ${timestamp(t)}` : ''];
-    const rows = a === null ? [['at', timestamp(t)]] : [...spanRows(a, b), deadline];
-    return card(`Violation ${n}: ${guarantee}`, rows, message);
-  }
+  if (hit.violation) return findingCard(hit.violation);
   if (hit.line) return card(hit.line.text, [['at', timestamp(hit.line.t)]]);
   if (hit.message !== undefined) return messageCard(hit.message);
   if (hit.blocked) return blockedCard(hit.lane, hit.blocked);
@@ -174,7 +181,8 @@ export const showTip = (hit, x, y) => {
 /* Returns [element ID, link text] for the section that has the details of a hit, or null. */
 const targetOf = ({ fault, violation }) => {
   if (fault && byId(`fault-${fault.id}`)) return [`fault-${fault.id}`, 'show in the fault table'];
-  return violation ? [`violation-${violation.n}`, 'show details'] : null;
+  if (!violation) return null;
+  return [violation.n === null ? 'noted' : `violation-${violation.n}`, 'show details'];
 };
 /* Returns the index of the op behind a hit, or null. */
 const opOf = ({ lane, k, fault }) => {

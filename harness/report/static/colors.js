@@ -12,6 +12,8 @@ const NAMES = [
   'bad',
   'bad-faint',
   'limit',
+  'amber',
+  'on-amber',
   'leader',
   'elected',
   'follower',

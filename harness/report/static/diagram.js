@@ -6,6 +6,7 @@
 import { ctx, size } from './canvas.js';
 import { lastAtMost } from './columns.js';
 import { svgElement } from './elements.js';
+import { signOf } from './findings.js';
 import { duration, lookUp, timestamp } from './formatting.js';
 import {
   arrival, arrived, describeMessage, isRoutine, isVote, messageLabel, messages, messagesIn,
@@ -102,15 +103,17 @@ const markLabel = ({ t, lane, k, fault, happens }, columns) => {
 };
 /* Returns the times to mark for a violation: its instant, or else its start, its deadline and its end. */
 const instantsOf = (v) => {
-  if (v.a === null) return [{ v, t: v.t, text: `✕ ${v.n} ${v.guarantee}` }];
+  const name = `${signOf(v)} ${v.n}`;
+  if (v.a === null) return [{ v, t: v.t, text: `${name} ${v.guarantee}` }];
   return [
-    { v, t: v.a, text: `✕ ${v.n} ${v.condition || v.guarantee} from here on` },
-    { v, t: v.t, text: `✕ ${v.n} ${v.guarantee}: deadline passes` },
-    { v, t: v.b, text: `✕ ${v.n} until here, ${duration(v.b - v.a)}` },
+    { v, t: v.a, text: `${name} ${v.condition} from here on` },
+    ...(v.hasDeadline ? [{ v, t: v.t, text: `${name} ${v.guarantee}: deadline passes` }] : []),
+    { v, t: v.b, text: `${name} until here, ${v.length}` },
   ];
 };
-const violationLabel = ({ t, text }, columns) =>
-  label(t, LEFT, 0, text, columns, { bold: true, name: 'violated' });
+const classOf = (v) => (v.level === 'warning' ? 'violated warning' : 'violated');
+const violationLabel = ({ v, t, text }, columns) =>
+  label(t, LEFT, 0, text, columns, { bold: true, name: classOf(v) });
 
 /* Puts each label in the lowest row above its instant in which it overlaps no other label. Returns the number of rows
    for each instant. */
@@ -228,7 +231,7 @@ const drawMark = ({ t, lane, k, fault, happens }, columns, scale) => {
 };
 const drawViolation = ({ v, t }, width, scale) => {
   const y = scale.at(t);
-  const mark = svgElement('g', { class: t === v.t ? 'violated' : 'violated edge' });
+  const mark = svgElement('g', { class: t === v.t ? classOf(v) : `${classOf(v)} edge` });
   mark.append(svgElement('title', {}, v.message), svgElement('line', { x1: LEFT - 6, x2: width, y1: y, y2: y }));
   return mark;
 };

@@ -1,12 +1,14 @@
-/* The search box. It finds a server, a fault, an epoch, a time, an op, or text in reasons, faults, messages and
-   violations. */
+/* The search box. It finds a server by name or role, a fault, an epoch, a time, an op, or text in findings,
+   reasons, faults and messages. */
 import { canvas } from './canvas.js';
 import { byId, element } from './elements.js';
-import { timestamp } from './formatting.js';
+import { HARMS, nameOf, signOf } from './findings.js';
+import { timestamp, withRole } from './formatting.js';
 import { showOp } from './history.js';
 import { onKeys } from './keys.js';
 import { describeMessage, messages } from './messages.js';
-import { choose, chooseAt, goToFault, goToLeadership, goToMessage, goToTime, goToViolation } from './navigation.js';
+import { choose, chooseAt, goToBar, goToFault, goToLeadership } from './navigation.js';
+import { goToMessage, goToTime, goToViolation } from './navigation.js';
 import { run } from './run.js';
 import { selection, view } from './view.js';
 
@@ -40,9 +42,9 @@ const goToServer = (lane) => {
 };
 const findNames = (text, add) => {
   for (const lane of run.lanes) {
-    const { name, sid } = lane.host;
-    if (name.toLowerCase() === text || `id ${sid}` === text)
-      add(`${name}${run.words.zab ? `, id ${sid}` : ''}`, null, () => goToServer(lane));
+    const { name, sid, label } = lane.host;
+    if (name.toLowerCase() === text || `id ${sid}` === text || label.toLowerCase() === text)
+      add(`${withRole(lane.host)}${run.words.zab ? `, id ${sid}` : ''}`, null, () => goToServer(lane));
   }
 };
 const findEpochs = (text, epoch, add) => {
@@ -52,7 +54,23 @@ const findEpochs = (text, epoch, add) => {
     add(`${run.wording.epoch} ${number}, ${run.hosts[r.h].name}`, r.a, () => goToLeadership(n));
   });
 };
-/* Searches faults, violations, reasons and messages. */
+/* Searches the findings. Lost writes get a match for each period in which they were written. */
+const findFindings = (text, add) => {
+  const periods = new Set();
+  for (const finding of [...run.allViolations, ...run.noted]) {
+    const { n, t, code, harm, bars, guarantee, condition, message } = finding;
+    const terms = [nameOf(finding), code, guarantee, condition, HARMS[harm]?.words, message];
+    if (!terms.join(', ').toLowerCase().includes(text)) continue;
+    const name = `${signOf(finding)} ${n ?? `${finding.noun}:`}`;
+    if (harm === 'lost' && bars.length) {
+      for (const bar of bars.filter(({ a }) => !periods.has(a))) {
+        periods.add(bar.a);
+        add(`${name} lost writes, acknowledged until ${timestamp(bar.b)}`, bar.a, () => goToBar(finding, bar));
+      }
+    } else add(`${name} ${message}`, t, () => (n === null ? goToBar(finding, bars[0]) : goToViolation(n)));
+  }
+};
+/* Searches faults, reasons and messages. */
 const findText = (text, add, isFull) => {
   const holds = (line) => line.toLowerCase().includes(text);
   const holders = (lines) => new Set(lines.flatMap((line, n) => (holds(line) ? [n] : [])));
@@ -60,9 +78,6 @@ const findText = (text, add, isFull) => {
     if (f.id.toLowerCase() === text || holds(f.type) || holds(f.description)) {
       add(`${f.id}: ${f.description}`, f.t[0], () => goToFault(f));
     }
-  }
-  for (const v of run.allViolations) {
-    if (holds(`${v.guarantee} ${v.message}`)) add(`✕ ${v.n} ${v.message}`, v.t, () => goToViolation(v.n));
   }
   if (!run.rest) return;
   const { texts } = run.rest;
@@ -100,6 +115,7 @@ const search = (query) => {
   const epoch = text.startsWith(word) && /^\s*(\d+)$/.exec(text.slice(word.length));
   findNames(text, add);
   findEpochs(text, epoch, add);
+  if (!epoch) findFindings(text, add);
   if (!epoch) findText(text, add, isFull);
   return results;
 };

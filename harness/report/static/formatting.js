@@ -39,6 +39,8 @@ export const duration = (us) => {
 };
 
 export const zxid = (high, low) => (high < 0 ? '–' : `0x${high.toString(16)}${low.toString(16).padStart(8, '0')}`);
+/* Returns a host's name, followed by its role unless it is an ordinary server. */
+export const withRole = ({ name, label }) => (label ? `${name} (${label})` : name);
 export const orDash = (number) => (number < 0 ? '–' : String(number));
 /* Returns an entry of a string table. A negative index means that the table was full. */
 export const lookUp = (table, index) => (index < 0 ? 'omitted; see history.jsonl' : table[index]);

@@ -4,7 +4,7 @@
    blocked link. With more than SERVERS_MAX servers, only degraded and blocked links are drawn. */
 import { clusterAt, describeLinks, describeState, isDown, possibly } from './connectivity.js';
 import { byId, element, svgElement } from './elements.js';
-import { timestamp } from './formatting.js';
+import { timestamp, withRole } from './formatting.js';
 import { describeLeader, whyUnknown } from './incident.js';
 import { describeActing, isService, isStore } from './lease.js';
 import { isOutside } from './membership.js';
@@ -85,7 +85,7 @@ const drawNode = (lane, t, cluster) => {
   const names = ['node', gone && 'down', leads && 'leading', follows && 'following', isIn && 'due'];
   if (isStore(lane)) names.push('store');
   const node = svgElement('g', { class: names.filter(Boolean).join(' ') });
-  node.append(svgElement('title', {}, `${lane.host.name}: ${describeState(lane, t, cluster).join(', ')}`));
+  node.append(svgElement('title', {}, `${withRole(lane.host)}: ${describeState(lane, t, cluster).join(', ')}`));
   if (isIn) node.append(svgElement('circle', { class: 'ring', cx: x, cy: y, r: radius + 3.5 }));
   node.append(svgElement('circle', { class: 'body', cx: x, cy: y, r: radius }));
   const bar = (aside) => `M${x + aside} ${y - radius + 3}V${y + radius - 3}`;
@@ -113,6 +113,7 @@ const drawTable = (t, cluster) => {
     const name = element('th', lane.host.name);
     const text = whyUnknown(lane, t) ? [whyUnknown(lane, t)] : describeState(lane, t, cluster);
     name.scope = 'row';
+    if (lane.host.label) name.append(element('span', lane.host.label, 'role'));
     const blocked = text[0] === 'down' ? '' : describeLinks(lane, cluster);
     const state = element('td', text.join(', '));
     if (blocked) state.append(element('span', `; ${blocked}`, 'dim'));

@@ -3,9 +3,8 @@
    A candidate's lane reuses the states of a server: an established leader is working, LOOKING is waiting, and the epoch
    is the number of the leadership. The leader row shows who works as leader. The lock service's lanes come last. */
 import { BAR, ctx, drawLabel, size } from './canvas.js';
-import { colors } from './colors.js';
+import { colorsOf } from './findings.js';
 import { duration } from './formatting.js';
-import { used } from './legend.js';
 import { DOWN, LEADING, PAUSED, epochOf, run } from './run.js';
 import { xOf } from './view.js';
 
@@ -32,19 +31,19 @@ export const describeActing = (t) => {
   return `${namesOf(hosts)} ${hosts.length > 1 ? 'are' : 'is'} working as leader.`;
 };
 
-const drawPart = (a, b, y, color, texts) => {
+const drawPart = (a, b, y, { fill, text }, texts) => {
   const x0 = Math.max(xOf(a), size.gutter);
   const x1 = Math.min(Math.max(xOf(b), xOf(a) + WIDTH_MIN), size.width);
-  if (x1 <= x0) return false;
-  ctx.fillStyle = color;
+  if (x1 <= x0) return;
+  ctx.fillStyle = fill;
   ctx.fillRect(x0, y, x1 - x0, BAR);
-  drawLabel(texts, x0 + 5, y + BAR / 2 + 0.5, x1 - x0 - 8, colors.sheet, true);
-  return true;
+  drawLabel(texts, x0 + 5, y + BAR / 2 + 0.5, x1 - x0 - 8, text, true);
 };
 /* Highlights each overlap on the old holder's lane, and in the leader row, which begins at `top`. */
 export const drawOverlaps = (top) => {
-  for (const { spans, hosts, stale, isLimit } of run.lease?.overlaps ?? []) {
-    const color = isLimit ? colors.limit : colors.bad;
+  for (const overlap of run.lease?.overlaps ?? []) {
+    const { spans, hosts, stale } = overlap;
+    const color = colorsOf(overlap);
     const both = `${namesOf(hosts)} are both leader`;
     const marked = stale === null ? hosts : [stale];
     const doing = stale === null ? 'leader' : 'still leader';
@@ -55,7 +54,7 @@ export const drawOverlaps = (top) => {
       for (const r of run.leaderships.filter((other) => marked.includes(other.h) && other.a <= b && other.b >= a)) {
         const until = r.b - b < LAST_WORK_REPORT ? r.b : b;
         const texts = [doing + epochOf(r.e), doing];
-        if (drawPart(Math.max(a, r.a), until, run.lanes[r.h].y, color, texts)) used.add(isLimit ? 'limit' : 'shared');
+        drawPart(Math.max(a, r.a), until, run.lanes[r.h].y, color, texts);
       }
     }
   }

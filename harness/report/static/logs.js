@@ -3,11 +3,12 @@
    Only the visible rows exist as elements. A `position` is an index into the rows that pass the filters. */
 import { lastAtMost } from './columns.js';
 import { byId, element, opLink } from './elements.js';
-import { timestamp } from './formatting.js';
+import { timestamp, withRole } from './formatting.js';
 import { showOp } from './history.js';
 import { onInstant, setInstant } from './instant.js';
 import { onKeys } from './keys.js';
 import { lineAt, logs, readLogs, rowOf, rowsWith, sourceOf } from './log_rows.js';
+import { run } from './run.js';
 import { selection, setView, view } from './view.js';
 
 const ROWS_BEYOND = 8; // extra rows above and below the visible ones
@@ -18,6 +19,7 @@ const state = { rows: [], times: [], pattern: null, selected: -1, instant: 0, mu
 
 const counted = (n) => `${n.toLocaleString('en-US').replaceAll(',', '\u202f')} ${n === 1 ? 'line' : 'lines'}`;
 const timeOf = (line) => `${line.isEstimated ? '≈ ' : ''}${timestamp(line.t)}`;
+const hostLabel = (name) => withRole(run.hosts.find((host) => host.name === name) ?? { name });
 const hostBoxes = () => [...document.querySelectorAll('#log-filters [type="checkbox"]')];
 const rowsInSight = () => Math.floor(list.clientHeight / state.rowHeight);
 const selectedPosition = () => {
@@ -55,7 +57,7 @@ const rowElement = (position) => {
   item.ariaSetSize = state.rows.length;
   item.append(
     element('span', timeOf(line), 'when'),
-    element('bdi', line.file.host, 'host'),
+    element('bdi', hostLabel(line.file.host), 'host'),
     element('span', line.missing ? '' : line.level, 'level'),
     highlighted(textOf(line)),
   );
@@ -130,7 +132,7 @@ const showDetail = (line, number) => {
   if (!line.missing) heading.append(`Line ${number} of `, link, `, at ${timeOf(line)}.`);
   else if (number) heading.append(`Line ${number} of `, link, ' is not included in this page.');
   else heading.append(`Lines ${line.number} to ${last} of `, link, ' are not included in this page.');
-  const ending = line.isProof ? ', which is evidence of a violation.' : '.';
+  const ending = line.isProof ? ', which is evidence of a violation or warning.' : '.';
   if (line.op >= 0) heading.append(' Recorded as ', opLink(line.op), ending);
   byId('log-detail').replaceChildren(heading, highlighted(line.text));
   byId('log-detail').hidden = false;

@@ -88,7 +88,7 @@ export const goToExplanation = (t) => {
   if (from <= t && t <= until) showFocus();
 };
 
-/* Goes to the violation with this number in the report, and switches to its group. */
+/* Goes to the violation or warning with this number in the report, and switches to its group. */
 export const goToViolation = (number) => {
   const violation = run.allViolations[number - 1];
   if (!violation || violation.g < 0) return;
@@ -99,6 +99,16 @@ export const goToViolation = (number) => {
   show(...(violation.cause ?? [violation.a ?? violation.t, violation.b ?? violation.t]));
   pin({ violation });
   followInSpaceTime(violation);
+};
+/* Goes to one of a finding's bars, or to its time if `bar` is undefined. The finding may be one without a number. */
+export const goToBar = (finding, bar) => {
+  if (finding.g < 0) return;
+  showGroup(finding.g ?? run.group);
+  const { a, b } = bar ?? { a: finding.t, b: finding.t };
+  selection.marker = selection.chosen = null;
+  setInstant((a + b) / 2);
+  show(a, b);
+  pin({ violation: finding });
 };
 export const nextViolation = () => {
   const shown = run.allViolations.filter(({ g }) => !(g < 0));

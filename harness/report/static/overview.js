@@ -2,6 +2,7 @@
 import { size } from './canvas.js';
 import { colors } from './colors.js';
 import { byId } from './elements.js';
+import { colorsOf } from './findings.js';
 import { run } from './run.js';
 import { schedule, selection, setView, view } from './view.js';
 
@@ -35,14 +36,16 @@ const drawWhole = () => {
     ctx.fillStyle = colors.elected;
     ctx.fillRect(x, 6, Math.max(width - 1, 0.7), 9);
   }
-  for (const { a, b, isLimit } of run.lease?.overlaps ?? []) {
-    ctx.fillStyle = isLimit ? colors.limit : colors.bad;
+  for (const { a, b, finding } of run.spans.filter((bar) => bar.finding.harm).reverse()) {
+    ctx.fillStyle = colorsOf(finding).fill;
     ctx.fillRect(xOf(a), 6, Math.max(xOf(b) - xOf(a), 2), 9);
   }
   ctx.fillStyle = colors.fault;
   for (const { t } of run.faults) ctx.fillRect(xOf(t[0]), 17, Math.max(xOf(t[3]) - xOf(t[0]), 1), 3);
-  ctx.fillStyle = colors.bad;
-  for (const v of run.violations) ctx.fillRect(xOf(v.t) - 1, 3, 2, 17);
+  for (const v of [...run.violations].reverse()) {
+    ctx.fillStyle = colorsOf(v).fill;
+    ctx.fillRect(xOf(v.t) - 1, 3, 2, 17);
+  }
   ctx.fillStyle = colors.dim;
   ctx.font = `11px ${size.font}`;
   ctx.textBaseline = 'middle';

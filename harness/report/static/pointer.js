@@ -1,5 +1,6 @@
 /* Handles the pointer on the timeline: hit testing, panning, zooming, and dragging to select a range. */
 import { arrowAt } from './arrows.js';
+import { SPAN_WIDTH_MIN } from './axis.js';
 import { AXIS, BAR, PHASE, canvas, size } from './canvas.js';
 import { hideTip, pin, showTip } from './cards.js';
 import { lastAtMost } from './columns.js';
@@ -27,7 +28,7 @@ const inLane = (lane, y, t) => {
   if (member && (k < 0 || y > lane.y + BAR)) return { member, lane };
   return k < 0 ? null : { lane, k };
 };
-/* Returns the *hit* at a point, or null. A hit is an object whose keys say what is there: violation, limit, line,
+/* Returns the *hit* at a point, or null. A hit is an object whose keys say what is there: violation, line,
    message, blocked, member, phase, gap, leadership, fault or lane. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
@@ -38,9 +39,9 @@ const findAt = (x, y) => {
   if (violation) return { violation };
   const spanRow = spanRowAt(y);
   if (spanRow >= 0) {
-    const span = run.spans.find((v) => v.row === spanRow && v.a <= t && t <= v.b);
-    if (span?.isLimit) return { limit: span };
-    return span ? { violation: span } : null;
+    const isHit = ({ a, b }) => xOf(a) <= x && x <= Math.max(xOf(b), xOf(a) + SPAN_WIDTH_MIN);
+    const bar = run.spans.find((one) => one.row === spanRow && isHit(one));
+    return bar ? { violation: bar.finding } : null;
   }
   const line = explanationLineAt(x, y) || noteAt(x, y);
   if (line) return { line };

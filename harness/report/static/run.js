@@ -39,9 +39,11 @@ export const run = {
   explanation: [], // the same, but empty while another group is shown
   focus: null, // the span that the page opens on
   group: 0, // the index of the group that is shown
-  allViolations: [], // worst first; `g` is the index of a violation's group, or null if it concerns all
+  allViolations: [], // the violations, then the warnings; `g` is the index of a finding's group, or null for all groups
+  noted: [], // the findings without a number, in all groups
   violations: [], // those of the group that is shown
-  spans: [],
+  spans: [], // the bars that show findings, each with its period from `a` to `b`, its `finding` and its `row`
+  harmRows: [], // the harms (findings.js) that take up the first rows of bars
   spanRows: 0,
   end: 1000,
   lanes: [],
@@ -179,18 +181,30 @@ const readImpaired = () => {
   }
 };
 
-/* Assigns rows to the violations that last from `a` to `b`, and to the unavoidable lease overlaps. */
+const isInGroup = ({ g }) => g === null || g === run.group;
+/* Creates the bars of the findings. Lost writes and split brain get a row each, and other findings share three. */
 const readSpans = () => {
-  const limits = run.lease?.overlaps.filter(({ isLimit }) => isLimit) ?? [];
-  run.spans = [...run.violations.filter((v) => v.a !== null), ...limits].sort((v, w) => v.a - w.a);
-  run.spanRows = run.spans.length
-    ? stacked(
-        run.spans,
-        (v) => v.a,
-        (v) => v.b,
-        3,
-      )
-    : 0;
+  const noted = run.noted.filter((finding) => isInGroup(finding) && finding.harm && finding.level !== 'unproven');
+  const bars = new Map(); // Several servers may have lost the same writes. The worst finding keeps the bar.
+  for (const finding of [...run.violations, ...noted]) {
+    for (const bar of finding.bars) {
+      const key = `${finding.code} ${bar.a} ${bar.b}`;
+      if (!bars.has(key)) bars.set(key, { ...bar, finding });
+    }
+  }
+  run.spans = [...bars.values()];
+  run.harmRows = ['lost', 'split'].filter((harm) => run.spans.some(({ finding }) => finding.harm === harm));
+  const others = run.spans.filter(({ finding }) => !finding.harm).sort((one, other) => one.a - other.a);
+  const otherRows = stacked(
+    others,
+    ({ a }) => a,
+    ({ b }) => b,
+    3,
+  );
+  for (const bar of run.spans) {
+    bar.row = bar.finding.harm ? run.harmRows.indexOf(bar.finding.harm) : run.harmRows.length + bar.row;
+  }
+  run.spanRows = run.harmRows.length + (others.length ? otherRows : 0);
 };
 
 /* The keys of `run` that differ between groups. A group's data is decoded when the group is first shown. */
@@ -205,12 +219,13 @@ const OF_GROUP = [
   'connectivity',
   'violations',
   'spans',
+  'harmRows',
   'spanRows',
   'explanation',
 ];
 const groups = [];
 const readGroup = () => {
-  run.violations = run.allViolations.filter(({ g }) => g === null || g === run.group);
+  run.violations = run.allViolations.filter(isInGroup);
   run.explanation = run.group === run.explanationGroup ? run.wholeExplanation : [];
   run.lanes = run.lanes.map(laneOf);
   readLeaderships(run.leaderships);

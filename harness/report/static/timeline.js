@@ -6,6 +6,7 @@ import { AXIS, BAR, GAP, PHASE, canvas, ctx, size, stage } from './canvas.js';
 import { drawClients, drawClientsGutter, layoutClients } from './clients.js';
 import { colors } from './colors.js';
 import { byId } from './elements.js';
+import { HARMS } from './findings.js';
 import { duration, timestamp } from './formatting.js';
 import { drawFaults, faultsTop, layoutFaults } from './faults.js';
 import { drawLane, layoutLane } from './lanes.js';
@@ -72,13 +73,14 @@ const drawGutter = () => {
   ctx.fillRect(0, 0, size.gutter, size.height);
   ctx.fillStyle = colors.line;
   ctx.fillRect(size.gutter - 1, AXIS, 1, size.height);
+  run.harmRows.forEach((harm, row) => drawName(HARMS[harm].row, SPANS_TOP + row * SPAN + 7, colors.ink, 11, true));
   if (explanationTop() !== null) drawName('events', explanationTop() + 9, colors.dim, 11);
   if (notesTop() !== null) drawName('notes', notesTop() + 8, colors.dim, 11);
   if (faultsTop() !== null) drawName('faults', faultsTop() + 8, colors.dim, 11);
   drawName(run.wording.row, leadersTop + BAR / 2, colors.dim, 11);
   for (const lane of run.lanes) {
-    const { name, role, system } = lane.host;
-    const remark = isStore(lane) ? 'lock service' : ['participant', 'spare'].includes(role) ? system : role;
+    const { name, label, system } = lane.host;
+    const remark = label || system;
     drawName(name, lane.y + (remark ? 6 : BAR / 2), colors.ink, 13, true);
     if (remark) drawName(remark, lane.y + 20, colors.dim, 10);
     if (!selection.chosen || selection.chosen.lane !== lane) continue;

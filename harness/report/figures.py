@@ -1,0 +1,143 @@
+"""Picks the few labeled figures that a report shows under its headline.
+
+    153 of 599            25.9 s                3.1 s                 4
+    acknowledged writes   longest time with     longest time          failovers tested
+    lost                  two primaries         without a primary
+
+Every figure comes from the verdict and is never measured again, so it agrees with the headline and the terminal. Where
+the page has a second number for nearly the same thing, the figure's note says how the two are related.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.guarantees.durability import count_lost
+from onethrone.checker.impact import by_badness
+from onethrone.checker.results import ViolationRecord, format_duration
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.conclusion import kept_all_writes
+from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, noun_of, span_of
+
+
+class KeyFigure(NamedTuple):
+    """One number with its label."""
+
+    value: str
+    label: str
+    note: str = ""
+    link: str = ""
+    """The HTML ID of the section that has the details, unless the figure has a `span`."""
+    span: tuple[int, int] | None = None
+    """The period that a click on the figure shows on the timeline, in nanoseconds."""
+    level: str = ""
+    """The level of the finding that the figure measures, or "" if it is only a statistic."""
+
+
+def key_figures(verdict: Verdict, *, is_outage_on_timeline: bool = True) -> list[KeyFigure]:
+    """Returns the figures that apply to a run, with lost writes and split brain first.
+
+    `is_outage_on_timeline` is False if the longest outage was in a group other than the one that the page opens with.
+    """
+    proven = [*verdict.findings, *by_badness(one for one in verdict.noted if one.level != "unproven")]
+    figures = [
+        _lost_writes(verdict, proven),
+        _two_leaders(verdict, proven),
+        _without_leader(verdict, is_outage_on_timeline),
+        _without_write(verdict),
+        _application_outage(verdict),
+        _failovers(verdict),
+    ]
+    return [figure for figure in figures if figure is not None]
+
+
+def _lost_writes(verdict: Verdict, findings: list[ViolationRecord]) -> KeyFigure | None:
+    """Returns how many acknowledged writes were lost, or None if the run does not show that."""
+    label = "acknowledged writes lost"
+    if worst := next((finding for finding in findings if harm_of(finding) == "lost"), None):
+        lost, _ = count_lost(worst.numbers)
+        if not lost:  # Only values that were read, but never acknowledged, are missing.
+            return None
+        span = max(worst.spans, key=lambda span: span[1] - span[0], default=span_of(worst))
+        value = f"{lost:,} of {int(worst.numbers.get('acknowledged', 0)):,}"
+        return KeyFigure(value, label, "accepted" if worst.level == "accepted" else "", span=span, level=worst.level)
+    stats = next((result.stats for result in verdict.results if result.name == "durability"), {})
+    if stats.get("acknowledged") and kept_all_writes(verdict):
+        return KeyFigure(f"0 of {stats['acknowledged']:,}", label, link="clients")
+    return None
+
+
+def _two_leaders(verdict: Verdict, findings: list[ViolationRecord]) -> KeyFigure | None:
+    """Returns how long the worst split brain lasted, or None if there was none."""
+    splits = [finding for finding in findings if harm_of(finding) == "split" and length_s(finding)]
+    if not splits:
+        return None
+    worst, notes = splits[0], []
+    if len(worst.spans) > 1:
+        notes.append(f"in total, over {len(worst.spans)} periods")
+    if worst.level == "statistic":
+        notes.append("harmless with fencing tokens")
+    if worst.level == "accepted":
+        notes.append("accepted")
+    value, longest = format_duration(length_s(worst)), format_duration(max(map(length_s, splits)))
+    if longest != value:
+        notes.append(f"not counting a case of {longest}, which is not a {noun_of(worst)}")
+    leaders = "primaries" if worst.code == "two-primaries" else "leaders"
+    return KeyFigure(
+        value, f"longest time with two {leaders}", "; ".join(notes), span=span_of(worst), level=worst.level
+    )
+
+
+def _without_leader(verdict: Verdict, is_on_timeline: bool) -> KeyFigure | None:
+    """Returns the longest time without a leader, or None if there never was a leader."""
+    span, longest_s = verdict.without_leader, verdict.longest.leaderless_s
+    if span is None or longest_s is None:
+        return None
+    leader = "leader" if verdict.election == THROUGH_LEASE else verdict.words.leader
+    value, label = format_duration(longest_s), f"longest time without a {leader}"
+    if not is_on_timeline:
+        return KeyFigure(value, label, f"in any {verdict.words.group}", link="groups")
+    note = _describe_part(verdict, span, value, ("convergence", "gray-failures"))
+    return KeyFigure(value, label, note or "including during faults", span=span)
+
+
+def _without_write(verdict: Verdict) -> KeyFigure | None:
+    """Returns the longest time without an acknowledged write, or None if no client wrote."""
+    span, longest_s = verdict.without_write, verdict.longest.without_write_s
+    if span is None or longest_s is None:
+        return None
+    value = format_duration(longest_s)
+    note = _describe_part(verdict, span, value, ("availability",))
+    return KeyFigure(value, "longest time without an acknowledged write", note, span=span)
+
+
+def _describe_part(verdict: Verdict, outage: tuple[int, int], length: str, guarantees: Collection[str]) -> str:
+    """Returns a note if a missed deadline of one of the `guarantees` covers only a part of the outage, or else "".
+
+    `length` is the outage's formatted length. The finding leaves out the time in which no recovery was possible.
+    """
+    for number, finding in enumerate(verdict.findings, 1):
+        since, until = span_of(finding)
+        overlaps = since < outage[1] and outage[0] < until
+        if finding.guarantee in guarantees and is_missed_deadline(finding) and overlaps:
+            part = format_duration(length_s(finding))
+            is_part = until - since < outage[1] - outage[0] and part != length
+            return f"includes the {part} of {noun_of(finding)} {number}" if is_part else ""
+    return ""
+
+
+def _application_outage(verdict: Verdict) -> KeyFigure | None:
+    """Returns the longest time in which writes through the proxy or the Sentinels failed, or None if none were sent."""
+    if (wait_s := verdict.longest.application_wait_s) is None:
+        return None
+    return KeyFigure(format_duration(wait_s), "longest write outage for the application", link="clients")
+
+
+def _failovers(verdict: Verdict) -> KeyFigure | None:
+    """Returns the number of failovers that were checked against a deadline, or None if the verdict lacks it."""
+    if verdict.failovers is None:
+        return None
+    label = "failover tested" if verdict.failovers == 1 else "failovers tested"
+    return KeyFigure(f"{verdict.failovers:,}", label, link="elections" if verdict.failovers else "")

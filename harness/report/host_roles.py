@@ -1,0 +1,37 @@
+"""Labels each host with its role, so that a report can say "n1 (lock service)" and not just "n1".
+
+An ordinary voting server has no label.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from onethrone.checker.schema import RunOp
+
+
+def role_label(run: RunOp, host: str, routes: Collection[str]) -> str:
+    """Returns the role of a server or service, such as "DCS", or "" for an ordinary server.
+
+    `routes` are the `via` values of the history's client ops, such as "haproxy:5000".
+    """
+    if service := run.services.get(host):
+        if host in run.coordinators:
+            return _coordinator(run)
+        is_proxy = any(route.partition(":")[0] == (service.name or host) for route in routes)
+        return "proxy" if is_proxy else "service"
+    if (server := run.ensemble.get(host)) is None:
+        return ""
+    if run.lease is not None:
+        return "candidate" if server.role == "candidate" else "lock service"
+    if host in run.coordinators:
+        return f"with {_coordinator(run)}"
+    return "observer" if server.role == "observer" else ""
+
+
+def _coordinator(run: RunOp) -> str:
+    """Returns what the run's coordinators are: "DCS", "Sentinel", or "coordinator" if the history does not say."""
+    if run.replication and run.replication.holds_lock:
+        return "DCS"
+    names = [run.system or "", *(run.replication.coordinators if run.replication else ())]
+    return "Sentinel" if any("sentinel" in name.lower() for name in names) else "coordinator"

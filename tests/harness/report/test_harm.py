@@ -1,0 +1,146 @@
+"""The report shows the harm: warnings, lost writes and split brain, with one value for each quantity."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from onethrone.checker.levels import WarningPolicy
+from onethrone.checker.verdict import check
+from onethrone.harness.report.build import build
+from onethrone.harness.report.conclusion import conclusion
+from onethrone.harness.report.formatting import duration
+from onethrone.harness.report.outputs.markdown import run_markdown, run_summary
+from onethrone.harness.report.outputs.page import render
+from tests.checker.history_builder import HistoryBuilder
+from tests.harness.report.pages import drawn_labels, view
+from tests.snapshots.pages import visible_text
+from tests.support import lease_scripts
+from tests.support.browser import Open
+
+TESTS = Path(__file__).parents[2]
+SPLIT_BRAIN = TESTS / "snapshots/inputs/histories/both-headline-guarantees-unenforced-and-violated.jsonl.gz"
+"""A primary that passes with warnings: it lost writes, and there were two primaries."""
+LOST_BY_VOTERS = TESTS / "histories/bad-acknowledged-value-lost.jsonl"
+
+
+def page_text(path: Path, policy: WarningPolicy | None = None) -> str:
+    return visible_text(render(build(path, check(path, policy=policy)), ""))
+
+
+def test_a_run_with_warnings_is_about_its_worst_warning() -> None:
+    verdict, text = check(SPLIT_BRAIN), page_text(SPLIT_BRAIN)
+    worst = verdict.warning_impact[0]
+    assert text.startswith("passed with warnings · ")
+    assert f"[aria-label: warnings]\nwarnings\nPASSED WITH WARNINGS: {worst.brief}\n" in text
+    assert "Add --fail-on" not in text.partition("\nWarnings\n")[0]
+    assert re.search(r"durability1 warning", text)
+    for markdown in (run_markdown(SPLIT_BRAIN, verdict), run_summary(SPLIT_BRAIN, verdict)):
+        assert "passed with warnings" in markdown.splitlines()[0].lower()
+        assert "### What happened" in markdown
+
+
+def test_promoted_and_accepted_warnings_say_so() -> None:
+    text = page_text(SPLIT_BRAIN, WarningPolicy(fail_on=("two-primaries",)))
+    assert "FAILED: Two primaries" in text
+    assert "fails the run only because of --fail-on" in text
+    assert "Warnings: Lost " in text
+
+    text = page_text(SPLIT_BRAIN, WarningPolicy(accept=("all",)))
+    assert text.startswith("passed · ")
+    assert "Accepted: Lost " in text
+    assert "durabilityaccepted" in text
+
+
+def test_the_lost_writes_of_voters_are_drawn_where_they_were_written() -> None:
+    [lost, *_] = build(LOST_BY_VOTERS, check(LOST_BY_VOTERS))["data"]["violations"]
+    assert lost["harm"] == "lost"
+    assert lost["bars"]
+    assert all(bar["a"] <= bar["b"] < lost["t"] for bar in lost["bars"])
+
+
+def paused_longer_than_any_election(folder: Path) -> Path:
+    """The leader is killed ten times. Then it is paused for 4.25 s, and keeps its role."""
+    builder = HistoryBuilder()
+    builder.elect("n1", epoch=1, at=0.5)
+    for number in range(1, 11):
+        old, new, at = f"n{(number - 1) % 3 + 1}", f"n{number % 3 + 1}", 10.0 * number
+        builder.fault(f"f{number}", "kill", [{"down": [old]}], begin=at, end=at + 3, hosts=[old])
+        builder.elect(new, epoch=number + 1, at=at + 1)
+    builder.fault("f11", "pause", [{"paused": ["n2"]}], begin=120, end=124.25, hosts=["n2"])
+    builder.end(at=130)
+    return builder.write(folder / "history.jsonl")
+
+
+def test_the_chart_and_the_explanation_agree_on_the_longest_outage(tmp_path: Path) -> None:
+    path = paused_longer_than_any_election(tmp_path)
+    page = build(path, check(path))
+    [longest] = [figure.value for figure in page["figures"] if figure.label == "longest time without a leader"]
+    assert longest.startswith("4.")
+    assert duration(page["elections"].chart.rows[0].max_ns) == longest
+    assert f"The longest time without a leader was {longest}" in page["opening"].why
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "real-run-with-stalls",
+        "lease-failover-timeout",
+        "a-holder-that-began-again-is-told-apart-and-its-silences-do-not-count",
+        "both-headline-guarantees-unenforced-and-violated",
+        "the-explanation-of-a-simulated-gray-outage-names-its-fault",
+    ],
+)
+def test_each_quantity_has_one_value(name: str) -> None:
+    path = TESTS / f"snapshots/inputs/histories/{name}.jsonl.gz"
+    verdict = check(path)
+    page, terminal = build(path, verdict), conclusion(path, verdict, with_explanation=False)
+    text = visible_text(render(page, ""))
+
+    stats = [stat for guarantee in page["guarantees"] for stat in guarantee["stats"]]
+    for figure in page["figures"]:
+        assert {value for label, value in stats if label == figure.label} <= {figure.value}
+    for length in re.findall(r"\d+\.\d s", terminal):
+        assert length in text
+    assert set(re.findall(r"(\d+) (?:were |was a )?failovers?\b", f"{terminal} {text}")) <= {str(verdict.failovers)}
+    assert (verdict.failovers or 0) <= page["changes"].total
+    # Times in the run have three decimals, but lengths have only one.
+    assert re.findall(r"(?:for|after|lasted|took) \d+\.\d\d+ s(?! on)", text) == []
+
+
+def test_a_figure_is_that_of_the_headline_even_if_an_allowed_overlap_was_longer(tmp_path: Path) -> None:
+    script = lease_scripts.limit().isolate("n3", 60, 75).works("n4", 70, 72, 3)
+    page = build(script.write(tmp_path), check(tmp_path))
+    figure = page["figures"][0]
+    assert f"both leader for {figure.value}" in page["impact"][0].text
+    assert figure.note == "not counting a case of 4.8 s, which is not a violation"
+
+
+def test_hosts_are_labeled_with_their_roles(tmp_path: Path) -> None:
+    text = page_text(lease_scripts.valid().write(tmp_path))
+    assert re.search(r"n1\s+\(lock service\)", text)
+    assert re.search(r"n2\s+\(candidate\)", text)
+
+
+@pytest.mark.browser
+def test_lost_writes_and_split_brain_are_marked_and_can_be_found(open_report: Open) -> None:
+    verdict = check(SPLIT_BRAIN)
+    page = open_report(SPLIT_BRAIN, verdict)
+    page.wait_for_function("() => performance.getEntriesByName('ready').length")
+    since, until = max(verdict.findings[0].spans, key=lambda span: span[1] - span[0])
+    opened = view(page)
+    assert opened[0] < until / 1000
+    assert since / 1000 < opened[1]
+    assert {"lost writes", "split brain"} <= drawn_labels(page, "0")
+    for entry in ("lost-warning", "split-warning", "warning"):
+        expect(page.locator(f"#legend [data-entry={entry}]")).to_be_visible()
+
+    searches = {"lost": "lost-write", "lost-write": "lost-write"}
+    searches |= dict.fromkeys(["two leaders", "split brain", "two primaries", "two-primaries"], "two-primaries")
+    for words, code in searches.items():
+        page.fill("#find", words)
+        page.keyboard.press("Enter")
+        expect(page.locator("#pinned")).to_contain_text(re.compile(rf"Warning \d+: {code}"))
