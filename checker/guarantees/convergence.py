@@ -658,7 +658,7 @@ GUARANTEE = Guarantee(
         "short": "periods too short to check",
         "longest_without_leader_s": "longest time counted against the deadline",
         **run_stats.LABELS,
-        "led_s": "time with a leader",
+        "led_s": "time with an agreed leader",
         "waiting_s": "time electing or joining a leader",
         "faulted_s": "time without a healthy majority",
         "explained_s": "time lost to slow hosts",

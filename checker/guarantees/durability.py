@@ -416,7 +416,7 @@ GUARANTEE = Guarantee(
         "acknowledged": "writes acknowledged",
         "lost": "acknowledged writes missing on the primary",
         "exposed_to_fault": "writes acknowledged during or just before a fault",
-        "reads": "reads answered",
+        "reads": "reads answered, including final reads",
         "dirty_reads": "unacknowledged values that were read and later disappeared",
         "longest_without_write_s": "longest time without an acknowledged write",
         "without_write_from_s": "longest write outage began at",

@@ -34,7 +34,7 @@ from onethrone.harness.report.chart.history_lines import TRUNCATION_MARK, Histor
 from onethrone.harness.report.chart.lanes import Lanes
 from onethrone.harness.report.chart.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.clients import ClientRequests
-from onethrone.harness.report.elections.election_view import ElectionView, election_view
+from onethrone.harness.report.elections.election_view import ElectionView, election_view, outages_after_startup
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.elections.lease_view import lease_view
 from onethrone.harness.report.explanation import explain_violation
@@ -387,16 +387,14 @@ def _fault_table(timeline: Timeline) -> dict[str, Any]:
 
 
 def _leader_metrics(timeline: Timeline, table: Table, verdict: Verdict) -> Row:
-    """Returns the group's number of leaderships, and its total time without a leader after the first one.
+    """Returns the group's number of leaderships, and the number and total length of its outages after startup.
 
     The key `is_longest_elsewhere` says whether the run's longest outage was in a group other than the timeline's.
     """
-    stats, first_leader_at = run_stats.stats(table), run_stats.first_leader_at(table)
-    outages = []
-    if first_leader_at is not None:
-        outages = [outage for outage in run_stats.outages(table) if outage[0] >= first_leader_at]
+    stats, outages = run_stats.stats(table), outages_after_startup(table)
     return {
         "leaderships": len(timeline.leaderships_of(timeline.group)),
+        "outages": len(outages),
         "leaderless_ns": sum(until - since for since, until in outages),
         "is_longest_elsewhere": bool(verdict.groups)
         and stats.get("longest_leaderless_s") != verdict.longest.leaderless_s,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from onethrone.checker.schema import RunOp
+from onethrone.checker.schema import RunOp, ServerEntry
 
 
 def role_label(run: RunOp, host: str, routes: Collection[str]) -> str:
@@ -15,18 +15,27 @@ def role_label(run: RunOp, host: str, routes: Collection[str]) -> str:
 
     `routes` are the `via` values of the history's client ops, such as "haproxy:5000".
     """
+    if host in run.coordinators:
+        return f"with {_coordinator(run)}" if host in run.ensemble else _coordinator(run)
     if service := run.services.get(host):
-        if host in run.coordinators:
-            return _coordinator(run)
         is_proxy = any(route.partition(":")[0] == (service.name or host) for route in routes)
         return "proxy" if is_proxy else "service"
     if (server := run.ensemble.get(host)) is None:
         return ""
     if run.lease is not None:
         return "candidate" if server.role == "candidate" else "lock service"
-    if host in run.coordinators:
-        return f"with {_coordinator(run)}"
-    return "observer" if server.role == "observer" else ""
+    return _member(run, host, server)
+
+
+def _member(run: RunOp, host: str, server: ServerEntry) -> str:
+    """Returns how a member differs from an ordinary voter, such as "witness", or "" if it does not."""
+    if host in run.without_data:
+        return "witness"
+    if server.delay_s:
+        return "delayed replica"
+    if server.role == "observer":
+        return "observer" if run.words.zab else "learner"
+    return ""
 
 
 def _coordinator(run: RunOp) -> str:

@@ -72,7 +72,7 @@ def explain_election(
     lines = [*_prelude(loss, analyzer, words), _loss_line(loss, quote, words), _outcome(election, words)]
     lines[-1:-1] = islice(_wait_lines(election, analyzer, words), max(0, LINES_MAX - len(lines)))
     lines = sorted((_printable(line) for line in lines), key=lambda line: line.time)
-    why = f"The slowest election took {duration(election.length_ns)}."
+    why = f"The slowest leader change took {duration(election.length_ns)}."
     if loss.returned:
         deposed = "probably deposed" if loss.inferred else "deposed"
         why = f"{loss.servers[0]} rejoined after a fault and {deposed} a healthy {words.leader}."

@@ -145,7 +145,7 @@ def election_view(
     explanation = (
         explain_election(notable, quote_of(loss, logs), analyzer, words) if notable and loss else NO_EXPLANATION
     )
-    outages = _outages_after_startup(table)
+    outages = outages_after_startup(table)
     longest = max(outages, key=lambda outage: outage[1] - outage[0], default=(0, 0))
     if notable and longest[1] - longest[0] > notable.length_ns:
         explanation = _with_longer_outage(explanation, notable, longest, words)
@@ -160,7 +160,7 @@ def election_view(
     )
 
 
-def _outages_after_startup(table: Table) -> list[tuple[int, int]]:
+def outages_after_startup(table: Table) -> list[tuple[int, int]]:
     """Returns the periods without a leader that began after the first leader was elected."""
     first_leader_at = run_stats.first_leader_at(table)
     return [
@@ -195,7 +195,7 @@ def _table(
     If there are more than `rows_max`, it keeps the `notable` election, those whose epoch had two leaders, and the
     longest.
     """
-    run, outages = table.run, Intervals(_outages_after_startup(table))
+    run, outages = table.run, Intervals(outages_after_startup(table))
     leader, shared = run.words.leader, shared_epochs(timeline.leaderships_of(timeline.group))
 
     def importance(election: Election) -> tuple[bool, bool, int]:

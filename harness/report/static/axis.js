@@ -68,7 +68,7 @@ export const drawMarker = (t) => {
 /* The height of one row of bars, and the width that keeps a short bar visible. */
 export const SPAN = 17;
 export const SPAN_WIDTH_MIN = 4;
-/* Draws the bars of the findings that lasted for a period, with a tint over the lanes below. The worst are on top. */
+/* Draws the bars of the findings that lasted for a period, with a tint behind the lanes. The worst are on top. */
 export const drawSpans = (top) => {
   for (const { a, b, row, length, finding } of [...run.spans].reverse()) {
     const x0 = Math.max(xOf(a), size.gutter);

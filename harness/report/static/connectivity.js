@@ -64,7 +64,7 @@ export const describeState = (lane, t, cluster) => {
   if (isCandidate(lane)) return [...new Set([doingOf(state.role) + epochOf(state.epoch, ', '), ...faults])];
   if (isDown(lane, t, cluster)) return isOutside(lane, t) ? faults : ['down', ...faults];
   if (isService(lane)) return ['running', ...faults];
-  if (isOnlyStore(lane)) return [`lock service, ${state.established ? 'serving' : 'starting'}`, ...faults];
+  if (isOnlyStore(lane)) return [state.established ? 'serving' : 'starting', ...faults];
   if (!lane.isMember) return [`not in this ${run.words.group}`, ...faults];
   const isJoining = run.words.zab && state.role >= FOLLOWING && state.phase < BROADCAST;
   return [describeRole(state) + (isJoining ? ` in ${PHASES[state.phase]}` : ''), ...faults];

@@ -61,7 +61,7 @@ const findFindings = (text, add) => {
     const { n, t, code, harm, bars, guarantee, condition, message } = finding;
     const terms = [nameOf(finding), code, guarantee, condition, HARMS[harm]?.words, message];
     if (!terms.join(', ').toLowerCase().includes(text)) continue;
-    const name = `${signOf(finding)} ${n ?? `${finding.noun}:`}`;
+    const name = `${signOf(finding)} ${nameOf(finding)}:`;
     if (harm === 'lost' && bars.length) {
       for (const bar of bars.filter(({ a }) => !periods.has(a))) {
         periods.add(bar.a);

@@ -132,12 +132,12 @@ export const drawTimeline = () => {
   ctx.fillStyle = colors.sheet;
   ctx.fillRect(0, 0, size.width, size.height);
   drawAxis();
+  drawSpans(SPANS_TOP);
   for (const lane of run.lanes) drawLane(lane);
   drawNotes();
   drawFaults();
   drawLeaderships(leadersTop);
   drawOverlaps(leadersTop);
-  drawSpans(SPANS_TOP);
   drawClients();
   const leftOut = drawArrows();
   drawSelection();

@@ -267,7 +267,7 @@ def test_a_failover_has_the_fields_and_the_causes_of_an_election(tmp_path: Path)
         ("n2", "n3", 2, 20, 10, "crashed"),
     ]
     table = build(tmp_path, check(tmp_path))["changes"]
-    assert table.lead == ["The lease failed over once. Cause: exited."]
+    assert table.lead == ["The leader changed once. Cause: exited."]
     assert table.rows[0].why == "n2 exited on its own (exit 1)."
 
 
@@ -289,8 +289,8 @@ def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: P
     assert "10 s lease in zookeeper" in report
     assert len(re.findall(r"renewal \d+ failed", report)) == 1
     assert len(re.findall(r"server.log:\d+  ACT", report)) > 1, "a late work report is no mere repetition"
-    assert "use fencing" not in report
-    assert "use fencing" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
+    assert "Use fencing" not in report
+    assert "Use fencing" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
 
 
 def test_a_known_bug_names_its_violation_if_the_explanation_is_of_another(tmp_path: Path) -> None:
@@ -334,7 +334,7 @@ def test_the_live_view_shows_who_works(tmp_path: Path, script: Script, at_s: flo
 
 
 @pytest.mark.browser
-def test_an_overlap_is_red_and_a_limit_is_not(open_report: Open, tmp_path: Path) -> None:
+def test_an_overlap_is_red_if_it_is_a_violation_and_violet_if_it_is_harmless(open_report: Open, tmp_path: Path) -> None:
     def color(script: Script, second: float, label: str) -> list[int]:
         page = open_report(script.write(tmp_path), check(tmp_path))
         page.wait_for_function("() => performance.getEntriesByName('ready').length")
