@@ -246,12 +246,11 @@ def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
     ops = [table.ops_around(wait.since, wait.until)[0]]
     if last:
         ops.append(last.index)
-    numbers = {"outage_s": outage_s}
-    if last and (fate := _fate_of_leader(table, str(last.process), wait)):
-        numbers[f"leader_{fate}"] = 1
     finding = findings.add_wait(
-        FAILOVER_TIMEOUT, message, ops, wait._replace(duty=wait.duty._replace(hosts=able)), **numbers
+        FAILOVER_TIMEOUT, message, ops, wait._replace(duty=wait.duty._replace(hosts=able)), outage_s=outage_s
     )
+    if last and (fate := _fate_of_leader(table, str(last.process), wait)):
+        finding.numbers[f"leader_{fate}"] = 1
     if remark := describe_unenforced(table.run):
         finding.advice = remark[0].upper() + remark[1:]
 
