@@ -42,7 +42,7 @@ from onethrone.checker.facts.conditions import (
     parties,
 )
 from onethrone.checker.facts.fact import EFFECTS, Uncertainty, View
-from onethrone.checker.facts.intervals import Intervals, StepFunction, union
+from onethrone.checker.facts.intervals import FOREVER, Intervals, StepFunction, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees import convergence
@@ -122,9 +122,11 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
     Returns the inconclusive reasons for the waits that only possibly missed the application's deadline.
     """
     waits, advice = measure(table, *application.duties(table)), application.advice_on_guess(table.run)
-    is_enforced = GUARANTEE.name not in table.run.unchecked
-    if is_enforced and not advice and (reason := application.why_never_served(table)):
-        return [reason]
+    if GUARANTEE.name not in table.run.unchecked and (reason := application.why_never_served(table)):
+        if not advice:
+            return [reason]
+        _report_wrong_guess(table, findings, reason.message, advice)
+        return []
     for wait in waits.overdue:
         ops = [answer or invoke for invoke, answer in application.failed_attempts(table, wait.since, wait.until)]
         failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
@@ -141,6 +143,16 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
     if advice and not findings.would_fail(DID_NOT_RECONNECT, is_tolerated=True):
         return []
     return waits.reasons("did not serve any of the application's writes")
+
+
+def _report_wrong_guess(table: Table, findings: Findings, message: str, advice: str) -> None:
+    """Adds a warning that no write ever succeeded through an inferred proxy, which may be tied to one replica."""
+    ops = [answer or invoke for invoke, answer in application.failed_attempts(table, -FOREVER, FOREVER)]
+    since, until = ops[0].time, ops[-1].time
+    proof = [ops[0].index, ops[-1].index]
+    finding = findings.new(DID_NOT_RECONNECT, message, proof, [], since, duration_s=seconds(until - since))
+    finding.since, finding.until, finding.advice = since, until, advice
+    findings.append(finding, ["presence"], is_tolerated=True)
 
 
 def _check_members(table: Table, findings: Findings) -> list[Reason]:

@@ -30,11 +30,16 @@ def test_the_application_has_a_minute_to_find_the_primary(
     assert outcome(behind_proxy(back_at, via=via).finish(200).check(tmp_path)) == expected
 
 
-@pytest.mark.parametrize(("back_at", "code"), [(78, "slow-reconnect"), (NEVER, "did-not-reconnect")])
+@pytest.mark.parametrize(
+    ("fails_at", "back_at", "code"),
+    [(10, 78, "slow-reconnect"), (10, NEVER, "did-not-reconnect"), (0, NEVER, "did-not-reconnect")],
+)
 def test_an_outage_behind_an_inferred_proxy_is_a_warning_that_names_the_setting(
-    back_at: int, code: str, tmp_path: Path
+    fails_at: int, back_at: int, code: str, tmp_path: Path
 ) -> None:
-    verdict = behind_proxy(back_at, inferred={"via": 'proxy = "lb:5000"'}).finish(200).check(tmp_path)
+    builder = behind_proxy(back_at, fails_at=fails_at, inferred={"via": 'proxy = "lb:5000"'}).finish(200)
+    verdict = builder.check(tmp_path)
+    assert "through lb:5000 failed" in str(explanation_of(builder.ops, verdict))
     assert (verdict.outcome, [warning.code for warning in verdict.warnings]) == ("warnings", [code])
     assert 'add proxy = "lb:5000" to [settings]' in verdict.warnings[0].advice
 
