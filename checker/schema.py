@@ -299,7 +299,8 @@ class RunOp(msgspec.Struct):
     inferred: dict[str, str] = {}
     """Maps each thing that the harness only guessed to the setting that would confirm it, such as 'proxy = "lb:5000"'.
 
-    A finding that depends on a guess is a warning. The key "via" stands for the proxy of the application's client.
+    A finding that depends on a guess is a warning. The key "via" stands for the proxy of the application's client, and
+    "replicas_required" for that field of `replication`.
     """
     leader_reads: bool = False
     """Whether followers may refuse a `read-all`. A server that does needs no final read."""

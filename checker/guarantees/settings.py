@@ -76,14 +76,18 @@ class SettingFindings:
         rests_on: tuple[Proof, ...] = (),
         uncertainty: Reason | None = None,
         is_inferred: bool = False,
+        confirm_with: str | None = None,
         **numbers: float | None,
     ) -> None:
         """Records that the setting did not work. If its value `is_inferred`, that is only a warning.
 
-        The other arguments are as for `Findings.add` and `Findings.append`.
+        `confirm_with` names the settings that would confirm the value. The other arguments are as for `Findings.add`
+        and `Findings.append`.
         """
         finding = self._findings.new(kind, f"{self.name} did not work: {message}", ops, servers, time, **numbers)
         finding.setting, finding.leader, finding.advice = self.name, servers[0], _ADVICE[kind.code].format(self.name)
+        if is_inferred and confirm_with:
+            finding.advice = f"Onethrone only inferred this setting. To confirm it, add {confirm_with} to [settings] in a system file"
         self.recorded.append(finding)
         self._findings.append(finding, ("presence", "lines", *rests_on), uncertainty, is_tolerated=is_inferred)
 
@@ -284,7 +288,8 @@ def _longest_without_candidates(table: Table, ineligible: frozenset[str]) -> int
 
 def _check_required_replicas(table: Table, settings: Replication, findings: SettingFindings) -> Trial:
     """Checks that no primary acknowledged a write while it certainly lacked the replicas that it needs."""
-    is_inferred = not (settings.synchronous or settings.replica_lag_s)
+    confirm_with = table.run.inferred.get("replicas_required")
+    is_inferred = bool(confirm_with) or not (settings.synchronous or settings.replica_lag_s)
     # A list of standby names may need fewer replicas than `replicas_required`, which is a safe upper estimate.
     required = 1 if settings.synchronous or is_inferred else settings.replicas_required
     lacking = "no replica" if required == 1 else f"fewer than {required} replicas"
@@ -309,6 +314,7 @@ def _check_required_replicas(table: Table, settings: Replication, findings: Sett
                     oks[0].time,
                     uncertainty=stall,
                     is_inferred=is_inferred,
+                    confirm_with=confirm_with,
                     writes=len(oks),
                 )
             # Without strict mode, commits block too, but only until the agent has dropped the standby.

@@ -84,7 +84,9 @@ def run_value(
     timing = {"boot_s": profile.timing.boot_deadline_s, "detection_s": profile.timing.silence_s}
     if profile.timing.availability_s > timed_specs["convergence_s"].deadline_s and "convergence_s" not in overrides:
         timing["availability_s"] = profile.timing.availability_s
-    without_data = [*profile.roles.witnesses, *(clients.without if clients else ())]
+    without_data = list(profile.roles.witnesses)
+    if clients:
+        without_data += clients.without
     # These keys are part of the history format, so some keep older words: "bounds" are deadlines, "unjudged" lists the
     # guarantees that are not enforced, and "claimed" lists the opt-in guarantees that are.
     return {

@@ -230,7 +230,8 @@ class RegisterWorkload(Workload):
         if self._appends:
             # One unreachable server uses up all the time, and the other servers' lists must still be read.
             left_s = max(deadline - time.monotonic(), min(PATIENCE_S, deadline_s))
-            FinalListReads(reads.answered, self.operations, self._session, self._appends).run(left_s)
+            current = [host for host in reads.answered if host not in self._delays_s or host == leader]
+            FinalListReads(current, self.operations, self._session, self._appends).run(left_s)
         return problems
 
     def _due(self, host: str) -> set[int]:

@@ -78,6 +78,8 @@ _OWN_START = (
 """The keys of a catalog file that only apply when Onethrone starts the servers itself."""
 _FORMING = ("ready", "init", "join", "after_start", "peers")
 """The keys among those that initialize a cluster. They are kept if the Compose file does not initialize it."""
+_REPLICAS_REQUIRED = ("min_replicas", "max_lag_s")
+"""The settings of a catalog file that say when a primary must refuse writes for lack of replicas."""
 _ON_HOST = "/proc/self/root/bin/sh -c "
 """A command prefix that makes the command run on the host, because no image has this path."""
 
@@ -433,12 +435,15 @@ class ComposeSystem(TomlSystem):
         )
 
     def _inferred(self, profile: Profile) -> dict[str, str]:
-        """Returns `Profile.inferred`: what rests on a guess, with the line under `[settings]` that would confirm it."""
+        """Returns `Profile.inferred`: what rests on a guess, with what would confirm it under `[settings]`."""
         inferred = {}
         application = profile.clients.application if profile.clients else None
         for name, value in self._guesses.items():
             if application and application.via == value and application.proxy()[1]:
                 inferred["via"] = f"{name} = {json.dumps(value)}"
+        names = [name for name in _REPLICAS_REQUIRED if name in self._guesses]
+        if names and (replication := self._replication()) and replication.replicas_required:
+            inferred["replicas_required"] = join_names(names)
         return inferred
 
     def _describe_route(self, profile: Profile) -> Iterator[str]:
@@ -607,6 +612,11 @@ class ComposeSystem(TomlSystem):
         if profile.clients is None and not needs_first_boot(file):
             yield f"writes are not tested: {self._assumed.no_clients or 'the system file has no [clients]'}"
         yield from self._describe_route(profile)
+        if names := self._inferred(profile).get("replicas_required"):
+            yield (
+                "inferred how many replicas a write needs, so a write without them is only a warning; "
+                f"to confirm it, add {names} to [settings] in a system file"
+            )
         if self._assumed.unformed:
             yield (
                 "no service in the file initializes the cluster, so Onethrone does it with the system's standard "

@@ -80,7 +80,7 @@ def _server_settings(process: on_host.Process) -> dict[str, Any]:
         proxies = (one for one in endpoints if _leads_here(process, one, about["run_id"]))
         # The Sentinels certainly know the primary. A port that leads to it now may be tied to this server.
         settings["via"] = "Sentinel" if timeouts else next(proxies, "")
-        answer["inferred"] = ["via"]
+        answer["inferred"] = ["via"] if "min-replicas-max-lag" in config else ["via", "min_replicas", "max_lag_s"]
         why = (
             "accepts the client's credentials"
             if sentinels.heard.is_set()

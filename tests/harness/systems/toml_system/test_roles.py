@@ -23,6 +23,13 @@ members = ["a", "b"]
 system = "patroni"
 assumed = { settings = { proxy = "lb:5000" }, inferred = ["proxy"], delays_s = { b = 60.0 } }
 """
+REDIS = """
+compose = "compose.yaml"
+members = ["a", "b"]
+system = "redis-sentinel"
+assumed.settings = { via = "Sentinel", min_replicas = 1, max_lag_s = 0 }
+assumed.inferred = ["via", "min_replicas", "max_lag_s"]
+"""
 
 
 def run_op(folder: Path, text: str, hosts: HostsPlan = FOUR, observers: tuple[str, ...] = ()) -> dict[str, Any]:
@@ -80,6 +87,19 @@ def test_roles_are_read_from_the_servers() -> None:
     assumed = combine_answers(SystemFile(), answers)
     assert (assumed.without_data, assumed.learners, assumed.delays_s) == (("a",), ("c",), {"c": 30})
     assert not assumed.no_deadlines
+
+
+@pytest.mark.containers
+@pytest.mark.parametrize(
+    ("lines", "inferred"),
+    [
+        ("", {"replicas_required": "min_replicas and max_lag_s"}),
+        ("settings.max_lag_s = 5", {"replicas_required": "min_replicas"}),
+        ("settings = { max_lag_s = 5, min_replicas = 1 }", None),
+    ],
+)
+def test_what_redis_does_not_tell_is_inferred(lines: str, inferred: object, tmp_path: Path) -> None:
+    assert run_op(tmp_path, REDIS + lines, HostsPlan(make="lab:2")).get("inferred") == inferred
 
 
 @pytest.mark.containers
