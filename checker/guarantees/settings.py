@@ -87,7 +87,9 @@ class SettingFindings:
         finding = self._findings.new(kind, f"{self.name} did not work: {message}", ops, servers, time, **numbers)
         finding.setting, finding.leader, finding.advice = self.name, servers[0], _ADVICE[kind.code].format(self.name)
         if is_inferred and confirm_with:
-            finding.advice = f"Onethrone only inferred this setting. To confirm it, add {confirm_with} to [settings] in a system file"
+            finding.advice = (
+                f"This setting was only inferred. To confirm it, add {confirm_with} to [settings] in a system file"
+            )
         self.recorded.append(finding)
         self._findings.append(finding, ("presence", "lines", *rests_on), uncertainty, is_tolerated=is_inferred)
 
