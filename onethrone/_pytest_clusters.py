@@ -492,10 +492,14 @@ def _with_policy(options: dict[str, Any], config: pytest.Config) -> dict[str, An
     if not (warning_policy.is_given(from_ini) or warning_policy.is_given(from_command_line)):
         return options
     policy = WarningPolicy()
-    for layer in (from_ini, options, from_command_line):
-        policy = warning_policy.overridden(policy, layer)
+    layers = {"the ini file": from_ini, "the onethrone marker": options, "pytest's command line": from_command_line}
+    for where, layer in layers.items():
+        try:
+            policy = warning_policy.overridden(policy, layer)
+        except UsageError as error:
+            raise UsageError(error.message, where=where) from None
     combined = {name: list(getattr(policy, name)) or [warning_policy.NONE] for name in keywords}
-    given = {name for layer in (from_ini, options, from_command_line) for name in keywords if layer.get(name)}
+    given = {name for layer in layers.values() for name in keywords if layer.get(name)}
     return options | {name: combined[name] for name in given}
 
 
