@@ -355,10 +355,12 @@ def _silent(table: Table, replica: str, primary: str, is_synchronous: bool) -> I
 
 def _writes_to(table: Table, host: str, since: int, until: int) -> list[writes.Attempt]:
     """Returns the writes that were sent straight to `host` between two times, in ns, while it may have been primary."""
+    if since >= until:
+        return []
     leading = table.when("leads", of=host).may
     return [
         attempt
-        for attempt in (writes.attempts(table, since, until) if since < until else ())
+        for attempt in writes.attempts(table, since, until)
         if (attempt.answer or attempt.invoke).server == host and not attempt.invoke.via
         if attempt.invoke.time in leading and clients.class_of(attempt.invoke.f, table.run) != "connect"
     ]
@@ -431,8 +433,8 @@ def _report_if_overdue(table: Table, findings: SettingFindings, host: str, repla
     """Adds a finding if a diverged `host` that never rejoined had the time for that, with a primary and no fault."""
     run, everyone = table.run, _members(table).union(table.run.coordinators)
     faults = Intervals((fault.since, fault.until) for fault in table.faults if not fault.value.is_load)
-    has_primary = table.when("leads", of=_members(table) - {host}).sure.within(replaced_at, table.checked_until)
-    for since, until in has_primary - faults - table.when("leads", "stopped", of=host).may:
+    with_primary = table.when("leads", of=_members(table) - {host}).sure.within(replaced_at, table.checked_until)
+    for since, until in with_primary - faults - table.when("leads", "stopped", of=host).may:
         is_booting = table.when("booting", of=host).may.touches(since, until)
         deadline_ns = max(run.convergence_ns, run.boot_deadline_ns) if is_booting else run.convergence_ns
         if until - since > deadline_ns and not table.when("data", of=host).may:

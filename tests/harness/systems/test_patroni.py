@@ -96,6 +96,16 @@ def test_the_delay_of_a_replica_is_read_with_its_unit(
     assert script["apply_delay_s"]({}, {"postgresql.recovery_conf.recovery_min_apply_delay": value}) == delay_s
 
 
+@pytest.mark.parametrize(("mode", "untested"), [("required", ["watchdog"]), ("off", []), (False, [])])
+def test_a_watchdog_is_named_unless_it_is_off(
+    mode: object, untested: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("psycopg2", "client"):
+        monkeypatch.setitem(sys.modules, module, Mock())
+    script = runpy.run_path(str(ROOT / "harness/systems/catalog/patroni/patroni_settings.py"))
+    assert script["untested_settings"]({}, {"watchdog.mode": mode}) == untested
+
+
 def test_the_deadline_follows_the_timeouts() -> None:
     guarantees = profile(ttl_s=30, loop_wait_s=10, retry_timeout_s=10).guarantees
     assert [each.deadline_s for each in guarantees if each.guarantee == "convergence"] == [111]

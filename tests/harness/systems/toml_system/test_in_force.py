@@ -91,6 +91,13 @@ def test_deadlines_guarantees_and_members_follow_the_answers(tmp_path: Path) -> 
     )
 
 
+def test_the_answers_name_the_settings_to_report_on(tmp_path: Path) -> None:
+    tagged = {"eligible": False, "ineligible_setting": "nosync", "untested_settings": ["watchdog"]}
+    replication = attached(tmp_path, a={}, b=tagged)[0].replication
+    assert replication is not None
+    assert (replication.ineligible_setting, replication.untested_settings) == ("nosync", ("watchdog",))
+
+
 def test_one_lax_server_ends_a_conditional_guarantee(tmp_path: Path) -> None:
     profile, _ = attached(tmp_path, a={"settings": {"strict": True, "mode": "safe"}}, b={"settings": {"strict": False}})
     assert "unique-leader" not in checked(profile)
