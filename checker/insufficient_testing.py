@@ -15,7 +15,7 @@ from onethrone.checker.guarantees import no_crash
 from onethrone.checker.history.custom import is_custom
 from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
-from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.results import Reason, Result, format_duration, seconds
 
 NOTHING_CHECKED = Reason("nothing-checked", "no guarantee is enforced")
 FAULTS_UNKNOWN = Reason(
@@ -85,7 +85,7 @@ def _candidate_reasons(table: Table) -> Iterator[Reason]:
         yield Reason("no-leader-ever", "no candidate ever worked as leader")
     lease, lengths_ns = lease_of(table), [_sure_length_ns(table, fault) for fault in effective_faults(table)]
     if lengths_ns and max(lengths_ns) < lease.duration_ns:
-        lengths = f"({lease.duration_s:g} s); the longest fault lasted {seconds(max(lengths_ns))} s"
+        lengths = f"({lease.duration_s:g} s); the longest fault lasted {format_duration(seconds(max(lengths_ns)))}"
         yield Reason("no-long-fault", f"no fault lasted as long as the lease {lengths}")
     if table.ops("act") and not has_moved(table):
         yield Reason("lead-never-moved", NEVER_MOVED)

@@ -27,7 +27,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.leases.leaderships import CandidateLeadership, leaderships
-from onethrone.checker.results import Reason, Result, not_reported, seconds
+from onethrone.checker.results import Reason, Result, format_duration, not_reported, seconds
 from onethrone.checker.wording import GuaranteeSummary, Phrases, name_servers
 
 DATA_LOST = Reason("store-lost-data", "the lock service had lost data, possibly including its latest token")
@@ -83,7 +83,7 @@ def check(table: Table) -> Result:
             _report_violation(table, findings, TOKEN_DECREASED, clause, earlier, leadership)
         elif length_ns > lease_of(table).tail_ns and (earlier := fence.refuses(leadership, leadership.begun)):
             message = (
-                f"{host} used fencing token {token} for {seconds(length_ns)} s "
+                f"{host} used fencing token {token} for {format_duration(seconds(length_ns))} "
                 f"after {earlier.host} had used {earlier.token}, but may have acquired its token earlier"
             )
             reasons.append(Reason("token-unclear", message, tuple(sorted({host, earlier.host}))))

@@ -122,6 +122,8 @@ def length_s(finding: ViolationRecord) -> float:
 
 def is_missed_deadline(finding: ViolationRecord) -> bool:
     """Returns True if the finding is a wait that took longer than its deadline."""
+    if not finding.code:  # In the results of early versions, only waits have a period.
+        return finding.since is not None
     return "waited_s" in finding.numbers
 
 

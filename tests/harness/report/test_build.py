@@ -16,7 +16,7 @@ from onethrone.checker.facts.conditions import certain_majority
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.history import read
 from onethrone.checker.loading import load
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.results import Result, ViolationRecord
 from onethrone.checker.schema import EnsembleSettings, RunOp
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.replay.messages import Exchange, RefusedDial
@@ -215,7 +215,7 @@ def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_l
     )
     assert [line.time for line in row.explanation.lines[-3:]] == [violation.since, violation.time, violation.until]
     assert row.explanation.faults[0] == "f2", "the pause of the leader, and not the stop of a follower"
-    since, until = silent_leader["longest_without_leader"]
+    [(since, until)] = [one.span for one in silent_leader["figures"] if one.label == "longest time without a leader"]
     assert until - since == pytest.approx(violation.until - violation.since, abs=1e6)
 
 
@@ -322,13 +322,13 @@ def test_a_short_history_is_in_the_page_whole_and_of_a_long_one_what_matters(
 def test_a_guarantee_that_is_not_checked_is_not_violated(tmp_path: Path) -> None:
     """Real ZooKeeper's log shows no epoch acks: that breaks nothing."""
     builder = a_minute()
-    verdict = verdict_with(ViolationRecord("evidence", "n1 shows none", [3], ["n1"], [], 5 * S))
-    verdict.valid, verdict.results[0].checked = True, False
+    finding = ViolationRecord("evidence", "n1 shows none", [3], ["n1"], [], 5 * S, code="no-quorum", level="statistic")
+    verdict = verdict_with()
+    verdict.results = [Result("evidence", True, checked=False, noted=[finding])]
     view = view_of(builder, tmp_path, verdict)
     assert (view["violated"], view["violation_count"]) == ([], 0)
-    assert view["guarantees"][0]["violations"] == 1
-    verdict.results[0].checked = True
-    assert view_of(builder, tmp_path, verdict)["violation_count"] == 1
+    assert view["guarantees"][0]["status"] == "not enforced"
+    assert [group.findings for group in view["noted"]] == [[finding]]
 
 
 def test_where_servers_are_of_several_systems_each_lane_says_which(tmp_path: Path) -> None:

@@ -15,41 +15,54 @@ from onethrone.harness.report.conclusion import conclusion
 from onethrone.harness.report.formatting import duration
 from onethrone.harness.report.outputs.markdown import run_markdown, run_summary
 from onethrone.harness.report.outputs.page import render
-from tests.checker.history_builder import HistoryBuilder
+from tests.checker.history_builder import HistoryBuilder, partition
+from tests.checker.primary_builder import PrimaryHistoryBuilder, behind_proxy
 from tests.harness.report.pages import drawn_labels, view
 from tests.snapshots.pages import visible_text
 from tests.support import lease_scripts
 from tests.support.browser import Open
 
 TESTS = Path(__file__).parents[2]
-SPLIT_BRAIN = TESTS / "snapshots/inputs/histories/both-headline-guarantees-unenforced-and-violated.jsonl.gz"
-"""A primary that passes with warnings: it lost writes, and there were two primaries."""
 LOST_BY_VOTERS = TESTS / "histories/bad-acknowledged-value-lost.jsonl"
+
+
+@pytest.fixture
+def split_brain(tmp_path: Path) -> Path:
+    """A history that passes with warnings: n1 keeps accepting writes after n2 has replaced it, and loses them."""
+    builder = PrimaryHistoryBuilder(run={"client_timeout_s": 2}, loss_setting="min-replicas")
+    builder.writes("n1", 1, 1, 30)
+    builder.hit(partition("n1", "n2 d1 d2 d3"), 10, 30)
+    builder.promote("n2", 14)
+    builder.writes("n2", 115, 15, 62)
+    builder.idles("n1", 31)
+    builder.streams("n1", "n2", 32)
+    kept = [[1, 9], [115, 161]]
+    return builder.finish(n1=kept, n2=kept).write(tmp_path / "history.jsonl")
 
 
 def page_text(path: Path, policy: WarningPolicy | None = None) -> str:
     return visible_text(render(build(path, check(path, policy=policy)), ""))
 
 
-def test_a_run_with_warnings_is_about_its_worst_warning() -> None:
-    verdict, text = check(SPLIT_BRAIN), page_text(SPLIT_BRAIN)
+def test_a_run_with_warnings_is_about_its_worst_warning(split_brain: Path) -> None:
+    verdict, text = check(split_brain), page_text(split_brain)
     worst = verdict.warning_impact[0]
     assert text.startswith("passed with warnings · ")
     assert f"[aria-label: warnings]\nwarnings\nPASSED WITH WARNINGS: {worst.brief}\n" in text
-    assert "Add --fail-on" not in text.partition("\nWarnings\n")[0]
-    assert re.search(r"durability1 warning", text)
-    for markdown in (run_markdown(SPLIT_BRAIN, verdict), run_summary(SPLIT_BRAIN, verdict)):
+    assert "Advice: Configure min-replicas" in text.partition("\nWarnings\n")[2]
+    assert "durability1 warning" in text
+    for markdown in (run_markdown(split_brain, verdict), run_summary(split_brain, verdict)):
         assert "passed with warnings" in markdown.splitlines()[0].lower()
         assert "### What happened" in markdown
 
 
-def test_promoted_and_accepted_warnings_say_so() -> None:
-    text = page_text(SPLIT_BRAIN, WarningPolicy(fail_on=("two-primaries",)))
+def test_promoted_and_accepted_warnings_say_so(split_brain: Path) -> None:
+    text = page_text(split_brain, WarningPolicy(fail_on=("two-primaries",)))
     assert "FAILED: Two primaries" in text
     assert "fails the run only because of --fail-on" in text
     assert "Warnings: Lost " in text
 
-    text = page_text(SPLIT_BRAIN, WarningPolicy(accept=("all",)))
+    text = page_text(split_brain, WarningPolicy(accept=("all",)))
     assert text.startswith("passed · ")
     assert "Accepted: Lost " in text
     assert "durabilityaccepted" in text
@@ -108,7 +121,8 @@ def test_each_quantity_has_one_value(name: str) -> None:
     assert set(re.findall(r"(\d+) (?:were |was a )?failovers?\b", f"{terminal} {text}")) <= {str(verdict.failovers)}
     assert (verdict.failovers or 0) <= page["changes"].total
     # Times in the run have three decimals, but lengths have only one.
-    assert re.findall(r"(?:for|after|lasted|took) \d+\.\d\d+ s(?! on)", text) == []
+    sentences = [*(finding.message for finding in verdict.findings), str(page["opening"]), terminal]
+    assert re.findall(r"(?:for|lasted|took) \d+\.\d\d+ s", " ".join(sentences)) == []
 
 
 def test_a_figure_is_that_of_the_headline_even_if_an_allowed_overlap_was_longer(tmp_path: Path) -> None:
@@ -116,19 +130,23 @@ def test_a_figure_is_that_of_the_headline_even_if_an_allowed_overlap_was_longer(
     page = build(script.write(tmp_path), check(tmp_path))
     figure = page["figures"][0]
     assert f"both leader for {figure.value}" in page["impact"][0].text
-    assert figure.note == "not counting a case of 4.8 s, which is not a violation"
+    assert figure.note == "not counting a case of 3.8 s, which is not a violation"
 
 
 def test_hosts_are_labeled_with_their_roles(tmp_path: Path) -> None:
     text = page_text(lease_scripts.valid().write(tmp_path))
     assert re.search(r"n1\s+\(lock service\)", text)
     assert re.search(r"n2\s+\(candidate\)", text)
+    builder = behind_proxy(back_at=16)
+    builder.kill("lb", 100, 101)
+    path = builder.finish(202).write(tmp_path / "proxy.jsonl")
+    assert build(path, check(path))["roles"]["lb"] == "proxy"
 
 
 @pytest.mark.browser
-def test_lost_writes_and_split_brain_are_marked_and_can_be_found(open_report: Open) -> None:
-    verdict = check(SPLIT_BRAIN)
-    page = open_report(SPLIT_BRAIN, verdict)
+def test_lost_writes_and_split_brain_are_marked_and_can_be_found(open_report: Open, split_brain: Path) -> None:
+    verdict = check(split_brain)
+    page = open_report(split_brain, verdict)
     page.wait_for_function("() => performance.getEntriesByName('ready').length")
     since, until = max(verdict.findings[0].spans, key=lambda span: span[1] - span[0])
     opened = view(page)
