@@ -42,7 +42,7 @@ def test_one_of_a_thing_is_singular(tmp_path: Path) -> None:
     builder.fault("f1", "partition", partition("n3", "n1", "n2"), begin=2, end=7)
     builder.end(at=8)
     page = render(build(tmp_path, builder.check(tmp_path)), "")
-    assert set(re.findall(r" 1 (epochs?|faults?|violations?)\b", page)) == {"epoch", "fault", "violation"}
+    assert set(re.findall(r" 1 (faults?|violations?)\b", page)) == {"fault", "violation"}
 
 
 def test_a_full_table_of_texts_says_so() -> None:

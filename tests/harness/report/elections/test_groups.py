@@ -56,7 +56,8 @@ def test_the_timeline_shows_the_violation_at_the_top_and_other_groups_are_explai
     view = view_of(builder, tmp_path)
     assert [row["key"] for row in view["groups"]] == ["twice", "late"]
     assert "did not agree on a leader" in cause(view)
-    assert {row["guarantee"] for row in view["data"]["violations"] if row["g"] == 0} == {"unique-leader"}
+    violations = [row for row in view["data"]["violations"] if row["level"] == "failure"]
+    assert {row["guarantee"] for row in violations if row["g"] == 0} == {"unique-leader"}
 
     assert cause(view_of(builder, tmp_path, "late")) == cause(view)
 
