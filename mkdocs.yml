@@ -45,6 +45,7 @@ nav:
   - How-to guides:
       - install.md
       - running.md
+      - warnings.md
       - hosts.md
       - ci.md
       - campaigns.md

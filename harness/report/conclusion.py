@@ -39,7 +39,8 @@ LISTED_MAX = 2
 REASON_CHARS_MAX = 300
 
 _ORDINARY_OPENING = re.compile(
-    r"(A|An|Clients|Deposed|It|Lost|No|None|Other|Reads|Services|Some|Something|The|This|Two|Writes|Your) "
+    r"(A|An|Clients|Deposed|It|Leaders|Lost|Most|No|None|Other|Primaries|Reads|"
+    r"Services|Some|Something|The|This|Two|Writes|Your) "
 )
 """First words that are written in lowercase after the verdict. Any other first word may be the name of a server."""
 
@@ -231,8 +232,10 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     # An outage that is reported as a warning already shows what became of the failover.
     has_outage = any(result.name in ("convergence", "failover") and result.findings for result in verdict.results)
     has_other_warning = verdict.outcome == "warnings" and not has_outage
-    if not verdict.failovers and (verdict.valid == "unknown" or has_other_warning):
+    if not verdict.failovers and verdict.valid == "unknown":
         yield "failover"
+    elif not verdict.failovers and has_other_warning:
+        yield "failover time (no failover was checked against a deadline)"
     unchecked = {} if verdict.election == THROUGH_LEASE else verdict.untestable.guarantees
     seen = [result.name for result in verdict.results if result.warnings or result.violations or "lost" in result.stats]
     for name, text in _MAIN_GUARANTEES.items():
