@@ -181,9 +181,9 @@ class Findings:
         self._add_unproven(finding, uncertainty)
 
     @property
-    def proven_count(self) -> int:
-        """The number of findings so far that the history proves, whatever their level."""
-        return len(self._result.findings)
+    def proven(self) -> list[ViolationRecord]:
+        """The findings so far that the history proves, whatever their level."""
+        return self._result.findings
 
     def would_fail(self, kind: ViolationType, *, is_tolerated: bool = False) -> bool:
         """Returns True if a proven finding of this type would fail the run. `is_tolerated` is as for `append`."""

@@ -8,7 +8,8 @@ The rules:
 
 1.  Only unconditional writes count, and only if they were sent and answered within one calm period.
 2.  A server's writes count once it has acknowledged one in that period. Until then it may still be recovering, or be a
-    follower that refuses writes by design. The leader's writes also count once a failover deadline has passed.
+    follower that refuses writes by design. The leader's writes also count once any server has acknowledged one, or a
+    failover deadline has passed.
 3.  Every second has the same weight, because a client that is refused may retry much faster than one that is served.
 4.  A time without any acknowledged write that exceeds the deadline is left to `availability`.
 
@@ -91,7 +92,7 @@ def _counted(table: Table) -> Iterator[Attempt]:
                 continue
             is_overdue = server == leader and invoke.time > since + table.run.convergence_ns
             if attempt.is_ok:
-                serving.add(server)
+                serving |= {server, leader}
                 yield attempt
             elif (server in serving or is_overdue) and invoke.time not in outages:
                 yield attempt

@@ -86,6 +86,8 @@ def losses(table: Table) -> list[LostLeader]:
         report = min(ends, key=lambda op: op.time, default=None)
         if report is None or report.latest >= until or _is_relabeled(tenure, successor, report):
             continue
+        if successor and tenure.epoch is not None and tenure.epoch == successor.epoch and tenure.host != successor.host:
+            continue  # `unique-leader` reports this.
         followed = _followed(table, tenure.host).within(tenure.since, report.time).spans
         followed_until = followed[-1][1] if followed else tenure.since
         found.append(LostLeader(tenure, successor, report, min(report.earliest, followed_until)))
@@ -140,27 +142,9 @@ def _is_replaced_at_once(table: Table, loss: LostLeader) -> bool:
     return loss.successor is not None and 2 * (loss.successor.began.earliest - loss.latest) < table.run.detection_ns
 
 
-def is_checkable(table: Table) -> bool:
-    """Returns True if the system keeps a leader, and the history records everything that was done to the cluster."""
-    return table.run.standing_leader and table.run.faults_known and not table.run.simulated
-
-
-def is_unprovoked(table: Table, host: str, since: int, until: int) -> bool:
-    """Returns True if `host` lost its role without a reason between two times, in ns. The report uses this."""
-    return _unprovoked_times(table, host).touches(since, until)
-
-
-@derived
-def _unprovoked_times(table: Table, host: str) -> Intervals:
-    """Returns the times at which a host may have lost its role without a reason."""
-    return Intervals((loss.earliest, loss.latest + 1) for loss, _ in unprovoked(table) if loss.tenure.host == host)
-
-
 @derived
 def unprovoked(table: Table) -> list[Unprovoked]:
     """Returns the losses that have no reason, and also the coincidences if they are frequent."""
-    if not is_checkable(table):
-        return []
     explained = list(zip(losses(table), _explanations(table), strict=True))
     coincidences = sum(1 for _, explanation in explained if explanation == "coincidence")
     counted = {"none"}

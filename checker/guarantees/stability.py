@@ -37,13 +37,14 @@ BUSY_MACHINE: Final = Reason("starved", "the hosts were short of CPU time")
 
 def check(table: Table) -> Result:
     """Reports each leader that lost its role without a reason, and each period in which most writes failed."""
-    if not lost_leaders.is_checkable(table):
+    run = table.run
+    if run.simulated or not run.standing_leader:
         return Result(GUARANTEE.name, True, checked=False)
     findings = Findings(table, GUARANTEE.name, rests_on_timing=True)
     for unprovoked in lost_leaders.unprovoked(table):
         _report_loss(table, findings, unprovoked)
     # Counted here, because the result lists only the first findings.
-    stats = {"unprovoked": findings.proven_count}
+    stats = {"unprovoked": len(findings.proven)}
     for attempts in rejected_writes.find(table):
         _report_rejections(table, findings, attempts)
     return findings.result(stats)

@@ -18,8 +18,9 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from onethrone.checker import run_stats
-from onethrone.checker.facts import lost_leaders
 from onethrone.checker.facts.table import Table
+from onethrone.checker.guarantees.stability import UNPROVOKED_FAILOVER
+from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.changes.losses import LeadershipLoss, LossFinder
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex
@@ -73,14 +74,15 @@ class Election(LeaderChange, kw_only=True):
         return self.until - self.won if self.served else None
 
 
-def elections_of(timeline: Timeline, table: Table) -> list[Election]:
+def elections_of(timeline: Timeline, table: Table, findings: Sequence[ViolationRecord] = ()) -> list[Election]:
     """Returns the elections of the timeline's group, in time order.
 
     Args:
         timeline: The timeline of a whole run.
         table: That group's table of facts.
+        findings: The run's violations and warnings. They say which leaders were lost without a reason.
     """
-    group = _ElectionFinder(timeline, table)
+    group = _ElectionFinder(timeline, table, findings)
     leaderships = [
         leadership for leadership in timeline.leaderships_of(timeline.group) if leadership.since < group.shutdown
     ]
@@ -98,10 +100,15 @@ def elections_of(timeline: Timeline, table: Table) -> list[Election]:
 class _ElectionFinder:
     """Builds the `Election` records of one group."""
 
-    def __init__(self, timeline: Timeline, table: Table) -> None:
+    def __init__(self, timeline: Timeline, table: Table, findings: Sequence[ViolationRecord]) -> None:
         self._timeline = timeline
         self._table = table
         self._losses = LossFinder(timeline, FaultIndex(timeline))
+        self._unprovoked = [
+            finding
+            for finding in findings
+            if (finding.code, finding.group) == (UNPROVOKED_FAILOVER.code, timeline.group)
+        ]
         self.shutdown = timeline.shutdown
 
     def election(self, old: Leadership | None, new: Leadership | None) -> Election | None:
@@ -120,7 +127,8 @@ class _ElectionFinder:
             loss = self._losses.loss(old, since, end, noticed)
             if not loss.fault and loss.cause != "crashed":
                 loss = loss._replace(starved=self._starved(since))
-            loss = loss._replace(is_unprovoked=lost_leaders.is_unprovoked(self._table, old.host, since, end))
+            if any(finding.leader == old.host and since <= finding.time <= end for finding in self._unprovoked):
+                loss = loss._replace(is_unprovoked=True)
         elif new is not None:
             outage = self._outage_at(new.since)
             since = outage[0] if outage else new.since

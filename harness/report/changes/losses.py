@@ -60,7 +60,7 @@ class LeadershipLoss(NamedTuple):
     change: RecordedChange | None = None
     """The removal of the leader or of the deposing server, or else a pending membership change."""
     is_unprovoked: bool = False
-    """True if the checker found no reason for the loss (`checker.facts.lost_leaders`)."""
+    """True if the checker found no reason for the loss (`checker.guarantees.stability`)."""
 
     @property
     def is_suspect(self) -> bool:

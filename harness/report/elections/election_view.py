@@ -139,7 +139,7 @@ def election_view(
         violations: All violations and warnings of the run, in the order in which the report numbers them.
         rows_max: Maximum number of table rows. A tenth as many long outages are described.
     """
-    words, elections, analyzer = timeline.words, elections_of(timeline, table), OutageAnalyzer(timeline)
+    words, elections, analyzer = timeline.words, elections_of(timeline, table, violations), OutageAnalyzer(timeline)
     notable = most_notable(elections, table.run.convergence_ns)
     loss = notable.loss if notable else None
     explanation = (
