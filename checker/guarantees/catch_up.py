@@ -59,7 +59,7 @@ class Miss(NamedTuple):
     answer: Op
 
 
-class Lag(NamedTuple):
+class Backlog(NamedTuple):
     """The requests that a member missed in a row, and when it caught up (`FOREVER` if not before the next fault)."""
 
     misses: list[Miss]
@@ -72,8 +72,8 @@ def check(table: Table) -> Result:
         return not_reported(GUARANTEE.name, "no final read succeeded")
     findings, reasons, longest_s = Findings(table, GUARANTEE.name), [], 0.0
     for host in table.run.ensemble:
-        for misses, met_at in _lags(table, host):
-            waits = _measure(table, host, Lag(misses, met_at))
+        for misses, met_at in _backlogs(table, host):
+            waits = _measure(table, host, Backlog(misses, met_at))
             for wait in waits.overdue:
                 _report_violation(table, findings, wait, misses)
             reasons += waits.reasons("did not serve up-to-date reads")
@@ -83,13 +83,13 @@ def check(table: Table) -> Result:
     return findings.result({"deadline_s": seconds(recovery.deadline_ns(table.run)), "longest_s": longest_s}, reasons)
 
 
-def _measure(table: Table, host: str, lag: Lag) -> WaitMeasurement:
+def _measure(table: Table, host: str, backlog: Backlog) -> WaitMeasurement:
     """Measures the time from a member's first miss to its last, in the best and in the worst case."""
-    until = min(lag.met_at, max(one.answer.time for one in lag.misses))
-    asked = _due(table, host).within(lag.misses[0].invoke.time, until)
-    is_long = asked.length_ns > recovery.deadline_ns(table.run)  # most lags are short, and need no closer look
-    uncertainties = list(_uncertainties(table, host, lag.misses, until)) if is_long else []
-    delay_ns = values.delay_ns(table, lag.misses[0].invoke)
+    until = min(backlog.met_at, max(one.answer.time for one in backlog.misses))
+    asked = _due(table, host).within(backlog.misses[0].invoke.time, until)
+    is_long = asked.length_ns > recovery.deadline_ns(table.run)  # most backlogs are brief, and need no closer look
+    uncertainties = list(_uncertainties(table, host, backlog.misses, until)) if is_long else []
+    delay_ns = values.delay_ns(table, backlog.misses[0].invoke)
     return measure(table.written, *recovery.duties(table.written, host, asked, uncertainties, INTERRUPTED, delay_ns))
 
 
@@ -131,7 +131,7 @@ def _followers_serve(table: Table) -> bool:
 # ---- what clients saw ------------------------------------------------------------------------------------------------
 
 
-def _lags(table: Table, host: str) -> Iterator[Lag]:
+def _backlogs(table: Table, host: str) -> Iterator[Backlog]:
     """Yields each series of requests that a member had to serve and missed, until it caught up or a fault began."""
     own = [one for one in _failures(table) if one.invoke.server == host and one.invoke.time in _due(table, host)]
     may_refuse = table.run.leader_reads and len(values.read_at_the_end(table)) == 1
@@ -144,7 +144,7 @@ def _lags(table: Table, host: str) -> Iterator[Lag]:
             count = bisect_left(failed, met_at, key=attrgetter("invoke.time"))
             misses, failed = failed[:count], failed[count:]
             if misses and _must_serve(table, host, misses[0].invoke):
-                yield Lag(misses, met_at)
+                yield Backlog(misses, met_at)
 
 
 def _caught_up_at(table: Table, host: str, since: int, until: int) -> int:
