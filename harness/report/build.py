@@ -59,6 +59,7 @@ from onethrone.harness.report.server_logs.log_excerpt import excerpt
 from onethrone.harness.report.server_logs.logs import ServerLogs
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
+    NotedGroup,
     ViolationRow,
     by_impact,
     guarantee_row,
@@ -203,8 +204,6 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
     has_finding = bool(verdict.violations if imported else rows)
     opening = rows[0].explanation if has_finding else who_led.explanation
     leaders = _leader_metrics(timeline, table, verdict)
-    # The timeline shows every proven case of lost writes or two leaders. Other noted findings can only be searched for.
-    searchable = [one for group in noted for one in (group.findings if harm_of(group.findings[0]) else group.shown)]
     view: dict[str, Any] = {
         "run": facts,
         "folder": str(folders.resolve(history)),
@@ -246,7 +245,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "group_elections": {name: view for name, (_, view) in other_groups.items()},
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
-        "data": run_data(timeline, lanes, opening, rows, searchable, on_timeline)
+        "data": run_data(timeline, lanes, opening, rows, _noted_on_page(noted), on_timeline)
         | group_data(timeline, list(run.lanes), lanes, links, outages)
         | {"hosts": list(run.lanes.values()), "ops": run.lines.columns()}
         | {"clients": run.clients.columns(verdict.without_write)}
@@ -265,6 +264,14 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
 
 
 # ---- text and tables -----------------------------------------------------------------------------------------------
+
+
+def _noted_on_page(groups: Iterable[NotedGroup]) -> list[ViolationRecord]:
+    """Returns the noted findings for the page's script: all lost writes and split brains, and some of the others."""
+    findings: list[ViolationRecord] = []
+    for group in groups:
+        findings += group.findings if harm_of(group.findings[0]) else group.shown
+    return findings
 
 
 def _printable(sentences: Iterable[ImpactSentence]) -> list[ImpactSentence]:

@@ -42,5 +42,5 @@ def _coordinator(run: RunOp) -> str:
     """Returns what the run's coordinators are: "DCS", "Sentinel", or "coordinator" if the history does not say."""
     if run.replication and run.replication.holds_lock:
         return "DCS"
-    names = [run.system or "", *(run.replication.coordinators if run.replication else ())]
+    names = [run.system or "", *(run.services[host].name or host for host in run.coordinators if host in run.services)]
     return "Sentinel" if any("sentinel" in name.lower() for name in names) else "coordinator"

@@ -55,5 +55,5 @@ def test_the_timeline_draws_the_coordinators(open_report: Open, tmp_path: Path) 
     page = open_report(tmp_path, check(with_coordinators().finish().write(tmp_path / "history.jsonl")))
     assert drawn_labels(page, "0") >= {"running", "down"}
     page.mouse.move(*lane_point(page, 2, 25))
-    expect(page.locator("#tip")).to_contain_text("d1 (DCS): down")
-    expect(page.locator("#instant-table tr").last).to_have_text("d2DCSrunning")
+    expect(page.locator("#tip")).to_contain_text("d1 (coordinator): down")
+    expect(page.locator("#instant-table tr").last).to_have_text("d2coordinatorrunning")

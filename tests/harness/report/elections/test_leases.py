@@ -334,7 +334,7 @@ def test_the_live_view_shows_who_works(tmp_path: Path, script: Script, at_s: flo
 
 
 @pytest.mark.browser
-def test_an_overlap_is_red_if_it_is_a_violation_and_violet_if_it_is_harmless(open_report: Open, tmp_path: Path) -> None:
+def test_an_overlap_is_red_if_it_is_a_violation_and_amber_if_it_is_a_warning(open_report: Open, tmp_path: Path) -> None:
     def color(script: Script, second: float, label: str) -> list[int]:
         page = open_report(script.write(tmp_path), check(tmp_path))
         page.wait_for_function("() => performance.getEntriesByName('ready').length")
@@ -354,7 +354,7 @@ def test_an_overlap_is_red_if_it_is_a_violation_and_violet_if_it_is_harmless(ope
     red, _, blue, _ = color(scripts.overlap(), 45, "still leader · token 1")
     assert red > 3 * blue
     red, green, blue, _ = color(scripts.limit(), 52, "paused")
-    assert blue > red > green
+    assert red > green > 3 * blue
 
 
 @pytest.mark.browser
