@@ -427,7 +427,7 @@ def _report_stragglers(table: Table, findings: Findings, leader: str, wait: Duty
         f"{_describe(table, [leader, *hosts], time)}{_describe_errors(table, hosts, whole)}"
     )
     ops = [*edges, *(report.index for host in (leader, *hosts) if (report := table.report_at(host, time)))]
-    numbers = {
+    numbers: dict[str, Any] = {
         "leaders": 1,
         "restarted": 1 if is_restart else None,
         "recovered_s": seconds(wait.until) if wait.until in wait.duty.met else None,
@@ -483,7 +483,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
         f"({_ending(table, wait)}; {wait.describe_deadline()}; from op {edges[0]}): {roles}"
     )
     ops = [*edges, *(report.index for host in members if (report := table.report_at(host, time)))]
-    numbers = {
+    numbers: dict[str, Any] = {
         "brief_leaders": brief or None,
         "leaders": len(leading) or None,
         "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
@@ -492,7 +492,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     loading = [host for host in members if not leading and _is_unchanged_since_restart(table, host, time)]
     advice = _boot_advice(table, loading) if loading and not table.run.replication else ""
     advice = advice or undeclared_roles.advice_on_missing_leader(table, members, time) or ""
-    findings.add_wait(kind, message, ops, wait, gray, leader=lost, advice=advice, **numbers, **failover)
+    findings.add_wait(kind, message, ops, wait, gray, leader=lost, advice=advice, **(numbers | failover))
 
 
 def _is_unchanged_since_restart(table: Table, host: str, time: int) -> bool:

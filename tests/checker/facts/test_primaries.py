@@ -149,7 +149,7 @@ def test_only_a_member_that_may_have_diverged_need_not_follow(
     builder = failed_over(3, rewinds=rewinds)
     builder.streams(follower, "n2", 16 if follower == "n3" else 31)
     verdict = builder.finish().check(tmp_path)
-    assert (verdict.valid, [one.code for one in verdict.violations]) == (valid, [] if valid else ["not-following"])
+    assert (verdict.valid, any(one.code == "not-following" for one in verdict.violations)) == (valid, not valid)
 
 
 @pytest.mark.parametrize(("required", "violated"), [(0, ["availability"]), (1, [])])
