@@ -380,7 +380,10 @@ def list_anomaly(group: Group, violation: ViolationRecord, proof: list[Op]) -> D
     for call in calls:
         op = call.ops[0] if call.last.type == "info" else call.last
         event = f"{_OUTCOMES[op.type]} an append to" if call.value else "answers a read of"
-        lines.append(ExplanationLine(op.time, f"{call.server} {event} list {op.value[0]}", op.index, op.server))
+        text = f"{call.server} {event} list {op.value[0]}"
+        if violation.code == "lost-append" and op is proof[-1]:
+            text += f", with a list that lacks {plural(int(violation.numbers['lost']), 'acknowledged append')}"
+        lines.append(ExplanationLine(op.time, text, op.index, op.server))
     moment = proof[0].time, violation.time
     leaders = (group.leader_of(group.state_at(call.server, call.last.time)) for call in calls)
     hosts = sorted({host for host in (*leaders, *(op.server for op in proof)) if host})
