@@ -67,7 +67,7 @@ def test_it_is_listed_and_checks_a_run_that_is_older_than_itself(copy: Path) -> 
 
     output_of(copy, "report old")
     page = (copy / "old/report.html").read_text()
-    assert all(text in page for text in (sentence, STATEMENT, "The guarantee few-epochs was violated"))
+    assert all(text in page for text in (sentence, STATEMENT, "There were too many elections"))
 
 
 @pytest.mark.slow

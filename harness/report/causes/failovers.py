@@ -39,7 +39,9 @@ def failsafe_demotion(group: Group, violation: ViolationRecord, proof: list[Op])
         return None
     lines = [_loss_line(group, old, violation.time), *own_words.last_words(group, old)]
     moment = proof[0].time, violation.time
-    return Diagnosis(violation.message, lines, moment, scope=Scope([old.host], violation.time, violation.time))
+    return Diagnosis(
+        f"The setting {violation.message}", lines, moment, scope=Scope([old.host], violation.time, violation.time)
+    )
 
 
 def wrong_promotion(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis | None:
@@ -53,7 +55,7 @@ def wrong_promotion(group: Group, violation: ViolationRecord, proof: list[Op]) -
         text = f"{first.server} acknowledges a write that {new.host} lacks"
         lines.append(ExplanationLine(first.time, text, first.index, first.server))
     scope = Scope(group.voters, group.start_of_faults_before(new.since), new.since)
-    return Diagnosis(violation.message, lines, (new.since, new.since), scope=scope)
+    return Diagnosis(f"The setting {violation.message}", lines, (new.since, new.since), scope=scope)
 
 
 def unreplicated_write(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
@@ -63,7 +65,7 @@ def unreplicated_write(group: Group, violation: ViolationRecord, proof: list[Op]
     if last.time > violation.time:
         lines.append(ExplanationLine(last.time, f"{host} acknowledges the last such write", last.index, host))
     scope = Scope(group.voters, violation.time, violation.time)
-    return Diagnosis(violation.message, lines, (violation.time, last.time), scope=scope)
+    return Diagnosis(f"The setting {violation.message}", lines, (violation.time, last.time), scope=scope)
 
 
 def two_promotions(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis | None:

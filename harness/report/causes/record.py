@@ -293,14 +293,15 @@ class Group:
     def follows(self, host: str, leader: str, time: int) -> bool:
         """Returns True if the host is a settled follower of `leader` at `time`, directly or through other replicas.
 
-        As in the checker, a follower that does not name its leader follows any leader.
+        As in the checker, a follower that does not name its leader or its epoch matches any.
         """
         for _ in self.run.ensemble:  # Replicas may follow each other in a circle.
             state = self.state_at(host, time)
             if state is None or state.role == "LEADING" or not is_settled(state):
                 return False
             if state.leader is None or (host := self.run.host(state.leader)) == leader:
-                return True
+                leadership = self.leadership_at(time, leader)
+                return leadership is None or leadership.epoch is None or state.epoch in (None, leadership.epoch)
         return False
 
     def leadership_at(self, time: int, host: str | None = None) -> Leadership | None:

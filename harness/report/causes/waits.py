@@ -135,6 +135,9 @@ def _describe_stragglers(group: Group, hosts: list[str], leader: str, time: int)
     subject = f"{join_names(hosts)} could reach the {group.words.leader}, {leader}"
     if all(group.follows(host, leader, time) for host in hosts):
         return f"{subject}, but only followed it briefly each time"
+    state = group.state_at(hosts[0], time)
+    if len(hosts) == 1 and state and state.role == "FOLLOWING" and is_settled(state) and state.leader and state.epoch:
+        return f"{subject}, but was still following {group.leader_of(state)} in {group.words.epoch} {state.epoch}"
     return f"{subject}, but did not follow it"
 
 
@@ -273,7 +276,7 @@ def not_forwarding(group: Group, violation: ViolationRecord, proof: list[Op]) ->
         _ending_line(group, violation, outcome, subject=host),
         ExplanationLine(written, f"{host} last acknowledges a write", host=host) if written < since else None,
     ]
-    why = f"{host} followed the {group.words.leader} again, but no longer forwarded writes to it"
+    why = f"{host} followed the {group.words.leader} again, but did not forward writes to it as before"
     return Diagnosis(why, lines, (written, until), servers=[host], scope=Scope([host], written, since))
 
 
@@ -336,7 +339,7 @@ def did_not_rejoin(group: Group, violation: ViolationRecord, proof: list[Op]) ->
     ]
     why = f"{host} never rejoined after {successor.host} took over. It may have writes that {successor.host} lacks"
     if violation.code == "not-rewound":
-        why = violation.message
+        why = f"The setting {violation.message}"
     scope = Scope([host], group.start_of_faults_before(successor.since), end)
     return Diagnosis(why, lines, (successor.since, successor.since), servers=[host], scope=scope)
 
