@@ -27,7 +27,7 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from onethrone.checker.facts import replicas, values, writes
+from onethrone.checker.facts import lost_leaders, replicas, values, writes
 from onethrone.checker.facts.fact import Extent, Fact
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
@@ -115,6 +115,19 @@ def was_lost_in_restart(table: Table, window: LossWindow, lost: Collection[int])
     if last is None or kept is None or kept.server != last.server or kept.time < last.time:
         return False
     return table.when("absent", of=kept.server).may.touches(last.time, kept.time)
+
+
+def advice_on_unprovoked(table: Table, since: int, until: int) -> str | None:
+    """Returns advice if a primary lost its role without a reason within one failover deadline of a period, or None.
+
+    Failover itself is then broken, and a setting that limits its cost would only treat a symptom.
+    """
+    margin_ns = table.run.convergence_ns
+    for loss, _ in lost_leaders.unprovoked(table.written):
+        if since - margin_ns <= loss.report.time <= until + margin_ns:
+            host, time_s = loss.tenure.host, seconds(loss.report.time)
+            return f"First find out why {host} lost its role at {time_s:.1f} s, with no fault to explain it"
+    return None
 
 
 def has_diverged(table: Table, lost: Collection[int]) -> bool:

@@ -27,7 +27,7 @@ from statistics import median
 from typing import Any, Final
 
 from onethrone.checker import failover_cost, fault_impact, indefinite_errors, run_stats, undeclared_roles
-from onethrone.checker.facts import lost_leaders, replicas, values, writes
+from onethrone.checker.facts import replicas, values, writes
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
@@ -170,23 +170,11 @@ def _add_primary_loss(table: Table, findings: Findings, losses: list[LostValues]
     finding.spans = [(one.since, one.acknowledgements[-1].time) for one in windows]
     if failover_cost.was_lost_in_restart(table, window, lost):
         finding.advice = "A primary restarted without its data. Check its persistence settings"
-    elif _ends_without_fault(table, last):
-        finding.advice = f"No fault explains why {last.server} stopped being the primary. Check its log"
+    elif advice := failover_cost.advice_on_unprovoked(table, window.since, last.time):
+        finding.advice = advice
     elif setting := table.run.replication.loss_setting:
         finding.advice = f"Configure {setting} to lose fewer writes"
     findings.append(finding, ["presence"], causes=causes, is_tolerated=is_within_limits)
-
-
-def _ends_without_fault(table: Table, last: Op) -> bool:
-    """Returns True if the server that acknowledged the `last` lost write then lost its role without a reason.
-
-    A replication setting would only treat the symptom of that failover.
-    """
-    losses = (unprovoked.loss for unprovoked in lost_leaders.unprovoked(table.written))
-    return any(
-        loss.tenure.host == last.server and abs(loss.report.time - last.time) <= table.run.detection_ns
-        for loss in losses
-    )
 
 
 def _add_bad_reads(table: Table, findings: Findings) -> None:

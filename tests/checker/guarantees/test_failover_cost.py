@@ -103,7 +103,7 @@ def test_no_replication_setting_is_advised_if_the_primary_fell_without_a_fault(t
     builder.writes("n2", 135, 35, 62)
     kept = [[1, 27], [135, 161]]
     lost = builder.finish(n1=kept, n2=kept).check(tmp_path).warnings[0]
-    assert lost.advice.startswith("No fault explains why n1 stopped being the primary")
+    assert lost.advice.startswith("First find out why n1 lost its role")
 
 
 @pytest.mark.parametrize("run", [None, enforcing("durability")])

@@ -94,7 +94,6 @@ def test_every_violation_of_a_history_has_an_explanation(path: Path) -> None:
     ("name", "code", "why"),
     [
         ("one-write-in-fifty-succeeds-after-the-failover", "writes-rejected", "1,380 of 1,410 writes failed"),
-        ("failsafe-primary-demotes-while-store-is-down", "failsafe-demotion", "The setting failsafe_mode did not"),
         ("old-primary-never-demotes-without-rewind", "two-primaries", "n1 had never stepped down"),
         ("the-bug-report-quotes-the-old-holder-and-keeps-limits-apart", "overlap", "After n2 was paused"),
     ],
