@@ -125,8 +125,9 @@ def _check_primaries(table: Table, setting: str) -> Result:
             for double in doubles
             if double.first.time <= new.time <= double.second.latest + double.overlap_ns
         )
-        finding.advice = f"Configure {setting} to shorten a split brain" if setting and not is_race else ""
-        finding.advice = failover_cost.advice_on_unprovoked(table, new.time, last.time) or finding.advice
+        if not is_race:
+            usual_advice = f"Configure {setting} to shorten a split brain" if setting else ""
+            finding.advice = failover_cost.advice_on_unprovoked(table, new.time, last.time) or usual_advice
         findings.append(finding, ("presence", "absence"), is_tolerated=bool(limit_s and split.length_s <= limit_s))
     writers = {op.server for op in writes.acknowledgements(table)} - {None}
     stats = {
