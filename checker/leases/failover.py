@@ -301,7 +301,7 @@ FAILOVER_TIMEOUT = ViolationType(
     title="no candidate took over in time",
     impact=_impact,
     rank=30,
-    extent=by_number("duration_s"),
+    extent=by_number("outage_s"),
 )
 
 

@@ -20,8 +20,8 @@ The first rule that applies says how long the wait lasts, counted from the last 
     taken over. Leaders that were ignored after an overlap then count again, because they may have won the lease back.
     So does a leader that prints a new `lead` line.
 6.  No candidate is working. Wait for the failover deadline. If `failover` is not enforced, as for a lock that never
-    expires, such waits would leave no time for other faults. So once that deadline has been missed, later faults last
-    only three leases.
+    expires, such waits would leave no time for other faults. So once that deadline has been missed, later faults of
+    the same type last only three leases.
 
 With candidates that announce many turns, the second and fourth rules would never end the wait. So it ends with a turn
 that begins after a third of a lease, or after one and a half leases during a fault.
@@ -113,8 +113,8 @@ class LeaseFailoverWatch(Watch):
         """When the latest leaderships were announced."""
         self._zombies: set[tuple[str, int]] = set()
         """The (host, start time) of each old leader that never stopped after an overlap, and is now ignored."""
-        self._has_missed_deadline = False
-        """Whether an earlier wait lasted for the whole failover deadline, and no candidate took over."""
+        self._missed_under: set[str] = set()
+        """The types of the faults during which no candidate took over for the whole failover deadline."""
         self._is_cut_short = False
         """Whether the latest wait was limited to `UNENFORCED_WAIT` leases for that reason."""
 
@@ -230,11 +230,13 @@ class LeaseFailoverWatch(Watch):
 
     def _has_waited_for_failover(self, table: Table, now_ns: int) -> bool:
         """Returns True if no candidate has worked for long enough to give up on a failover."""
-        is_during_fault = bool(table.faults_at(LAST)) and self._live.phase not in RECOVERY_PHASES
+        fault_types = {fault.f for fault in table.faults_at(LAST)}
         if not has_time_left(table, self._duty_to_take_over(), now_ns - MARGIN_NS):
-            self._has_missed_deadline, self._is_cut_short = True, False
+            self._missed_under |= fault_types
+            self._is_cut_short = False
             return True
-        self._is_cut_short = self._has_missed_deadline and is_during_fault and "failover" in table.run.unchecked
+        is_repeated = bool(fault_types & self._missed_under) and self._live.phase not in RECOVERY_PHASES
+        self._is_cut_short = is_repeated and "failover" in table.run.unchecked
         return self._is_cut_short and now_ns - self._since >= UNENFORCED_WAIT * lease_of(table).duration_ns
 
     def _await_overlap(self, table: Table, holders: Sequence[OngoingLeadership], now_ns: int) -> str:
