@@ -63,7 +63,7 @@ def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
         (violation("no-leader", duration_s=17.2), "No primary for 17.2 s despite a healthy majority."),
         (
             violation("no-leader", duration_s=3.25, leaders=1),
-            "No agreement on a primary for 3.2 s despite a healthy majority.",
+            "No agreement on a primary for 3.3 s despite a healthy majority.",
         ),
         (violation("two-leaders", "n1 n2", epoch=1), "Two primaries in term 1."),
     ],

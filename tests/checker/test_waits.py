@@ -533,7 +533,7 @@ def test_the_first_line_says_what_was_violated_although_it_is_not_enforced(tmp_p
     ("standing_leader", "unchecked", "start"),
     [
         (False, ["convergence"], "PASSED:"),
-        (True, ["convergence"], "PASSED WITH WARNINGS: No leader for 60 s"),
+        (True, ["convergence"], "PASSED WITH WARNINGS: No leader for 1 min 0 s"),
         (False, [], "FAILED"),
     ],
 )

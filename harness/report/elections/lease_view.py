@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.leases.mutual_exclusion import describe_spans
 from onethrone.checker.plural import plural
@@ -67,10 +68,11 @@ def lease_view(
     overlaps: list[_Overlap] = [(number, one) for number, one in enumerate(findings, 1) if one.code == "overlap"]
     overlaps += [(None, one) for one in noted if one.code == "overlap" and one.level != "unproven"]
     failovers = lease_failovers_of(timeline)
-    rows = [_row(timeline, failover, overlaps) for failover in failovers]
+    gaps = timeline.lease_leaderships.gaps(table, min(timeline.shutdown, timeline.now))
+    leaderless = Intervals(gaps)
+    rows = [_row(timeline, failover, overlaps, leaderless) for failover in failovers]
     slowest = max(zip(failovers, rows, strict=True), key=lambda pair: _importance(pair[1]), default=None)
     explanation = explanation_from(explain_lease_failover(timeline, slowest[0]), record) if slowest else NO_EXPLANATION
-    gaps = timeline.lease_leaderships.gaps(table, min(timeline.shutdown, timeline.now))
     return LeaseView(
         timeline.lease,
         _setup(timeline, timeline.lease),
@@ -136,8 +138,8 @@ def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
     )
 
 
-def _row(timeline: Timeline, failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> ChangeRow:
-    """Builds the table row of a failover."""
+def _row(timeline: Timeline, failover: LeaseFailover, overlaps: Sequence[_Overlap], leaderless: Intervals) -> ChangeRow:
+    """Builds the table row of a failover. `leaderless` has the times at which no candidate worked."""
     disruption, again = failover.blame.disruption, " again" if failover.new_leader == failover.old_leader else ""
     return ChangeRow(
         failover,
@@ -146,14 +148,14 @@ def _row(timeline: Timeline, failover: LeaseFailover, overlaps: Sequence[_Overla
         [],
         [
             DurationCell(duration(failover.until - disruption.since) if disruption else ""),
-            _gap_or_overlap(failover, overlaps),
+            _gap_or_overlap(failover, overlaps, leaderless),
         ],
         visible(failover.new.host),
         again + ("" if failover.epoch is None else f", token\u00a0{failover.epoch}"),
     )
 
 
-def _gap_or_overlap(failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> DurationCell:
+def _gap_or_overlap(failover: LeaseFailover, overlaps: Sequence[_Overlap], leaderless: Intervals) -> DurationCell:
     """Returns the "Gap or overlap" cell of a failover: how long there was no leader, or two leaders."""
     old, new = failover.old, failover.new
     for number, overlap in overlaps:
@@ -164,4 +166,6 @@ def _gap_or_overlap(failover: LeaseFailover, overlaps: Sequence[_Overlap]) -> Du
             return DurationCell(both, link=f"violation-{number}" if number else "noted", level=overlap.level)
     if failover.length_ns < 0:
         return DurationCell(f"the old holder's last ACT line arrived {duration(-failover.length_ns)} later")
+    if failover.length_ns - leaderless.within(failover.since, failover.until).length_ns > SLACK_NS:
+        return DurationCell("another candidate was working")
     return DurationCell(f"no leader for {duration(failover.length_ns)}")

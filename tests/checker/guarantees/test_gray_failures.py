@@ -144,7 +144,7 @@ def test_a_majority_beside_something_gray_needs_a_leader(name: str, until: float
     verdict = builder.check(tmp_path)
     assert verdict.violated == (["gray-failures"] if until > 12 else [])
     assert verdict.valid is (until < 12)
-    assert verdict.summary.startswith(f"FAILED: No leader for 27 s with {name}." if until > 12 else "PASSED: ")
+    assert verdict.summary.startswith(f"FAILED: No leader for 27.1 s with {name}." if until > 12 else "PASSED: ")
     assert gray(verdict).tested
     assert verdict.account_s["faulted"] < 0.1
 
@@ -227,7 +227,7 @@ def test_a_violation_gives_the_line_to_add_and_that_line_covers_it(tmp_path: Pat
     verdict = builder.check(tmp_path)
     assert (verdict.valid, len(verdict.warnings)) == (True, 1)
     assert verdict.headline.startswith(
-        "PASSED WITH WARNINGS: No leader for 26 s with a faulty port 2888 at n3 (a known"
+        "PASSED WITH WARNINGS: No leader for 26.0 s with a faulty port 2888 at n3 (a known"
     )
     assert verdict.summary.startswith(verdict.headline)
 
@@ -251,7 +251,7 @@ def test_no_limit_explains_an_outage_after_the_fault_or_a_second_leader(tmp_path
     deafen(builder := outage(known_limits=[DEAF_LEADER]), "n3", end=15.0)
     verdict = builder.check(tmp_path)
     assert verdict.violated == ["convergence"]
-    assert "No leader for 13 s" in verdict.summary
+    assert "No leader for 13.0 s" in verdict.summary
     assert "(a known limit)" in verdict.summary
     deafen(builder := outage(known_limits=[DEAF_LEADER]), "n3")
     builder.lead("n1", 1, at=20.0, voters="n1 n2")

@@ -41,7 +41,7 @@ def test_a_runs_folder_gets_its_report_and_the_command_that_runs_its_schedule_ag
 def test_a_bare_history_gets_its_report_beside_it(tmp_path: Path) -> None:
     history = shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", tmp_path / "x.jsonl")
     process = onethrone("report", "--json", history)
-    assert json.loads(process.stdout) == {"report": str(tmp_path / "x.html"), "valid": False}
+    assert json.loads(process.stdout) == {"report": str(tmp_path / "x.html"), "valid": False, "outcome": "failed"}
     assert process.code == 0
     assert 'id="violated"' in (tmp_path / "x.html").read_text()
 

@@ -133,6 +133,13 @@ def test_a_figure_is_that_of_the_headline_even_if_an_allowed_overlap_was_longer(
     assert figure.note == "not counting a case of 3.8 s, which is not a violation"
 
 
+def test_a_gap_between_two_holders_is_no_outage_while_another_candidate_works(tmp_path: Path) -> None:
+    script = lease_scripts.Script().works("n2", 3, 40, 1).works("n3", 30, token=2).works("n2", 40.2, 60, 3)
+    text = page_text(script.works("n2", 80, 81, 4).write(tmp_path))
+    assert "another candidate was working" in text
+    assert "no leader for 20" not in text
+
+
 def test_hosts_are_labeled_with_their_roles(tmp_path: Path) -> None:
     text = page_text(lease_scripts.valid().write(tmp_path))
     assert re.search(r"n1\s+\(lock service\)", text)
