@@ -492,7 +492,8 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     loading = [host for host in members if not leading and _is_unchanged_since_restart(table, host, time)]
     advice = _boot_advice(table, loading) if loading and not table.run.replication else ""
     advice = advice or undeclared_roles.advice_on_missing_leader(table, members, time) or ""
-    findings.add_wait(kind, message, ops, wait, gray, leader=lost, advice=advice, **(numbers | failover))
+    numbers.update(failover)
+    findings.add_wait(kind, message, ops, wait, gray, leader=lost, advice=advice, **numbers)
 
 
 def _is_unchanged_since_restart(table: Table, host: str, time: int) -> bool:
