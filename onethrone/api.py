@@ -280,7 +280,8 @@ def describe_warnings(finished: Run, report: Path) -> dict[str, str]:
 def _with_warnings_issued(finished: Run) -> Run:
     """Issues a `RunWarning` for each type of warning in a run, so that a test does not pass silently."""
     for message in describe_warnings(finished, finished.report or finished.folder).values():
-        warnings.warn(message, RunWarning, stacklevel=3)
+        # The caller is above `run` or `simulate`, and the wrapper that translates their old keywords.
+        warnings.warn(message, RunWarning, stacklevel=4)
     return finished
 
 
