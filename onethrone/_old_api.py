@@ -30,11 +30,16 @@ Value = TypeVar("Value")
 
 
 def warn(old: str, new: str) -> None:
-    """Issues a DeprecationWarning for the first caller outside Onethrone, where Python and pytest show it."""
+    """Issues a DeprecationWarning about an old name."""
+    warn_caller(f"{old} is deprecated; use {new}", DeprecationWarning)
+
+
+def warn_caller(message: str, category: type[Warning]) -> None:
+    """Issues a warning for the first caller outside Onethrone, where Python and pytest show it."""
     frame, level = sys._getframe(), 1
     while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] in ("onethrone", "dataclasses"):
         frame, level = frame.f_back, level + 1
-    warnings.warn(f"{old} is deprecated; use {new}", DeprecationWarning, stacklevel=level)
+    warnings.warn(message, category, stacklevel=level)
 
 
 def current_value(value: Value, names: Mapping[str, str]) -> Value:

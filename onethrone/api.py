@@ -15,7 +15,6 @@ from __future__ import annotations
 import contextlib
 import os
 import random
-import warnings
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from os import PathLike
@@ -280,8 +279,7 @@ def describe_warnings(finished: Run, report: Path) -> dict[str, str]:
 def _with_warnings_issued(finished: Run) -> Run:
     """Issues a `RunWarning` for each type of warning in a run, so that a test does not pass silently."""
     for message in describe_warnings(finished, finished.report or finished.folder).values():
-        # The caller is above `run` or `simulate`, and the wrapper that translates their old keywords.
-        warnings.warn(message, RunWarning, stacklevel=4)
+        _old_api.warn_caller(message, RunWarning)
     return finished
 
 
