@@ -180,6 +180,15 @@ class Findings:
         self._set_level(finding, is_ruled_out=self._result.checked)
         self._add_unproven(finding, uncertainty)
 
+    def undecided(self, reasons: list[Reason], *kinds: ViolationType) -> list[Reason]:
+        """Returns these reasons why the history cannot tell whether a finding of one of these types happened.
+
+        If `--fail-on` names such a finding, they make the run inconclusive even if the guarantee is not enforced.
+        """
+        if reasons and not self._result.checked and any(map(self.would_fail, kinds)):
+            self._result.needs_proof = True
+        return reasons
+
     @property
     def proven(self) -> list[ViolationRecord]:
         """The findings so far that the history proves, whatever their level."""

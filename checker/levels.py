@@ -55,6 +55,8 @@ LEVELS: Final[Mapping[str, Levels]] = {
     # A system without the `evidence` guarantee simply does not report the votes behind its elections.
     "no-evidence": HARMLESS_UNLESS_RULED_OUT,
     "no-quorum": HARMLESS_UNLESS_RULED_OUT,
+    # Most systems serve reads from their followers, and never promised that these are up to date.
+    "stale-read": HARMLESS_UNLESS_RULED_OUT,
     # Many leaders are meant to keep working without their lock service. The harm, if any, is an `overlap`.
     "worked-after-expiry": HARMLESS_UNLESS_RULED_OUT,
 }

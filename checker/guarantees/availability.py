@@ -105,6 +105,8 @@ def check(table: Table) -> Result:
         for reason, span in uncertainties
         if _has_tried(table, *span)
     ]
+    if waits.unclear:
+        reasons = findings.undecided(reasons, NOT_SERVING)
     untested = uncertainties[0][0].message if uncertainties and not reasons else None
     if not uncertainties and not table.phases.where(RECOVERY_NAMES.get) & certain_majority(table).where():
         untested = "no recovery phase had a healthy majority"
@@ -142,7 +144,7 @@ def _check_application(table: Table, findings: Findings) -> list[Reason]:
         _check_slow_reconnects(table, findings)
     if advice and not findings.would_fail(DID_NOT_RECONNECT, is_tolerated=True):
         return []
-    return waits.reasons("did not serve any of the application's writes")
+    return findings.undecided(waits.reasons("did not serve any of the application's writes"), DID_NOT_RECONNECT)
 
 
 def _report_wrong_guess(table: Table, findings: Findings, message: str, advice: str) -> None:
@@ -171,7 +173,7 @@ def _check_members(table: Table, findings: Findings) -> list[Reason]:
             f"although all faults were healed and followers had forwarded writes before{_describe_error(failures)}"
         )
         findings.add_wait(NOT_FORWARDING, message, _proof(failures), wait)
-    reasons = waits.reasons("did not accept writes")
+    reasons = findings.undecided(waits.reasons("did not accept writes"), NOT_FORWARDING)
     if not (waits.overdue or reasons):
         for host, _, _ in forwarding.unfinished(table):
             message = f"writes through {host} were still failing when the run ended, although all faults were healed"

@@ -76,7 +76,7 @@ def check(table: Table) -> Result:
             waits = _measure(table, host, Backlog(misses, met_at))
             for wait in waits.overdue:
                 _report_violation(table, findings, wait, misses)
-            reasons += waits.reasons("did not serve up-to-date reads")
+            reasons += findings.undecided(waits.reasons("did not serve up-to-date reads"), NOT_CAUGHT_UP)
             if met_at == FOREVER and not (waits.overdue or waits.unclear) and _has_missed_its_last(table, host, misses):
                 reasons.append(Reason(GAINING.code, f"{host} had not caught up when the final reads ended", (host,)))
             longest_s = max(longest_s, waits.longest_s)

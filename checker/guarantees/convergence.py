@@ -149,7 +149,8 @@ def check_waits(
         "short": len(duties) - proving,
         "longest_without_leader_s": own.longest_s,
     }
-    return stats, own.reasons("did not agree on a leader")
+    kinds = [kind] if is_gray else [kind, NOT_FOLLOWING]
+    return stats, findings.undecided(own.reasons("did not agree on a leader"), *kinds)
 
 
 def _is_gray(table: Table, span: DutyWait | Duty) -> bool:

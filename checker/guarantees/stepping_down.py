@@ -42,7 +42,8 @@ def check(table: Table) -> Result:
     }
     is_tested = waits.unclear or any(_stepped_down(table, host) for host in table.hosts("established"))
     untested = None if is_tested else "no leader lost its quorum for long enough to have to step down"
-    return findings.result(stats, waits.reasons("stayed leader without a quorum"), untested)
+    reasons = findings.undecided(waits.reasons("stayed leader without a quorum"), STALE_LEADER)
+    return findings.result(stats, reasons, untested)
 
 
 def best_case_duties(table: Table) -> Iterator[Duty]:

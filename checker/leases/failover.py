@@ -86,7 +86,8 @@ def check(table: Table) -> Result:
         "longest_wait_s": measured.longest_s,
         **lease_stats.stats(table),
     }
-    reasons = [*measured.reasons("had no working leader"), *_missing_recovery(table)]
+    reasons = findings.undecided(measured.reasons("had no working leader"), FAILOVER_TIMEOUT)
+    reasons += _missing_recovery(table)
     result = findings.result(stats, reasons, None if has_moved(table) else NEVER_MOVED)
     for span in (span for span in lease_stats.outages(table) if span[1] - span[0] > lease.failover_deadline_ns):
         faults = dns.causes(table, table.run.ensemble, *span)

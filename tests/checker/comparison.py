@@ -15,24 +15,34 @@ from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.random_leases import random_lease_history
 from tests.checker.random_membership_changes import RandomChanges
-from tests.checker.referee.answers import FAILED, HELD, INCONCLUSIVE, OUTCOMES, PASSED, Answer
+from tests.checker.random_recoveries import random_recovery_history
+from tests.checker.referee.answers import ACCEPTED, FAILED, HELD, INCONCLUSIVE, LEVELS, PASSED, WARNINGS, Answer
+from tests.checker.referee.levels import CODES
 from tests.checker.referee.trial import CHECKS, LEASE_CHECKS, referee_answers
 
 LABELS = {True: PASSED, False: FAILED, "unknown": INCONCLUSIVE}
 NOT_TESTED, INEXACT = "not tested", "inexact"
 Verdicts = dict[str, str]
-ROWS = (*CHECKS, *LEASE_CHECKS, "verdict")
+ALL_CODES = tuple(code for codes in CODES.values() for code in codes)
+ROWS = (*CHECKS, *LEASE_CHECKS, *ALL_CODES, "verdict", "outcome")
 GENERATORS: dict[str, Callable[[int], RandomHistory]] = {
     "servers": random_history,
     "members": partial(random_history, kind=RandomChanges),
     "leases": random_lease_history,
+    "recoveries": random_recovery_history,
 }
-"""By who holds the election: the same servers all along, members that change, or candidates for a lease."""
+"""By who holds the election: the same servers all along, members that change, or candidates for a lease.
+
+"recoveries" has servers with busy clients, and long calm times between faults.
+"""
 
 
 def checked(path: Path) -> Verdicts:
-    """The checkers' verdicts, in the words of the referee."""
-    return verdict_labels(check(path))
+    """The checkers' verdicts, the run's outcome and the worst level of each code, in the words of the referee."""
+    verdict, levels = check(path), {}
+    for level, name in ("accepted", ACCEPTED), ("warning", WARNINGS), ("failure", FAILED):
+        levels |= {one.code: name for result in verdict.results for one in result.findings if one.level == level}
+    return verdict_labels(verdict) | levels | {"outcome": verdict.outcome}
 
 
 def label(result: Result) -> str:
@@ -40,7 +50,7 @@ def label(result: Result) -> str:
 
 
 def verdict_labels(verdict: Verdict) -> Verdicts:
-    checked = {result.name: label(result) for result in verdict.results if result.checked}
+    checked = {result.name: label(result) for result in verdict.results if result.checked or result.affects_verdict}
     return {name: checked[name] for name in ROWS if name in checked} | {"verdict": LABELS[verdict.valid]}
 
 
@@ -57,7 +67,7 @@ class Kind:
 
 
 def differences(checkers: Verdicts, referee: dict[str, Answer]) -> list[Kind]:
-    """Where they differ; on the verdict of the run only if they agree on every guarantee.
+    """Where they differ; on a code or on the whole run only if they agree on every guarantee.
 
     To the referee, a guarantee that is not enforced or not tested has passed: nothing speaks against it.
     """
@@ -66,7 +76,7 @@ def differences(checkers: Verdicts, referee: dict[str, Answer]) -> list[Kind]:
         for name in ROWS
         if checkers.get(name, PASSED).replace(NOT_TESTED, PASSED) not in referee.get(name, HELD)
     ]
-    return [kind for kind in kinds if kind.guarantee != "verdict"] or kinds
+    return [kind for kind in kinds if kind.guarantee in CHECKS | LEASE_CHECKS] or kinds[:1]
 
 
 def compare(history: RandomHistory, path: Path) -> tuple[dict[str, Answer], list[Kind]]:
@@ -113,7 +123,7 @@ def compare_seeds(seeds: range, histories: str = "servers") -> tuple[Counts, lis
 
 
 def table(counts: Counts) -> str:
-    rows: list[tuple[str, ...]] = [("guarantee", *OUTCOMES, INEXACT)]
+    rows: list[tuple[str, ...]] = [("guarantee or code", *LEVELS, INEXACT)]
     checked = [name for name in ROWS if any(name == counted for counted, _ in counts)]
     rows += [(name, *(f"{counts[name, label]:,}" for label in rows[0][1:])) for name in checked]
-    return "\n".join(f"{row[0]:18}" + "".join(f"{number:>12}" for number in row[1:]) for row in rows)
+    return "\n".join(f"{row[0]:20}" + "".join(f"{number:>13}" for number in row[1:]) for row in rows)

@@ -21,6 +21,8 @@ from tests.checker.random_dns_faults import with_dns_faults
 from tests.checker.random_outages import RandomOutages
 from tests.checker.random_reports import SECOND, Value
 from tests.checker.random_run import RandomRun
+from tests.checker.referee.levels import CODES, HARMLESS
+from tests.checker.referee.trial import CHECKS, LEASE_CHECKS
 
 GROUPED = 0.15
 """Part of the histories with two groups."""
@@ -34,6 +36,11 @@ SIZED = 0.7
 """Part of the histories from after `gray-failures`, whose faults have sizes and may have no effect."""
 NAMED = 0.25
 """Part of the histories with DNS faults and moves."""
+RELAXED = 0.15
+"""Part of the histories in which half of the guarantees are not enforced."""
+WITH_POLICY = 0.3
+"""Part of the histories with `--fail-on` and `--accept`."""
+DECLARED_WITH_OTHERS = ("catch-up", "stability")
 MUTATED = 0.4
 """Part of the histories of which a few ops are changed at random."""
 
@@ -87,11 +94,25 @@ def random_history(seed: int, kind: type[RandomOutages] = RandomOutages) -> Rand
         ops = with_dns_faults(ops, names_rng)
     if (exits_rng := random.Random(f"{seed} exits")).random() < VARIED_EXITS:
         ops = [with_another_exit(op, exits_rng) if op["f"] == "stopped" else op for op in ops]
+    ops = with_policy(ops, random.Random(f"{seed} policy"))
     indexed = [{"index": index, **op} for index, op in enumerate(ops)]
     if run.chance["lost-line"]:
         # A file without the lines that name its hosts, groups and changes is refused.
         indexed = [op for op in indexed if op["f"] in ("run", "group", "reconfigure") or rng.random() < 0.97]
     return RandomHistory(tuple(indexed), rng.choice((b"", b'{"index":')) if run.chance["cut"] else b"")
+
+
+def with_policy(ops: list[Value], rng: random.Random) -> list[Value]:
+    """The same run, in which guarantees may not be enforced, and warnings may fail the run or be accepted."""
+    run = dict(ops[0]["value"])
+    names = list(LEASE_CHECKS) if "lease" in run else [name for name in CHECKS if name not in DECLARED_WITH_OTHERS]
+    if rng.random() < RELAXED:
+        run["unjudged"] = sorted({*run.get("unjudged", ()), *rng.sample(names, len(names) // 2)})
+    if rng.random() < WITH_POLICY:
+        codes = ["all", *(code for codes in CODES.values() for code in codes if code not in HARMLESS)]
+        choices = {code: rng.choice(("fail_on", "accept", None)) for code in codes}
+        run["warning_policy"] = {key: [code for code in codes if choices[code] == key] for key in ("fail_on", "accept")}
+    return [{**ops[0], "value": run}, *ops[1:]]
 
 
 def with_another_exit(stop: Value, rng: random.Random) -> Value:

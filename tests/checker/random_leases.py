@@ -16,7 +16,7 @@ from onethrone.harness.systems.lease.work_reports_on_host import WorkReportColla
 from tests.checker.lease_faults import FAULT_TYPES, LENGTHS, TARGETS, Nemesis
 from tests.checker.lease_world import BUGS, SECOND, Setup, Steps, Value, World
 from tests.checker.random_dns_faults import with_dns_faults
-from tests.checker.random_histories import NAMED, RandomHistory, mutate
+from tests.checker.random_histories import NAMED, RandomHistory, mutate, with_policy
 
 LINES = ("act", "lead", "want")
 Arrivals = list[tuple[int, Value]]
@@ -266,6 +266,7 @@ def random_lease_history(seed: int) -> RandomHistory:
         ops[0] = {**ops[0], "value": ops[0]["value"] | {"unjudged": [unchecked]}}
     if (names_rng := random.Random(f"{seed} names")).random() < NAMED:
         ops = with_dns_faults(ops, names_rng)
+    ops = with_policy(ops, random.Random(f"{seed} policy"))
     return with_losses(ops, list(run.world.hosts), rng)
 
 

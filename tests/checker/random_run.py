@@ -430,7 +430,7 @@ class RandomRun(RandomReports):
         if rng.random() < 0.05:
             value["unjudged"] = rng.sample(["durability", "best-history", "evidence", "epochs"], 2)
         if rng.random() < 0.01:
-            value["unjudged"] = [name for name in CHECKS if name != "catch-up"]  # that goes with `convergence`
+            value["unjudged"] = [name for name in CHECKS if name not in ("catch-up", "stability")]
         if rng.random() < 0.1:
             value["lease_s"] = rng.choice((0.5, 2, 30))
         return value

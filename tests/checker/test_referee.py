@@ -14,7 +14,7 @@ from tests.checker.referee.trial import CHECKS, LEASE_CHECKS, referee_answers
 
 HERE = Path(__file__).parent
 STORED = sorted([*HERE.glob("disagreements/*.jsonl"), *HERE.parent.glob("histories/*.jsonl")])
-SEEDS = {"servers": 100, "members": 15, "leases": 50}
+SEEDS = {"servers": 70, "members": 15, "leases": 50, "recoveries": 40}
 PLANTED = {
     "the failover deadline is endless": ("servers", "schema.RunOp.convergence_ns", 10**15),
     "a leader must step down at once": ("servers", "schema.RunOp.stepping_down_ns", 0),
@@ -25,6 +25,11 @@ PLANTED = {
     "no server waits for a CPU": ("servers", "facts.cpu_waits.CpuDelay.explained_ns", lambda *_: 0),
     "nothing is gray": ("servers", "facts.conditions.HealthyMajority.is_gray", False),
     "no change is decided": ("members", "membership.Membership.decide", lambda *_: []),
+    "no warning fails a run": ("recoveries", "levels.WarningPolicy.level_of_warning", lambda *_: "warning"),
+    "every leader had a reason to fall": ("recoveries", "facts.lost_leaders.unprovoked", lambda _: []),
+    "members may recover slowly": ("recoveries", "recovery.DEADLINE_MIN_NS", 10**15),
+    "a server gets no time to boot": ("recoveries", "guarantees.convergence.head_starts", lambda _: {}),
+    "no replica is delayed": ("recoveries", "schema.RunOp.delays_s", {}),
     "a lease never expires": ("leases", "schema.LeaseTerms.duration_ns", 10**15),
 }
 """Changes to the checker: the histories that show each, what it replaces, and by what."""
@@ -53,14 +58,13 @@ def test_they_agree_on_random_histories(histories: str, answers: Answers) -> Non
 
 def test_most_answers_are_exact(answers: Answers) -> None:
     given = {name: [of[name] for of in answers.values() if name in of] for name in CHECKS | LEASE_CHECKS}
-    del given["linearizable"]  # `random_lists` has its histories
     shares = {name: mean(len(answer) == 1 for answer in some) for name, some in given.items()}
     assert mean(shares.values()) > 0.75, shares
 
 
-def test_it_reports_violations_of_each_guarantee_but_one(answers: Answers) -> None:
+def test_it_reports_violations_of_each_guarantee(answers: Answers) -> None:
     given = [*answers.values(), *(referee_answers(path) for path in STORED if path.stem.startswith("bad-"))]
-    assert [name for name in CHECKS | LEASE_CHECKS if all(of.get(name) != VIOLATED for of in given)] == ["catch-up"]
+    assert [name for name in CHECKS | LEASE_CHECKS if all(of.get(name) != VIOLATED for of in given)] == []
 
 
 @pytest.mark.parametrize("change", PLANTED)

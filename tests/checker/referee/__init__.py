@@ -9,7 +9,9 @@ outcomes.  It does not ask whether a guarantee was tested, and knows neither sen
     faults       the effects of the nemesis, and starved hosts
     members      who may vote
     moments      what holds in each piece of time, and the healthy majorities
+    restarts     the time that a server gets for its boot
     waits        the two clocks
-    safety, values, exits, liveness, leases        the guarantees
+    safety, values, lists, exits, liveness, recovery, stability, leases        the guarantees
+    levels       failures and warnings
     trial        all of them, and the verdict
 """

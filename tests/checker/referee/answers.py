@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 OUTCOMES = PASSED, INCONCLUSIVE, FAILED = "passed", "inconclusive", "failed"
+ACCEPTED, WARNINGS = "accepted", "warnings"
+LEVELS = (PASSED, ACCEPTED, WARNINGS, INCONCLUSIVE, FAILED)
 Answer = frozenset[str]
 HELD, UNCERTAIN, VIOLATED = frozenset([PASSED]), frozenset([INCONCLUSIVE]), frozenset([FAILED])
 NOT_VIOLATED, NOT_HELD, OPEN = HELD | UNCERTAIN, UNCERTAIN | VIOLATED, frozenset(OUTCOMES)
@@ -16,8 +18,8 @@ def with_uncertainty(answer: Answer) -> Answer:
 
 
 def worst(findings: Iterable[Answer]) -> Answer:
-    """Invalid beats unknown, and unknown beats valid, whichever outcome each finding has."""
+    """The worst of the `LEVELS` decides, whichever outcome each finding has."""
     answer = HELD
     for finding in findings:
-        answer = frozenset(max(one, other, key=OUTCOMES.index) for one in answer for other in finding)
+        answer = frozenset(max(one, other, key=LEVELS.index) for one in answer for other in finding)
     return answer

@@ -53,6 +53,7 @@ def is_quorum(run: Op, voters: Collection[int], sids: Collection[int]) -> bool:
 class Case:
     def __init__(self, ops: list[Op], group: str | None = None) -> None:
         self.file, self.group = ops, group
+        self._quorums: dict[tuple[frozenset[str], frozenset[str]], bool] = {}
         run = self.run = ops[0]["value"]
         self.clients = [op for op in ops if isinstance(op["process"], int)]
         self.end: Op = ops[-1].get("value", {}) if ops[-1]["f"] == "end" else {}
@@ -107,7 +108,7 @@ class Case:
         self.convergence = ns(deadlines.get("convergence_s", 3 * init_s + sync_s + interval_s + 1))
         self.stepping_down = ns(deadlines.get("stepping_down_s", max(init_s, sync_s) + 2 * tick_s + 1))
         self.detection = ns(deadlines.get("detection_s", sync_s or 1))
-        self.boot = ns(deadlines.get("boot_s", 15))
+        self.boot = ns(max(deadlines.get("boot_s", 15), deadlines.get("restart_s", 0)))
         self.timeout = ns(self.run.get("client_timeout_s", 2))
 
     def _lacks_events(self, host: str) -> bool:
@@ -129,8 +130,10 @@ class Case:
         return self.roles[host] != "spare" and [op["f"] for op in self.those(*LIFE, by=host)[:1]] != ["started"]
 
     def is_quorum(self, hosts: Collection[str], voters: Collection[str]) -> bool:
-        rule = {} if self.group else self.run
-        return is_quorum(rule, [self.sids[host] for host in voters], [self.sids[host] for host in hosts])
+        rule, key = {} if self.group else self.run, (frozenset(hosts), frozenset(voters))
+        if key not in self._quorums:
+            self._quorums[key] = is_quorum(rule, [self.sids[one] for one in voters], [self.sids[one] for one in hosts])
+        return self._quorums[key]
 
     def phases(self, *names: str) -> list[Span]:
         ops = self.those("phase")

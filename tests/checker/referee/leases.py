@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import lru_cache
 from itertools import pairwise, permutations
 from math import inf
@@ -11,7 +11,8 @@ from typing import NamedTuple
 from tests.checker.referee.answers import HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer, with_uncertainty
 from tests.checker.referee.case import SECOND, Case, Op, Span, earliest, latest, ns
 from tests.checker.referee.faults import GRAY, OF_LINKS, faults, periods, with_effect
-from tests.checker.referee.moments import Moment, certain, drops, has, leaders, moments, works
+from tests.checker.referee.levels import Finding
+from tests.checker.referee.moments import Moment, certain, drops, has, joined, leaders, moments, works
 from tests.checker.referee.waits import Tick, late_in_best_case, within
 
 
@@ -86,13 +87,6 @@ def leaderships(case: Case) -> list[Leadership]:
     return found
 
 
-def _joined(some: Iterable[Moment]) -> list[Span]:
-    spans: list[Span] = []
-    for moment in some:
-        spans.append((spans.pop()[0] if spans and spans[-1][1] == moment.since else moment.since, moment.until))
-    return spans
-
-
 def _uncovered(span: Span, covers: list[Span]) -> float:
     times = sorted({*span, *(time for cover in covers for time in cover if span[0] < time < span[1])})
     return sum(b - a for a, b in pairwise(times) if not any(since <= a < until for since, until in covers))
@@ -132,13 +126,13 @@ def _too_long(case: Case, span: Span, holder: str, *rivals: str) -> Answer:
     ]
     if not causes or (_uncovered(span, causes) > tolerance + lease / 2 and not case.run["lease"].get("assumed")):
         return VIOLATED
-    for since, until in _joined(moment for moment in moments(case) if has(moment.sure, holder, "paused")):
+    for since, until in joined(moment for moment in moments(case) if has(moment.sure, holder, "paused")):
         if until - since >= lease / 2 and _uncovered(span, [(since, until + _term(case, "grace_s"))]) <= tolerance:
             return HELD
     return OPEN
 
 
-def mutual_exclusion(case: Case) -> Iterator[Answer]:
+def mutual_exclusion(case: Case) -> Iterator[Answer | Finding]:
     calm = min((fault.since for fault in faults(case)), default=inf)
     pairs = [(a, b) for a, b in permutations(leaderships(case), 2) if a.host != b.host and a.begun <= b.begun]
     turns = any(not (a.announced or b.announced) and b.begun < min(a.lasted, calm) for a, b in pairs)
@@ -146,7 +140,11 @@ def mutual_exclusion(case: Case) -> Iterator[Answer]:
         span = new.begun, max(new.begun + 1, min(old.lasted, new.lasted))
         if new.begun < old.lasted and old.begun < new.lasted and span[1] - span[0] > _term(case, "tolerance_s"):
             answer = VIOLATED if case.run["lease"].get("strict") else _too_long(case, span, old.host, new.host)
-            yield answer | UNCERTAIN if turns or case.by_silence_of(old.host, new.host) != VIOLATED else answer
+            is_unclear = turns or case.by_silence_of(old.host, new.host) != VIOLATED
+            yield answer | UNCERTAIN if is_unclear else answer
+            is_fenced = old.token is not None and new.token is not None and old.token < new.token
+            if answer & HELD and not is_fenced:
+                yield Finding(VIOLATED if answer == HELD and not is_unclear else OPEN, ("overlap",), is_tolerated=True)
         if _too_long(case, (new.begun, earliest(old.work_reports[-1])), old.host, new.host) != HELD:
             yield NOT_VIOLATED
     split = len(leaderships(case)) > sum(len(_own_leaderships(case, host)) for host in case.hosts("candidate"))
@@ -183,9 +181,7 @@ def fencing_tokens(case: Case) -> Iterator[Answer]:
 
 def lease_expiry(case: Case) -> Iterator[Answer]:
     for host in case.hosts("candidate") if case.voters else ():
-        for isolated_at, healed in _joined(
-            m for m in moments(case) if all(drops(m.sure, host, h) for h in case.voters)
-        ):
+        for isolated_at, healed in joined(m for m in moments(case) if all(drops(m.sure, host, h) for h in case.voters)):
             expiry = isolated_at + _term(case, "duration_s")
             work_reports = case.those("act", by=host)
             times = [_dated(op) for op in work_reports if latest(op) <= healed]
@@ -219,7 +215,7 @@ def _is_served(case: Case, moment: Moment, host: str) -> bool:
 
 def _not_ready(case: Case, host: str) -> list[Span]:
     unable = (m for m in moments(case) if has(m.may, host, "down", "paused", *GRAY) or not _is_served(case, m, host))
-    return [(since, 2 * until - since + case.boot) for since, until in _joined(unable)]
+    return [(since, 2 * until - since + case.boot) for since, until in joined(unable)]
 
 
 def failover(case: Case) -> Iterator[Answer]:

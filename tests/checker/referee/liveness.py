@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import groupby, pairwise
-from math import inf
 
 from tests.checker.referee.answers import HELD, NOT_HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer
-from tests.checker.referee.case import ATTEMPTS, LIFE, SECOND, Case, Op, Span, earliest, latest
+from tests.checker.referee.case import ATTEMPTS, LIFE, Case, Op, Span, earliest, latest
 from tests.checker.referee.faults import GRAY, Facts, faults, periods, steps, with_effect
+from tests.checker.referee.levels import Finding
 from tests.checker.referee.members import Hosts
 from tests.checker.referee.moments import (
     Majority,
@@ -22,7 +22,9 @@ from tests.checker.referee.moments import (
     leaders,
     moments,
 )
-from tests.checker.referee.waits import Tick, Wait, late_in_best_case, late_in_worst_case, length, waits, within
+from tests.checker.referee.recovery import forwarding
+from tests.checker.referee.restarts import moments_with_head_starts
+from tests.checker.referee.waits import Tick, Wait, grown, late_in_best_case, late_in_worst_case, length, waits, within
 
 NOBODY: Hosts = frozenset()
 BEST_CASE, WORST_CASE = "best case", ("with uncertain faults", "without them")
@@ -53,7 +55,7 @@ def _leaderless(case: Case, reading: str) -> list[Tick]:
         return due, bool(due and _leaders(case, moment, reading))
 
     ticks = []
-    for (due, led), same in groupby(moments(case), situation):
+    for (due, led), same in groupby(moments_with_head_starts(case), situation):
         stretch = list(same)
         met = led and not _is_brief(case, stretch[0].since, stretch[-1].until)
         ticks += [Tick(moment, None if met else due, due.hosts if due else NOBODY, not led) for moment in stretch]
@@ -105,9 +107,31 @@ def _uncertain(case: Case, wait: Wait) -> Answer:
     return OPEN if stood_still else NOT_VIOLATED if _may_be_known_limit(case, wait) else UNCERTAIN
 
 
-def convergence(case: Case) -> Iterator[Answer]:
-    yield from (_unless_witnessed(case, wait) for wait in _outages(case, BEST_CASE, gray=False))
-    yield from (_uncertain(case, wait) for reading in WORST_CASE for wait in _outages(case, reading, gray=False))
+def _codes(case: Case, wait: Wait) -> tuple[str, ...]:
+    """An outage is `not-following` if one leader had a quorum, except for an election of half the deadline."""
+    sure = [leaders(case, t.moment.sure, t.moment.may, t.moment.members, any_quorum=True) for t in wait]
+    may = [leaders(case, t.moment.may, t.moment.sure, t.moment.members, any_quorum=True) for t in wait]
+    if 2 * length(tick for tick, led in zip(wait, may, strict=True) if not led) > grown(case, wait, case.convergence):
+        return ("no-leader",)
+    election = [tick for tick, led in zip(wait, sure, strict=True) if not led]
+    claims = {fact[1] for tick in wait for fact in tick.moment.may if fact[0] in ("leads", "established")}
+    is_steady = len(claims) == 1 and claims <= wait[0].hosts and all(tick.runs for tick in wait)
+    if is_steady and all(tick.moment.until <= wait[0].moment.since + case.convergence / 2 for tick in election):
+        return ("not-following",)
+    return "no-leader", "not-following"
+
+
+def _outage(case: Case, wait: Wait, answer: Answer) -> Finding:
+    """If `convergence` is not enforced, a system that always has a leader may simply not report its followers."""
+    leaderless = length(tick for tick in wait if not any(fact[0] == "leads" for fact in tick.moment.may))
+    is_harmless = "convergence" in case.run.get("unjudged", ()) and leaderless < length(wait)
+    return Finding(answer | HELD if is_harmless else answer, _codes(case, wait))
+
+
+def convergence(case: Case) -> Iterator[Answer | Finding]:
+    yield from (_outage(case, wait, _unless_witnessed(case, wait)) for wait in _outages(case, BEST_CASE, gray=False))
+    for wait in (wait for reading in WORST_CASE for wait in _outages(case, reading, gray=False)):
+        yield _outage(case, wait, _uncertain(case, wait))._replace(codes=("no-leader", "not-following"))
     yield from (_recovery(case, names) for names in RECOVERIES)
     yield from (_boots(case, host) for host in (case.voters if case.group else case.roles))
 
@@ -154,8 +178,14 @@ def _is_too_old(case: Case, wait: Wait) -> bool:
     return bool(due and due.beside) and "known_limits" not in case.run
 
 
-def gray_failures(case: Case) -> Iterator[Answer]:
+def _under_known_limit(case: Case, wait: Wait, code: str) -> Iterator[Finding]:
+    if _may_be_known_limit(case, wait):
+        yield Finding(OPEN, (code,), is_tolerated=True)
+
+
+def gray_failures(case: Case) -> Iterator[Answer | Finding]:
     for wait in _outages(case, BEST_CASE, gray=True):
+        yield from _under_known_limit(case, wait, "gray-outage")
         if _is_too_old(case, wait):
             yield UNCERTAIN
         else:
@@ -191,7 +221,13 @@ def _is_alone(case: Case, moment: Moment, leader: str, against: Facts, allowance
     return not any(case.is_quorum({leader, *reached}, voters) for voters in moment.members.configurations)
 
 
-def availability(case: Case) -> Iterator[Answer]:
+def availability(case: Case) -> Iterator[Answer | Finding]:
+    for found in _not_serving(case):
+        yield found if isinstance(found, Finding) or not found & VIOLATED else Finding(found, ("not-serving",))
+    yield from forwarding(case)
+
+
+def _not_serving(case: Case) -> Iterator[Answer | Finding]:
     acks, deadline = _acks(case), case.convergence + case.timeout
     if not any(op["f"] in ATTEMPTS for op in case.clients):
         return
@@ -202,6 +238,7 @@ def availability(case: Case) -> Iterator[Answer]:
     counted = [(wait[0].moment.since, wait[-1].moment.until) for wait in outages]
     unclear = case.groups or any(fault.value.get("cuts_clients") for fault in faults(case))
     for wait in late_in_best_case(case, _unserved(case, BEST_CASE), deadline):
+        yield from _under_known_limit(case, wait, "not-serving")
         twice = any(within(tick.moment, counted) for tick in wait)
         yield (
             OPEN
@@ -233,7 +270,7 @@ def availability(case: Case) -> Iterator[Answer]:
 def _unserved(case: Case, reading: str) -> Iterator[Tick]:
     restarts = [*_acks(case), *_handovers(case)]
     first = min(op["time"] for op in case.clients)
-    for moment in moments(case):
+    for moment in moments_with_head_starts(case):
         due = _due(case, moment, reading) if first <= moment.since < case.shutdown else None
         if due and reading == BEST_CASE:
             servers = due.hosts | (_leaders(case, moment, BEST_CASE) if case.run.get("leader_reads") else NOBODY)
@@ -268,6 +305,10 @@ def _failed(case: Case) -> Iterator[tuple[Op, Op]]:
             yield invoke, answer
 
 
+def _moments_at(case: Case, time: float) -> list[Moment]:
+    return [moment for moment in moments_with_head_starts(case) if moment.since <= time < moment.until]
+
+
 @lru_cache(maxsize=20)
 def _trying(case: Case, servers: Hosts) -> list[Span]:
     """The failed attempts through these servers, and the short pauses between them."""
@@ -275,31 +316,12 @@ def _trying(case: Case, servers: Hosts) -> list[Span]:
         (invoke["time"], min(op["time"], invoke["time"] + case.timeout))
         for invoke, op in _failed(case)
         if op["server"] in servers and op["time"] - invoke["time"] <= 2 * case.timeout
+        if not any(has(m.may, op["server"], "starting") for m in _moments_at(case, invoke["time"]))
         if not case.run.get("leader_reads")
-        or any(
-            op["server"] in _leaders(case, m, BEST_CASE) for m in moments(case) if m.since <= invoke["time"] < m.until
-        )
+        or any(op["server"] in _leaders(case, m, BEST_CASE) for m in _moments_at(case, invoke["time"]))
     ]
     due = [(m.since, m.until) for m in moments(case) if certain(case, m)] if tries else []
     tries = [span for span in tries if all(any(since <= time < until for since, until in due) for time in span)]
     pause = max(case.timeout, case.convergence / 3)
     pauses = [(end, begin) for _, end in tries for begin, _ in tries if 0 < begin - end <= pause]
     return tries + [(end, begin) for end, begin in pauses if not any(end <= time <= begin for time in _acks(case))]
-
-
-def catch_up(case: Case) -> Iterator[Answer]:
-    """The referee only rules violations out: a violation takes two misses that are more than a deadline apart."""
-    since = min((since for since, _ in case.phases(*RECOVERIES[1])), default=inf)
-    unchecked = {"durability", "best-history"} & set(case.run.get("unjudged", ()))
-    for host in case.roles:
-        misses = [
-            ((invoke or op)["time"], op["time"])
-            for invoke, op in case.calls("read", "read-all", "connect")
-            if op.get("server") == host and op["time"] >= since
-            if op["type"] != "ok" or (op["value"][1] is None if op["f"] == "read" else unchecked)
-        ]
-        finals = [op["type"] for _, op in case.calls("read-all") if op.get("server") == host and op["time"] >= since]
-        if misses and misses[-1][1] - misses[0][0] > max(case.convergence + case.timeout, 10 * SECOND):
-            yield OPEN
-        elif misses and (unchecked or set(finals) != {"ok"}):
-            yield NOT_VIOLATED

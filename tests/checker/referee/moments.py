@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import combinations, pairwise
 from math import inf
@@ -30,6 +30,8 @@ def moments(case: Case) -> list[Moment]:
     times |= {period.known[1] for period in periods(case)} | {span[1] for _, span in allowances(case)}
     times |= {op["time"] - op["value"]["span_ns"] for op in case.those("cpu-wait")}
     reports = [row for host in case.roles for row in _reported(case, host)]
+    reports += [row for host in case.roles for row in _closed_ports(case, host)]
+    times |= {span[0] for _, span, _ in reports if span[0] > -inf}
     found = []
     for since, until in pairwise(sorted(time for time in times if time <= case.last + 1)):
         sure, may, small = effects_at(case, since)
@@ -39,13 +41,50 @@ def moments(case: Case) -> list[Moment]:
     return found
 
 
-def _reported(case: Case, host: str) -> Iterator[tuple[Fact, Span, Span]]:
+def joined(some: Iterable[Moment]) -> list[Span]:
+    spans: list[Span] = []
+    for moment in some:
+        spans.append((spans.pop()[0] if spans and spans[-1][1] == moment.since else moment.since, moment.until))
+    return spans
+
+
+@lru_cache(maxsize=40)
+def lives(case: Case, host: str) -> list[Span]:
+    """From each restart of a server that had reported a state, until it was gone again."""
+    rows = _reported(case, host)
+    absences = [may for fact, _, may in rows if fact[0] == "absent"][1:]
+    starts = [(sure[1] + may[1]) / 2 for fact, sure, may in rows if fact[0] == "stopped"]
+    found = []
+    for (since, until), (ended, _) in pairwise([*absences, (inf, inf)]):
+        started = max([since, *(time for time in starts if since <= time <= until)])
+        found += [(started, ended)] if started < ended else []
+    return found
+
+
+def _closed_ports(case: Case, host: str) -> Iterator[tuple[Fact, Span, Span]]:
+    """A restarted server without a role still boots while it refuses connections, if that ends within `boot_s`."""
+    for since, ended in lives(case, host) if case.run.get("complete_reports") is False else ():
+        joins = [max(since, may[0]) for fact, _, may in _reported(case, host) if fact[0] == "joined" and may[1] > since]
+        refusals = [
+            op["time"]
+            for op in case.clients
+            if op.get("server") == host and "connection refused" in op.get("error", "").lower()
+            if since <= op["time"] < min([ended, *joins])
+        ]
+        if refusals and max(refusals) <= since + case.boot:
+            yield from (((kind, host), (since, max(refusals)), (since, max(refusals))) for kind in ("boots", "absent"))
+
+
+@lru_cache(maxsize=40)
+def _reported(case: Case, host: str) -> list[tuple[Fact, Span, Span]]:
     """Each fact that the host reports, with a time in which it surely holds, and the one in which it may."""
     said = [*_reports(case, host), (inf, inf, set[Fact]())]
+    rows = []
     for n, (early, late, facts) in enumerate(said):
         for fact in facts - said[n - 1][2]:
             end = next(report for report in said[n:] if fact not in report[2])
-            yield fact, (late, end[0]), (early, end[1])
+            rows.append((fact, (late, end[0]), (early, end[1])))
+    return rows
 
 
 def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
@@ -184,9 +223,9 @@ def expected(case: Case, facts: Facts, may: Facts, members: Members) -> Majority
 
 
 @lru_cache(maxsize=1000)
-def leaders(case: Case, roles: Facts, effects: Facts, members: Members) -> Hosts:
-    """The leaders on which the majority has converged."""
-    due, found = majority(case, effects, members), set()
+def leaders(case: Case, roles: Facts, effects: Facts, members: Members, any_quorum: bool = False) -> Hosts:
+    """The leaders on which the majority has converged, or with `any_quorum`, all that have a quorum."""
+    due, found = None if any_quorum else majority(case, effects, members), set()
     for _, leader, epoch in (fact for fact in roles if fact[0] == "leads"):
         behind = {leader} | {
             fact[1]
@@ -199,7 +238,11 @@ def leaders(case: Case, roles: Facts, effects: Facts, members: Members) -> Hosts
             if not has(effects, host, "down", "paused", "stopped") and not drops(effects, host, leader)
         }
         has_quorum = leader in behind and any(case.is_quorum(behind, voters) for voters in members.configurations)
-        needed = {host for host in members.sure_voters if due and host in due.hosts and ("stalled", host) not in roles}
+        needed = {
+            host
+            for host in members.sure_voters
+            if due and host in due.hosts and not has(roles, host, "stalled", "starting")
+        }
         if has_quorum and (not due or due.beside or (leader in due.hosts and needed <= behind)):
             found.add(leader)
     return frozenset(found)

@@ -6,15 +6,18 @@ referee_answers(Path("history.jsonl"))
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from tests.checker.referee import exits, leases, lists, liveness, safety, values
-from tests.checker.referee.answers import NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer, with_uncertainty, worst
+from tests.checker.referee import exits, leases, levels, lists, liveness, recovery, safety, stability, values
+from tests.checker.referee.answers import HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer, with_uncertainty, worst
 from tests.checker.referee.case import Case, read
 from tests.checker.referee.faults import faults, with_effect
+from tests.checker.referee.levels import Finding
 from tests.checker.referee.members import changes
 
-CHECKS = {
+Check = Callable[[Case], Iterable[Answer | Finding]]
+CHECKS: dict[str, Check] = {
     "unique-leader": safety.unique_leader,
     "epochs": safety.epochs,
     "votes": safety.votes,
@@ -29,37 +32,54 @@ CHECKS = {
     "stepping-down": liveness.stepping_down,
     "availability": liveness.availability,
     "no-crash": exits.no_crash,
-    "catch-up": liveness.catch_up,
+    "catch-up": recovery.catch_up,
+    "stability": stability.stability,
 }
-LEASE_CHECKS = {
+LEASE_CHECKS: dict[str, Check] = {
     "mutual-exclusion": leases.mutual_exclusion,
     "fencing-tokens": leases.fencing_tokens,
     "lease-expiry": leases.lease_expiry,
     "failover": leases.failover,
 }
+OPT_IN = {"linearizable-reads", "linearizable", "lease-expiry"}
 OF_VALUES = ("durability", "linearizable-reads", "linearizable")
 OF_TIME = ("convergence", "gray-failures", "stepping-down", "availability", "catch-up", "failover")
 
 
 def referee_answers(path: Path) -> dict[str, Answer]:
-    """The answer for each enforced guarantee, and for the "verdict"."""
+    """The answer for each guarantee, for the "verdict" and the "outcome", and the worst level of each code."""
     run = Case(read(path))
-    groups = [Case(run.file, name) for name in run.groups] or [run]
-    answers = {
-        name: worst(_answer(case, name) for case in ([run] if name in (*OF_VALUES, "no-crash") else groups))
-        for name in _enforced(run)
+    groups, enforced = [Case(run.file, name) for name in run.groups] or [run], _enforced(run)
+    rated = {
+        name: [
+            levels.rate(run.run, name, finding, is_enforced=name in enforced)
+            for case in ([run] if name in (*OF_VALUES, "no-crash", "catch-up") else groups)
+            for finding in _findings(case, name)
+        ]
+        for name in (LEASE_CHECKS if "lease" in run.run else CHECKS)
+        if name in enforced or _can_warn(run, name)
     }
-    return answers | {"verdict": worst([*answers.values(), _earned(run)])}
+    outcomes = {name: levels.outcome(findings) for name, findings in rated.items()}
+    answers = {name: levels.without_warnings(outcome) for name, outcome in outcomes.items()}
+    for name, findings in rated.items():
+        answers |= {code: worst(one.as_code(code) for one in findings) for code in levels.CODES.get(name, ())}
+    outcome = worst([*outcomes.values(), _earned(run)])
+    return answers | {"verdict": levels.without_warnings(outcome), "outcome": outcome}
 
 
 def referee_answer(path: Path, guarantee: str) -> Answer:
     """The answer for one guarantee, in a run without groups.  Checking all takes long on the history of a real run."""
-    return _answer(Case(read(path)), guarantee)
+    return worst(one.answer for one in _findings(Case(read(path)), guarantee) if not one.is_tolerated)
+
+
+def _can_warn(case: Case, name: str) -> bool:
+    """Whether a guarantee that is not enforced is still checked."""
+    means_nothing = name in OF_TIME and case.run.get("standing_leader") is False
+    return case.run.get("faults_known") is not False and name not in OPT_IN and not means_nothing
 
 
 def _enforced(case: Case) -> list[str]:
-    opt_in = {"linearizable-reads", "linearizable", "lease-expiry"}
-    unchecked = {*case.run.get("unjudged", ()), *opt_in - {*case.run.get("claimed", ())}}
+    unchecked = {*case.run.get("unjudged", ()), *OPT_IN - {*case.run.get("claimed", ())}}
     if "best-history" in unchecked:
         unchecked |= {"leader-history", "durability"}
     if "convergence" in unchecked:
@@ -69,9 +89,22 @@ def _enforced(case: Case) -> list[str]:
     return [name for name in (LEASE_CHECKS if "lease" in case.run else CHECKS) if name not in unchecked]
 
 
-def _answer(case: Case, name: str) -> Answer:
-    answer = worst((CHECKS | LEASE_CHECKS)[name](case))
-    if case.is_misdated and name in (*OF_TIME, *LEASE_CHECKS, "no-crash"):  # the page does not say which time is true
+def _findings(case: Case, name: str) -> Iterator[Finding]:
+    for found in [HELD, *(CHECKS | LEASE_CHECKS)[name](case)]:
+        finding = found if isinstance(found, Finding) else Finding(found)
+        yield finding._replace(answer=_weakened(case, name, finding.answer))
+    if case.is_misdated and name in ("gray-failures", "availability", "mutual-exclusion"):
+        yield Finding(OPEN, is_tolerated=True)
+
+
+def _weakened(case: Case, name: str, answer: Answer) -> Answer:
+    """Adds the outcomes that depend on rules which the referee does not know."""
+    if case.is_misdated and name in (
+        *OF_TIME,
+        *LEASE_CHECKS,
+        "no-crash",
+        "stability",
+    ):  # the page does not say which time is true
         return OPEN
     if with_effect(case, "data") or case.hosts("service") or "workload" in case.run:
         return answer | NOT_VIOLATED

@@ -1,0 +1,257 @@
+"""What each single member must do for its clients whenever all faults are healed: catch up, and forward writes.
+
+Both rules time a series of requests that one member failed to serve. The referee does so twice: over the moments in
+which the member surely had to serve, and over those in which it may have had to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import groupby, pairwise
+from math import inf
+
+from tests.checker.referee import values
+from tests.checker.referee.answers import FAILED, HELD, INCONCLUSIVE, NOT_VIOLATED, PASSED, UNCERTAIN, Answer
+from tests.checker.referee.case import SECOND, Case, Op, Span
+from tests.checker.referee.faults import GRAY, OF_LINKS, faults, periods
+from tests.checker.referee.levels import Finding
+from tests.checker.referee.moments import Moment, has, joined, leaders, moments
+from tests.checker.referee.restarts import cut, head_starts
+from tests.checker.referee.waits import Tick, late_in_best_case, late_in_worst_case, length, within
+
+Call = tuple[Op, Op]
+EFFECTS = ("down", "paused", *GRAY, *OF_LINKS)
+RETRY = 10 * SECOND
+"""The longest pause between two writes of a client that keeps trying."""
+
+
+def deadline(case: Case) -> int:
+    return max(case.convergence + case.timeout, 10 * SECOND)
+
+
+def _is_faulted(moment: Moment) -> bool:
+    return any(fact[0] in EFFECTS for fact in moment.may)
+
+
+@lru_cache(maxsize=4)
+def healed(case: Case) -> list[Span]:
+    """The times without a fault, after the first fault or from the start of full recovery."""
+    starts = [since for since, _ in case.phases("everyone", "all", "end")]
+    first = min([*starts, *(moment.since for moment in moments(case) if _is_faulted(moment))], default=inf)
+    return joined(moment for moment in moments(case) if moment.since >= first and not _is_faulted(moment))
+
+
+@lru_cache(maxsize=40)
+def serving(case: Case, host: str, *, surely: bool) -> list[Span]:
+    """When all faults were healed, and the host had booted and had joined a converged cluster."""
+    answers = [op["time"] for op in case.clients if op.get("server") == host and op["type"] == "ok"]
+    booting = [
+        (since, min([until, *(time for time in answers if time >= since)]))
+        for since, until in head_starts(case, host, deadline(case))
+    ]
+    booting += [(f.since, f.until) for f in faults(case) if f.value.get("cuts_clients") and surely]
+    stalls = [period for period in periods(case) if period.delay >= case.detection and not surely]
+
+    def must_serve(moment: Moment) -> bool:
+        roles = moment.sure if surely else moment.may
+        roles |= {("stalled", period.host) for period in stalls if within(moment, [period.may])}
+        if not within(moment, healed(case)) or within(moment, booting) or not has(roles, host, "joined"):
+            return False
+        if surely and (host in moment.members.outsiders or case.groups):
+            return False
+        views = [bool(leaders(case, roles, effects, moment.members)) for effects in (moment.sure, moment.may)]
+        return all(views) if surely else any(views) or bool(case.groups)
+
+    return joined(filter(must_serve, cut(moments(case), (time for span in booting for time in span))))
+
+
+def is_in(time: float, spans: list[Span]) -> bool:
+    return any(since <= time < until for since, until in spans)
+
+
+def _timed(case: Case, host: str, series: list[Span], restarts: list[Span], most: float, *, is_due: bool) -> Answer:
+    """Classifies a series of failed requests, given the times that restart the timer in the best case.
+
+    `is_due` is False if the member may not have had to serve these requests.
+    """
+
+    def ticks(breaks: list[Span], *, surely: bool, pauses: bool = False) -> list[Tick]:
+        due = serving(case, host, surely=surely)
+        own = [span for span in series if is_in(span[0], due)]
+        whole = (own[0][0], max(until for _, until in own)) if own else (0, 0)
+        some = cut(moments(case), (time for span in [whole, *due, *breaks] for time in span))
+        hosts = frozenset(case.roles if surely and not pauses else [host])
+        return [
+            Tick(m, pauses or (within(m, due) and not within(m, breaks)), hosts, within(m, due))
+            for m in some
+            if within(m, [whole])
+        ]
+
+    if series[-1][1] - series[0][0] <= most or length(ticks([], surely=False)) <= most:
+        return HELD
+    if is_due and any(late_in_best_case(case, ticks(restarts, surely=True), most)):
+        return frozenset([FAILED])
+    answer = {INCONCLUSIVE}
+    stretches = groupby(ticks(restarts, surely=False), lambda tick: tick.duty)
+    if any(duty and length(stretch) > most for duty, stretch in stretches):
+        answer.add(FAILED)
+    if not is_due or not any(late_in_worst_case(case, ticks([], surely=True, pauses=True), most)):
+        answer.add(PASSED)
+    return frozenset(answer)
+
+
+def _pauses(spans: list[Span], most: float) -> list[Span]:
+    """The gaps between these spans that are longer than `most`."""
+    ends = {until for _, until in spans}
+    gaps = [(end, min((since for since, until in spans if until > end), default=end)) for end in ends]
+    return [(since, until) for since, until in gaps if until - since > most]
+
+
+# Reads
+
+
+def catch_up(case: Case) -> Iterator[Answer | Finding]:
+    answered = {op["server"] for _, op in values.final_reads(case)}
+    for host in case.roles if answered else ():
+        reads = [op for op in case.clients if op["f"] in ("read", "read-all") and op.get("server") == host]
+        for series in _backlogs(case, host):
+            if any(op["type"] == "ok" and op["index"] < series[-1][0]["index"] for op in reads):
+                has_read = any(op["type"] == "ok" and op["index"] < series[0][0]["index"] for op in reads)
+                is_due = has_read and (not case.run.get("leader_reads") or len(answered) > 1)
+                yield from _backlog(case, host, series, is_due=is_due)
+
+
+def _is_miss(case: Case, invoke: Op, op: Op) -> bool:
+    allowed_lag = case.timeout + values.delay(case, invoke)
+    if op["f"] == "read-all":
+        is_final = (invoke, op) in values.final_reads(case, op["type"])
+        if is_final and values.delay(case, invoke) and "value" in op:
+            return values.lag(case, invoke, op) > allowed_lag
+        unchecked = {"durability", "best-history"} & set(case.run.get("unjudged", ()))
+        return is_final and (op["type"] != "ok" or bool(unchecked and values.lag(case, invoke, op) > 0))
+    if op["f"] == "read" and op["type"] == "ok" and op["value"][1] is None:
+        commit = values.commits(case).get(op["value"][0], invoke)
+        return bool(invoke["time"] - commit["time"] > allowed_lag)
+    return bool(op["type"] != "ok")
+
+
+def _found_at(case: Case, op: Op) -> float:
+    """When the value was committed that a read found, or -inf."""
+    has_found = (op["f"], op["type"]) == ("read", "ok") and op["value"][1] in values.commits(case)
+    return float(values.commits(case)[op["value"][1]]["time"]) if has_found else -inf
+
+
+def _backlogs(case: Case, host: str) -> Iterator[list[Call]]:
+    """The misses from the first one until the host shows a value that was current then, or until the next fault."""
+    calls = [(i, op) for i, op in case.calls("read", "read-all", "connect") if i and i.get("server") == host]
+    calls.sort(key=lambda call: call[0]["time"])
+    for span in healed(case) if any(_is_miss(case, *call) for call in calls) else ():
+        series: list[Call] = []
+        current = -inf
+        for invoke, op in (call for call in calls if is_in(call[0]["time"], [span])):
+            if not _is_miss(case, invoke, op):
+                if series and (_found_at(case, op) >= current > -inf or (invoke, op) in values.final_reads(case)):
+                    yield series
+                    series = []
+            elif is_in(invoke["time"], serving(case, host, surely=False)):
+                if not series:
+                    times = (commit["time"] for commit in values.commits(case).values())
+                    current = max((time for time in times if time <= invoke["time"]), default=0)
+                series.append((invoke, op))
+        if series:
+            yield series
+
+
+def _progress(case: Case, host: str, series: list[Call]) -> Iterator[float]:
+    """When the host found a value as new as one that it had missed, or listed more than before."""
+    missed = inf
+    for _, op in case.calls("read"):
+        if op.get("server") == host and series[0][0]["time"] <= op["time"] <= series[-1][1]["time"]:
+            if _found_at(case, op) >= missed:
+                missed = inf
+                yield op["time"]
+            elif op["type"] == "ok" and op["value"][1] is None and op["value"][0] in values.commits(case):
+                missed = min(missed, values.commits(case)[op["value"][0]]["time"])
+    finals = [call for outcome in ("ok", "info", "fail") for call in values.final_reads(case, outcome)]
+    lists = sorted((c for c in finals if c[1]["server"] == host and "value" in c[1]), key=lambda c: c[1]["index"])
+    for n, (invoke, op) in enumerate(lists[1:]):
+        if case.run["ensemble"][host].get("delay_s"):
+            has_gained = any(
+                values.lag(case, invoke, op) < values.lag(case, *old) - case.timeout for old in lists[: n + 1]
+            )
+        else:
+            has_gained = bool(values.listed(op) - values.listed(lists[n][1]))
+        if has_gained and invoke["time"] <= series[-1][1]["time"]:
+            yield op["time"]
+
+
+def _backlog(case: Case, host: str, series: list[Call], *, is_due: bool) -> Iterator[Answer | Finding]:
+    spans: list[Span] = [(invoke["time"], op["time"]) for invoke, op in series]
+    finals = [call for outcome in ("ok", "info", "fail") for call in values.final_reads(case, outcome)]
+    asking = spans + [(invoke["time"], op["time"]) for invoke, op in finals]
+    restarts = _pauses(asking, deadline(case) / 2) + [(0, time) for time in _progress(case, host, series)]
+    answer = _timed(case, host, spans, restarts, deadline(case) + values.delay(case, series[0][0]), is_due=is_due)
+    yield Finding(answer, ("not-caught-up",))
+    last = max((call for call in finals if call[1]["server"] == host), key=lambda c: c[1]["index"], default=None)
+    if last in series:
+        is_sure = is_due and is_in(last[0]["time"], serving(case, host, surely=True)) and last[0]["time"] < case.horizon
+        yield UNCERTAIN if is_sure else NOT_VIOLATED
+
+
+# Writes
+
+
+def _attempts(case: Case) -> list[Call]:
+    calls = [(invoke, op) for invoke, op in case.calls("create", "append", "connect") if invoke]
+    return sorted((c for c in calls if (c[1]["f"], c[1]["type"]) != ("append", "fail")), key=lambda c: c[0]["time"])
+
+
+def _must_forward(case: Case, host: str, *, surely: bool) -> bool:
+    """Whether a follower in the host's role forwarded a write before the first fault, and the host did not refuse."""
+    first = min((fault.since for fault in faults(case)), default=inf)
+    calm = [moment for moment in moments(case) if moment.since < first]
+    led = {fact[1] for moment in calm for fact in moment.may if fact[0] == "leads"}
+    answers = {
+        (op["server"], op["type"])
+        for _, op in case.calls("create", "append")
+        if op["time"] < first and op["server"] not in led and (op["f"], op["type"]) != ("append", "fail")
+        if any(m.since <= op["time"] < m.until and has(m.may, op["server"], "joined") for m in calm)
+    }
+    if (host, "fail") in answers and (host, "ok") not in answers:
+        return False
+    roles = {server in case.voters for server, outcome in answers if outcome == "ok"}
+    if case.those("reconfigure") or case.groups:  # the referee does not follow a member from role to role
+        return not surely
+    return (host in case.voters) in roles
+
+
+def forwarding(case: Case) -> Iterator[Answer | Finding]:
+    attempts = _attempts(case)
+    acks = [op["time"] for _, op in attempts if op["type"] == "ok"]
+    for host in {op["server"] for _, op in attempts if op["type"] != "ok"}:
+        has_served = any(op.get("server") == host and op["type"] == "ok" for op in case.clients)
+        if not acks or not has_served or not _must_forward(case, host, surely=False):
+            continue
+        for span in healed(case):
+            own = [call for call in attempts if call[1]["server"] == host and is_in(call[0]["time"], [span])]
+            for is_ok, calls in groupby(own, lambda call: call[1]["type"] == "ok"):
+                if not is_ok:
+                    yield from _refusal(case, host, list(calls), attempts)
+            never_recovered = span == healed(case)[-1] and own and all(op["type"] != "ok" for _, op in own)
+            if never_recovered and own[0][1]["time"] < max(acks) < own[-1][0]["time"] + RETRY:
+                yield NOT_VIOLATED  # its writes were still failing when the run ended
+
+
+def _refusal(case: Case, host: str, series: list[Call], attempts: list[Call]) -> Iterator[Finding]:
+    spans: list[Span] = [(i["time"], min(op["time"], i["time"] + case.timeout)) for i, op in series]
+    since, until, pause = spans[0][0], spans[-1][1], deadline(case) / 2
+    others = [op for i, op in attempts if since - pause <= i["time"] < until and op["server"] != host]
+    acks = [op["time"] for op in others if op["type"] == "ok"]
+    always_work = any(all(op["type"] == "ok" for op in others if op["server"] == one["server"]) for one in others)
+    is_steady = always_work and all(b - a < pause for a, b in pairwise([min([since, *acks]), *sorted(acks), until]))
+    if acks:
+        is_due = is_steady and min(acks) <= since and _must_forward(case, host, surely=True)
+        yield Finding(
+            _timed(case, host, spans, _pauses(spans, RETRY), deadline(case), is_due=is_due), ("not-forwarding",)
+        )

@@ -1,0 +1,64 @@
+"""The time that a restarted server gets for its boot, before a deadline of a guarantee begins to run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from itertools import pairwise
+
+from tests.checker.referee.case import Case, Span
+from tests.checker.referee.faults import GRAY, Facts, periods
+from tests.checker.referee.moments import Moment, has, lives, moments
+
+
+def cut(some: Iterable[Moment], times: Iterable[float]) -> Iterator[Moment]:
+    """The same moments, also cut at these times."""
+    cuts = sorted(set(times))
+    for moment in some:
+        inside = [time for time in cuts if moment.since < time < moment.until]
+        for since, until in pairwise([moment.since, *inside, moment.until]):
+            yield moment._replace(since=since, until=until) if inside else moment
+
+
+def head_starts(case: Case, host: str, deadline: float) -> Iterator[Span]:
+    """From each restart until one `deadline` is left of `boot_s`. Faults on the host and starvation use up nothing."""
+    starved = [period.may for period in periods(case) if period.host == host]
+    for since, ended in lives(case, host) if case.boot > deadline else ():
+        left, until = case.boot - deadline, since
+        for moment in (moment for moment in moments(case) if since < moment.until and left > 0):
+            length = moment.until - until
+            is_starved = any(begin <= until < end for begin, end in starved)
+            if not is_starved and not has(moment.may, host, "down", "paused", *GRAY):
+                length = min(length, left)
+                left -= length
+            until += length
+        yield since, min(ended, until)
+
+
+def _has_rejoined(case: Case, facts: Facts, host: str) -> bool:
+    """Whether the host leads, observes, or follows a server that leads."""
+    follows = [fact for fact in facts if fact[:2] == ("follows", host)]
+    return (has(facts, host, "joined") and not follows) or any(
+        sid in (None, case.sids[fact[1]]) and len({epoch, fact[2]} - {None}) < 2
+        for _, _, sid, epoch in follows
+        for fact in facts
+        if fact[0] == "leads"
+    )
+
+
+@lru_cache(maxsize=4)
+def moments_with_head_starts(case: Case) -> list[Moment]:
+    """The moments, with the fact `starting` for each server that does not have to follow the leader yet."""
+    spans = [(host, span) for host in case.roles for span in head_starts(case, host, case.convergence)]
+    found = list(cut(moments(case), (time for _, span in spans for time in span)))
+    for host, (since, until) in spans:
+        starting, surely = frozenset([("starting", host)]), True
+        for n, moment in enumerate(found):
+            if since <= moment.since < until:
+                is_up = not has(moment.may, host, "absent")  # or else its role may be that of its last life
+                if _has_rejoined(case, moment.sure, host):
+                    break
+                surely = surely and not (is_up and _has_rejoined(case, moment.may, host))
+                sure = moment.sure | starting if surely else moment.sure
+                found[n] = moment._replace(sure=sure, may=moment.may | starting)
+    return found
