@@ -98,7 +98,7 @@ def durability(case: Case) -> Iterator[Answer | Finding]:
                 yield Finding(VIOLATED, ("garbage-read",))
             elif value not in tried or tried[value]["index"] > op["index"]:
                 yield Finding(UNCERTAIN if case.lines_missing else VIOLATED, ("garbage-read",))
-            if value in failed and (
+            elif value in failed and (
                 not case.run.get("dirty_reads") or finals.get(op["index"], 0) > failed[value]["index"]
             ):
                 yield Finding(VIOLATED, ("aborted-read",))
