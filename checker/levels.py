@@ -82,6 +82,21 @@ class WarningPolicy(msgspec.Struct, frozen=True, omit_defaults=True):
                 return "accepted"
         return "warning"
 
+    def options_replacing(self, saved: WarningPolicy) -> list[str]:
+        """Returns the command-line options that replace a run's `saved` policy with this one.
+
+        >>> WarningPolicy(fail_on=("all",)).options_replacing(WarningPolicy(accept=("crash",)))
+        ['--fail-on', 'all', '--accept', 'none']
+        """
+        options: list[str] = []
+        if self == saved:
+            return options
+        if self.fail_on or saved.fail_on:
+            options += ["--fail-on", ",".join(self.fail_on) or "none"]
+        if self.accept or saved.accept:
+            options += ["--accept", ",".join(self.accept) or "none"]
+        return options
+
 
 NO_POLICY: Final = WarningPolicy()
 

@@ -100,6 +100,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """How many times a server installed a snapshot from its leader."""
     low_thresholds: dict[str, int] = {}
     """The system's thresholds that the run lowered, with their values."""
+    policy_options: list[str] = []
+    """The `--fail-on` and `--accept` options that this verdict needs, if they differ from those of the run."""
 
     @property
     def outcome(self) -> Outcome:
@@ -313,6 +315,7 @@ def check(
     try:
         with contextlib.nullcontext() if guarantees else _gc_paused():  # User code may create cycles.
             table = load(history)
+            saved_policy = table.run.warning_policy
             if policy is not None:
                 table.run.warning_policy = policy
             verdict = check_table(table, history.path, History(history.path), guarantees)
@@ -320,6 +323,7 @@ def check(
         line = None if error.index is None else history.line_of(error.index)
         raise HistoryError(history.path, line, str(error)) from None
     verdict.notes[:0] = history.notes
+    verdict.policy_options = table.run.warning_policy.options_replacing(saved_policy)
     return verdict
 
 

@@ -111,9 +111,8 @@ def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool, op
     if group is not None and group not in verdict.groups:
         remedy = "The report lists the groups." if verdict.groups else "The run has no groups. Remove --group."
         raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
-    page = write_report(
-        path, verdict, out or report_path(path), rerun_command(folders.resolve(path)), group=group, incidents=INCIDENTS
-    )
+    again = rerun_command(folders.resolve(path), options=verdict.policy_options)
+    page = write_report(path, verdict, out or report_path(path), again, group=group, incidents=INCIDENTS)
     result = {"report": str(page), "valid": verdict.valid, "outcome": verdict.outcome}
     click.echo(json.dumps(result) if as_json else str(page))
 

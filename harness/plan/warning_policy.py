@@ -19,7 +19,7 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.levels import ALL, NO_POLICY, WarningPolicy, can_be_warning
+from onethrone.checker.levels import ALL, NO_POLICY, WarningPolicy, can_be_warning, level_of
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import Option, UsageError
 from onethrone.harness.formats.toml import Problem, did_you_mean
@@ -103,6 +103,8 @@ def describe_mistake(code: str) -> str | None:
     known = warning_codes()
     if code in known:
         return None
+    if level_of(code, is_ruled_out=False) == "failure":
+        return f"{code} is never a warning: it always fails the run"
     if code in catalog.violation_types():
         return f"{code} is never a warning: it fails a run if its guarantee is enforced, and is harmless otherwise"
     if its_codes := [other for other in known if catalog.guarantee_of(other) == code]:

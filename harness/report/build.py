@@ -207,7 +207,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
     view: dict[str, Any] = {
         "run": facts,
         "folder": str(folders.resolve(history)),
-        "rerun": rerun_command(folders.resolve(history)),
+        "rerun": rerun_command(folders.resolve(history), options=verdict.policy_options),
         "reason_groups": group_reasons(verdict),
         "opening": opening,
         "on_timeline": on_timeline,

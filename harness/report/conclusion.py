@@ -16,6 +16,7 @@ important gap. `Verdict.summary`, the report and `--json` have the rest.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -83,13 +84,20 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
         "Settings": _describe_settings(verdict),
         "Tested": tested,
         "Not tested": next(_untested(verdict), other_faults),
-        "Report": report_in(resolve(path)) or "",
+        "Report": _report(resolve(path), verdict),
         # Checking the history again would only print this text again.
         "Next": "" if next_command.startswith("onethrone check ") else next_command,
     }
     ending = with_rows(colored(headline, "unknown" if verdict.outcome == "warnings" else verdict.valid), rows.items())
     explanation = [briefing.explanation, briefing.finding] if with_explanation else []
     return "\n\n".join(filter(None, [*explanation, ending]))
+
+
+def _report(path: Path, verdict: Verdict) -> str:
+    """Returns the path of the saved report, or the command that writes one if the options changed the verdict."""
+    if verdict.policy_options:
+        return shlex.join(["onethrone", "report", str(path), *verdict.policy_options])
+    return report_in(path) or ""
 
 
 def _headline(verdict: Verdict) -> str:
@@ -183,6 +191,9 @@ def _outage(verdict: Verdict) -> str:
     longest, leader = verdict.longest, "leader" if verdict.election == THROUGH_LEASE else verdict.words.leader
     times_s = {f"without a {leader}": longest.leaderless_s, "without a successful write": longest.without_write_s}
     parts = [f"{format_duration(time_s)} {what}" for what, time_s in times_s.items() if time_s is not None]
+    # An isolated primary may keep acknowledging writes while the application cannot reach any primary.
+    if longest.application_wait_s and longest.application_wait_s > (longest.without_write_s or 0):
+        parts.append(f"{format_duration(longest.application_wait_s)} in which the application could not write")
     return f"at most {', '.join(parts)}" if parts else ""
 
 

@@ -120,7 +120,8 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
     if timeline.run and timeline.run.imported:
         return steps_after_import(path)
     folder = path if path.is_dir() else path.parent
-    simulated, again = (folder / "simulated.json").exists(), rerun_command(path, str(failure or ""))
+    simulated = (folder / "simulated.json").exists()
+    again = rerun_command(path, str(failure or ""), verdict.policy_options)
     if not simulated and not (folder / "schedule.json").exists():
         return [NextStep("Check the history again", again)]
     is_harmful = verdict.outcome in ("failed", "warnings")
@@ -159,17 +160,17 @@ def steps_after_import(path: Path) -> list[NextStep]:
 
 def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
     """Yields commands that vary a run that did not fail: normal timeouts, another seed, or a longer time."""
-    plan, seed = folder / "plan.toml", verdict.run.get("seed")
+    plan, seed, options = folder / "plan.toml", verdict.run.get("seed"), verdict.policy_options
     if verdict.unconfirmed:
         yield NextStep("Repeat the run with your normal timeouts", confirm_command(folder))
     if not _generates_faults(plan):
         return
     if verdict.valid is True:
         other_seed = seed % SEED_MAX + 1 if isinstance(seed, int) else 1
-        yield _step("Try other faults", "run", "--plan", str(plan), "--seed", str(other_seed))
+        yield _step("Try other faults", "run", "--plan", str(plan), "--seed", str(other_seed), *options)
     elif {reason.code for reason in verdict.inconclusive} & _TOO_SHORT:
         limit_s = max(60, 2 * round(verdict.run.get("length_s", 0)))
-        yield _step("Run for longer", "run", "--plan", str(plan), "--time-limit", str(limit_s))
+        yield _step("Run for longer", "run", "--plan", str(plan), "--time-limit", str(limit_s), *options)
 
 
 def _generates_faults(plan: Path) -> bool:
@@ -196,11 +197,12 @@ def _after_finding(
     if verdict.violations and (fix := release_with_fix(verdict, timeline)):
         system = f"{verdict.run.get('system', '')}@{fix}"
         release = ("--set", f"version={fix}") if _is_library(timeline) else ("--system", system)
-        yield _step(TRY_FIX, "run", "--schedule", str(name), *release)
+        yield _step(TRY_FIX, "run", "--schedule", str(name), *release, *verdict.policy_options)
     yield from _shrink_step(folder, verdict, name)
     yield again
     if verdict.violations and _has_releases(verdict, timeline):
-        yield _step("Find the release that fixes it", "bisect", str(name), "--versions", f"{timeline.version}..")
+        versions = ("--versions", f"{timeline.version}..")
+        yield _step("Find the release that fixes it", "bisect", str(name), *versions, *verdict.policy_options)
     yield from _to_send(name)
 
 
@@ -208,10 +210,12 @@ def _shrink_step(folder: Path, verdict: Verdict, name: Path) -> Iterator[NextSte
     """Yields the command that shrinks a run for its worst finding, unless it had no faults or is already shrunk."""
     if not verdict.counts.get("faults_verified") or is_shrunk(folder):
         return
-    noun, candidates = ("failure", verdict.worst_first) if verdict.violations else ("warning", verdict.warnings)
-    guarantees = list(dict.fromkeys(finding.guarantee for finding in candidates))
+    noun = "failure" if verdict.violations else "warning"
+    guarantees = list(dict.fromkeys(violation.guarantee for violation in verdict.worst_first))
     worst = ["--guarantee", guarantees[0]] if len(guarantees) > 1 else []
-    yield _step(f"Find the fewest faults that reproduce the {noun}", "shrink", str(name), *worst)
+    yield _step(
+        f"Find the fewest faults that reproduce the {noun}", "shrink", str(name), *worst, *verdict.policy_options
+    )
 
 
 def release_with_fix(verdict: Verdict, timeline: Timeline) -> str:

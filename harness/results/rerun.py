@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from pathlib import Path
 
 from onethrone.checker.history import FILE_NAMES
@@ -20,16 +21,17 @@ def confirm_command(folder: Path) -> str:
     return shlex.join(["onethrone", "run", "--schedule", str(folder), "--speedup", "1"])
 
 
-def rerun_command(path: Path, display_name: str = "") -> str:
+def rerun_command(path: Path, display_name: str = "", options: Sequence[str] = ()) -> str:
     """Returns the shell command that repeats a run's schedule, or that rechecks its history if it has no schedule.
 
     Args:
         display_name: How the command should refer to the run's folder, if not by its path.
+        options: More options for the command, such as `Verdict.policy_options`.
     """
     folder = path if path.is_dir() else path.parent
     name = display_name or str(folder)
     if (folder / "simulated.json").exists():
-        return shlex.join(["onethrone", "simulate", "--schedule", name])
+        return shlex.join(["onethrone", "simulate", "--schedule", name, *options])
     if (folder / "schedule.json").exists() or all((folder / name).exists() for name in ("schedule.toml", "plan.toml")):
-        return shlex.join(["onethrone", "run", "--schedule", name])
-    return shlex.join(["onethrone", "check", str(path)])
+        return shlex.join(["onethrone", "run", "--schedule", name, *options])
+    return shlex.join(["onethrone", "check", str(path), *options])

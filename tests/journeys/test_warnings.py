@@ -70,6 +70,7 @@ def test_the_options_decide_the_verdict_and_junit(
         ("--fail-on lost-writes", "did you mean lost-write?"),
         ("--accept durability", "its codes are lost-write"),
         ("--accept no-quorum", "never a warning"),
+        ("--accept two-promotions", "always fails the run"),
         ("--fail-on overlap --accept overlap", "cannot be accepted and also fail"),
     ],
 )
@@ -90,6 +91,14 @@ def test_options_override_a_saved_policy(options: dict[str, str], expected: Warn
     assert warning_policy.overridden(WarningPolicy(("crash",), ("overlap",)), options) == expected
 
 
+def test_the_suggested_commands_keep_the_options_that_changed_the_verdict(run: Path) -> None:
+    output = onethrone("check", run, "--fail-on", "all", "--junit", "junit.xml", "--summary", "ci.md").expect(1).stdout
+    assert f"onethrone shrink {run} --fail-on all" in output
+    assert f"onethrone report {run} --fail-on all" in output  # the saved report says that the run passed
+    for name in ("junit.xml", "ci.md"):
+        assert f"onethrone run --schedule {run} --fail-on all" in Path(name).read_text(encoding="utf-8")
+
+
 def test_a_run_records_its_policy_and_so_does_its_repetition() -> None:
     first = onethrone("simulate", "--seed", 1, *short_run(Path()), "--fail-on", "all", "--json").folder
     again = onethrone("simulate", "--schedule", first, "--accept", "crash", "--json").folder
@@ -101,6 +110,7 @@ def test_the_other_views_show_the_warning(run: Path) -> None:
     assert "why: " in details.partition("Warning lost-write: seen 1 time")[2]
     assert onethrone("pack", run).expect(0).stdout.strip().endswith("-lost-write.zip")
     assert "passed with warnings" in onethrone("report", run, "--to", "summary").stdout.splitlines()[0]
+    assert "`--accept lost-write`" in onethrone("report", run, "--to", "summary").stdout
     with serving(run.parents[2]) as server:
         assert 'class="warnings' in get(server, "/").body
     loaded = api.load(run)

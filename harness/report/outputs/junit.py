@@ -44,7 +44,13 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "", *, incidents: Inc
     suites = ET.Element("testsuites", name="onethrone")
     suite = ET.SubElement(suites, "testsuite", name=xml_safe(name))
     case = add_case(suite, VERDICT_CASE, name, verdict.run.get("length_s", 0.0))
-    lines = [failure, verdict.summary, *verdict.reasons, _explanation(path, verdict, incidents), *_pointers(path)]
+    lines = [
+        failure,
+        verdict.summary,
+        *verdict.reasons,
+        _explanation(path, verdict, incidents),
+        *_pointers(path, verdict),
+    ]
     _add_verdict(case, verdict.valid, failure, "\n".join(filter(None, lines)))
     for result in verdict.results:
         _add_guarantee(case := add_case(suite, result.name, name, 0.0), result)
@@ -96,10 +102,10 @@ def _explanation(path: Path, verdict: Verdict, incidents: IncidentHooks) -> str:
     return ""
 
 
-def _pointers(path: Path) -> list[str]:
+def _pointers(path: Path, verdict: Verdict) -> list[str]:
     """Returns two lines: the path of the HTML report ("" if there is none), and the command to repeat the run."""
-    report = report_path(path)
-    return [f"report: {report}" if report.is_file() else "", f"rerun: {rerun_command(resolve(path))}"]
+    report, again = report_path(path), rerun_command(resolve(path), options=verdict.policy_options)
+    return [f"report: {report}" if report.is_file() else "", f"rerun: {again}"]
 
 
 def _add_guarantee(case: ET.Element, result: Result) -> None:

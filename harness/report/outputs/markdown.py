@@ -89,15 +89,24 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "", *, incidents: I
         f"## {text(system or view['run']['name'])}{text(seed)}: {word}",
         text(truncate(failure, SUMMARY_MAX)),
         text(truncate(verdict.summary, SUMMARY_MAX)),
+        _policy_hint(verdict),
         "\n".join(["| guarantee | result |", "|---|---|", *rows]),
         *explanation,
         *_comparison(view),
         *_finding(view),
         "### What could not be verified" if verdict.reasons else "",
         "\n".join(f"- {text(truncate(reason, LINE_MAX))}" for reason in verdict.reasons[:PROOFS_MAX]),
-        fenced([f"$ {rerun_command(resolve(path))}"], "console"),
+        fenced([f"$ {rerun_command(resolve(path), options=verdict.policy_options)}"], "console"),
     ]
     return "\n\n".join(filter(None, parts)) + "\n"
+
+
+def _policy_hint(verdict: Verdict) -> str:
+    """Says how to fail on or accept the warnings of a run that passed with warnings. Returns "" for other runs."""
+    if verdict.outcome != "warnings":
+        return ""
+    codes = ",".join(warning.code for warning in verdict.warning_impact)
+    return f"Add `--fail-on {codes}` to fail such runs, or `--accept {codes}` if this is expected."
 
 
 def verdict_summary(headline: str, output: str) -> str:
@@ -220,11 +229,12 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
     """
     yield "### How to reproduce it" if verdict.findings else "### How to run it again"
     if not path.is_dir():
-        yield fenced([f"$ {rerun_command(resolve(path))}"], "console")
+        yield fenced([f"$ {rerun_command(resolve(path), options=verdict.policy_options)}"], "console")
         return
     name = packed_run.name_of(path, verdict)
     yield "Create the archive below with `onethrone pack` and attach it. It contains the faults, settings and logs."
-    yield fenced([f"$ {rerun_command(path.resolve(), name)}", f"$ onethrone report {shlex.quote(name)}"], "console")
+    again = rerun_command(path.resolve(), name, verdict.policy_options)
+    yield fenced([f"$ {again}", f"$ onethrone report {shlex.quote(name)}"], "console")
 
 
 def _log_lines(lines: Sequence[LogLine], contender: str) -> Iterator[str]:
