@@ -5,10 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.causes.record import RunEvidence
+from onethrone.harness.report.conclusion import conclusion
 from onethrone.harness.report.explanation import explain_violation, explanation_of
 from onethrone.harness.report.outputs.page import write_report
 from tests.checker.history_builder import partition
@@ -203,8 +205,11 @@ def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) 
     for value, outcome in enumerate(("ok", "fail", "info", "ok", "fail", "ok"), 100):
         builder.add(value, "invoke", "create", value, at=value - 95, via="proxy")
         builder.add(value, outcome, "create", value, at=value - 94.5, via="proxy")
-    longest = builder.finish().check(tmp_path).longest
+    verdict = builder.finish().check(tmp_path)
+    longest = verdict.longest
     assert (longest.application_wait_s, (longest.without_write_s or 0) < 2) == (2.5, True)
+    passed = msgspec.structs.replace(verdict, valid=True)  # only a passing run has the Outage row
+    assert "2.5 s in which the application could not write" in conclusion(tmp_path, passed)
 
 
 def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path: Path) -> None:
