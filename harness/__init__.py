@@ -281,3 +281,7 @@ class DeadlinePassed(HostError):
 
 class ConnectionRefused(HostError):
     """The host was reached, but nothing is listening at the requested address."""
+
+
+class RunWarning(UserWarning):
+    """A run had a warning: something harmful happened that the system does not promise to prevent."""

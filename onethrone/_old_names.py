@@ -123,7 +123,6 @@ CASE_KEYS: dict[str, str] = {"parameters.kinds": "parameters.fault_types", "prom
 
 _GUARANTEE = {"promise": "guarantee"}
 _UNTESTABLE = {"promises": "guarantees"}
-_FAILOVER_COST = {"settings.deciders": "settings.coordinators", "stranded_s": "reconnect_wait_s"}
 _VIOLATION = {
     "excuse": "explained_by",
     "numbers.bound_s": "numbers.deadline_s",
@@ -156,7 +155,6 @@ _SHRUNK_CASE = {"damage": "impact", "kinds": "fault_types", "promise": "guarante
 _FOLLOW_UP = {**_inside("cases", _SHRUNK_CASE), "promise": "guarantee", "story": "explanation"}
 _FAILURE = {"damage": "impact", "signature.promise": "signature.guarantee"}
 _TALLY = {
-    **_inside("failover_cost", _FAILOVER_COST),
     "damage": "impact",
     "damaged": "fault_impact",
     "name_outages": "dns_outages",
@@ -167,7 +165,6 @@ _RUN_RECORD = {"broken": "violated", "damage": "impact"}
 
 RESULT_KEYS: dict[str, dict[str, str]] = {
     "results.json": {
-        **_inside("failover_cost", _FAILOVER_COST),
         **_inside("fast_misses", _VIOLATION),
         **_inside("fault_damage", _VIOLATION, "fault_impact"),
         **_inside("limits", _VIOLATION),
@@ -204,7 +201,6 @@ RESULT_KEYS: dict[str, dict[str, str]] = {
     "outcome.json": {**_TALLY, **_inside("failures", _FAILURE)},
     "summary.json": {
         **_inside("by_system", _RUN_COUNTS),
-        **_inside("by_system.failover_cost", _FAILOVER_COST),
         **_inside("by_system.untestable", _UNTESTABLE),
         **_inside("failures.cases", _SHRUNK_CASE),
         **_inside("failures.damage_rates", _GUARANTEE, "failures.impact_rates"),

@@ -31,8 +31,7 @@ from onethrone.checker.custom import GuaranteeFunction, NotTested, Violation, wi
 from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.custom import unprefixed
 from onethrone.checker.results import Reason, Valid
-from onethrone.errors import RunWarning
-from onethrone.harness import HarnessError, Message, Option, UsageError, as_keyword
+from onethrone.harness import HarnessError, Message, Option, RunWarning, UsageError, as_keyword
 from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.plan import custom, warning_policy, written_schedule
 from onethrone.harness.plan.hosts import host_spec

@@ -23,6 +23,7 @@ from onethrone.harness import (
     DeadlinePassed,
     HarnessError,
     HostError,
+    RunWarning,
     UnusableHosts,
     UsageError,
     WaitTimeout,
@@ -66,10 +67,6 @@ class GuaranteeViolated(AssertionError):
 
 class InconclusiveWarning(UserWarning):
     """Onethrone could not determine whether the guarantees held during a test or a `with Cluster(...)` block."""
-
-
-class RunWarning(UserWarning):
-    """A run had a warning: something harmful happened that the system does not promise to prevent."""
 
 
 for _name in __all__:  # tracebacks then show the name under which you can import the error

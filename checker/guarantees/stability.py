@@ -5,7 +5,7 @@ seconds, or that acknowledges one write in fifty. No system promises that this n
 warnings (docs/checking.md, "stability"):
 
     unprovoked-failover   a leader lost its role without a reason (`checker.facts.lost_leaders`)
-    writes-rejected       most writes failed in calm periods (`checker.rejected_writes`)
+    writes-rejected       most writes failed in calm periods (`checker.guarantees.rejected_writes`)
 
 Lease holders are not checked. Many give up the lease on purpose, and the history does not say which ones did. Nor
 are simulated runs, in which connection resets and stalls that the history does not record can depose a leader.
@@ -18,13 +18,13 @@ from collections import Counter
 from operator import attrgetter
 from typing import Final
 
-from onethrone.checker import rejected_writes
 from onethrone.checker.facts import cpu_waits, lost_leaders
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.lost_leaders import LostLeader, Unprovoked
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.facts.writes import Attempt
 from onethrone.checker.findings import Findings
+from onethrone.checker.guarantees import rejected_writes
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural

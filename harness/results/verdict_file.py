@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.levels import WarningPolicy
+from onethrone.checker.levels import WarningPolicy, level_of
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.filesystem import files
@@ -30,9 +30,22 @@ def read(file: Path) -> Verdict | None:
     try:
         fields = json.loads(files.read_saved(file, "results.json"))
         results = [result | {"name": name} for name, result in fields["results"].items()]
-        return msgspec.convert(fields | {"results": results}, Verdict)
+        verdict = msgspec.convert(fields | {"results": results}, Verdict)
     except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
         return None
+    for result in verdict.results:
+        _demote_unenforced(result)
+    return verdict
+
+
+def _demote_unenforced(result: Result) -> None:
+    """Turns an unenforced guarantee's violations into warnings or statistics. Releases before 0.6 had no levels."""
+    if result.checked or not result.violations or any(finding.is_promoted for finding in result.violations):
+        return
+    for finding in result.violations:
+        finding.level = level_of(finding.code, is_ruled_out=False)
+        (result.warnings if finding.level == "warning" else result.noted).append(finding)
+    result.valid, result.violations, result.more_violations = True, [], 0
 
 
 def recheck(

@@ -7,6 +7,7 @@ import importlib
 import importlib.metadata
 import inspect
 import json
+import re
 import runpy
 import shutil
 import subprocess
@@ -299,11 +300,13 @@ def test_saved_verdict_has_the_names_of_a_new_one(old: Path, name: str) -> None:
     saved, new = verdict_file.read(file), verdict.check(file.parent)
     assert saved is not None
     assert [(one.name, one.valid, one.checked) for one in saved.results] == [
-        (one.name, one.valid, one.checked) for one in new.results
+        (one.name, one.valid, one.checked) for one in new.results if one.name not in ("settings", "stability")
     ]
     assert [one.code for one in saved.violations] == [one.code for one in new.violations]
     translated = json.loads(_old_files.upgrade_saved(file.read_bytes(), file.name))
-    assert key_paths(translated) - key_paths(json.loads(verdict_file.text(new))) == set()
+    removed = key_paths(translated) - key_paths(json.loads(verdict_file.text(new)))
+    # Warnings have replaced these parts.
+    assert {path for path in removed if not re.search(r"\.(failover_cost|limits|violations)\b", path)} == set()
 
 
 def test_history_has_the_current_names(old: Path, tmp_path: Path) -> None:
