@@ -11,6 +11,9 @@ wants to see the outage. So guarantees list these *DNS outages* in `Result.dns_o
 
 The first two are reported once they last longer than `NOTICED` times the failure detection time, or than the deadline
 if that is shorter. A DNS outage shows that two things happened at the same time. It does not prove a cause.
+
+A `no-leader` or `not-serving` outage is a warning if more than a whole deadline of it fell within DNS faults. The time
+after a fault does not count, because the system's documented timeouts and caches explain it.
 """
 
 from __future__ import annotations
@@ -19,18 +22,19 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from onethrone.checker import run_stats
-from onethrone.checker.facts import dns
+from onethrone.checker.facts import dns, writes
 from onethrone.checker.facts.conditions import NOBODY, Conditions, Hosts, conditions, parties
-from onethrone.checker.facts.intervals import Intervals
+from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.findings import Findings
+from onethrone.checker.interface import ViolationType
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Result, ViolationRecord, format_duration, seconds
-
-DNS_FAULT: Final = "dns-fault"
-"""The `explained_by` value of a DNS outage."""
+from onethrone.checker.results import DNS_FAULT, Reason, Result, ViolationRecord, format_duration, seconds
 
 NOTICED: Final = 4
 """How long an election with one split vote can take, as a multiple of the failure detection time."""
+
+STARVED: Final = Reason("starved", "a host was short of CPU time just then")
 
 _RANKS: Final = ("no-leader", "failover-timeout", "not-serving", "exit", "left-out")
 """The codes of DNS outages, worst first."""
@@ -76,6 +80,46 @@ def leadership_outages(table: Table) -> Iterator[ViolationRecord]:
                 yield from dns_outage(
                     "convergence", "left-out", f"{host} did not follow any {run.words.leader}", [host], faults, span
                 )
+
+
+def write_outages(table: Table) -> Iterator[ViolationRecord]:
+    """Yields the longest wait for a write in each period in which only DNS faults disturbed a majority."""
+    if not dns.fault_times(table.root):
+        return
+    end = min(table.shutdown_at, table.last_time)
+    for since, until, hosts in conditions(table, "may").map(_majority_ignoring_dns).within(table.started_at, end):
+        if hosts and (span := writes.longest_wait(table, since, until)):
+            faults = dns.causes(table, hosts, *span)
+            yield from dns_outage("availability", "not-serving", "no write succeeded", sorted(hosts), faults, span)
+
+
+def add_warnings(
+    table: Table,
+    findings: Findings,
+    kind: ViolationType,
+    outages: Iterable[ViolationRecord],
+    deadline_ns: int,
+    reported: Iterable[Span],
+) -> None:
+    """Adds a warning for each outage with the code of `kind` that lasted longer than the deadline during DNS faults.
+
+    It skips the outages that overlap a span that is already `reported`.
+    """
+    faulty = Intervals((period.since, period.until) for period in dns.fault_times(table.root))
+    covered = Intervals(reported)
+    for outage in (outage for outage in outages if outage.code == kind.code):
+        since, until = outage.time, outage.until or outage.time
+        # An acknowledged write shows that there was a leader, whatever the logs say.
+        unserved = writes.served(table).gaps(since, until)
+        if covered.touches(since, until) or all(faulty.within(*gap).length_ns <= deadline_ns for gap in unserved):
+            continue
+        what = f"there was no {table.run.words.leader}" if kind.code == "no-leader" else "no write succeeded"
+        message = f"{what} for {format_duration(seconds(until - since))}"
+        finding = findings.new(kind, message, table.ops_around(since, until), outage.servers, since, **outage.numbers)
+        finding.since, finding.until, finding.explained_by = since, until, DNS_FAULT
+        finding.advice = "To keep working while DNS fails, give the servers fixed addresses, or a local DNS cache"
+        is_starved = table.when("starved").may.touches(since, until)
+        findings.append(finding, ("presence", "absence", "wait"), STARVED if is_starved else None, is_tolerated=True)
 
 
 def _majority_ignoring_dns(now: Conditions) -> Hosts:

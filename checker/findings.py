@@ -23,9 +23,9 @@ from onethrone.checker.facts import dns
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.forgetting.changes import DataChange, as_faults
 from onethrone.checker.facts.table import Table
-from onethrone.checker.impact import describe_causes
+from onethrone.checker.impact import describe_causes, to_list
 from onethrone.checker.interface import ViolationType
-from onethrone.checker.levels import Level, level_of
+from onethrone.checker.levels import LEVELS, Level, level_of
 from onethrone.checker.results import (
     DATA_FAULT,
     NOT_TESTED,
@@ -52,7 +52,7 @@ class Findings:
         self._table = table
         self._is_harmless = is_harmless
         self._result = Result(guarantee, True, checked=guarantee not in table.run.unchecked)
-        self._is_unconfirmed = rests_on_timing and table.run.speedup != 1 and self._result.checked
+        self._may_be_too_fast = rests_on_timing and table.run.speedup != 1
         self._may_be_fault_impact = self._result.checked or not catalog.is_liveness(guarantee)
         self.count = 0
         """The number of findings so far, whether or not they count as violations."""
@@ -155,14 +155,15 @@ class Findings:
         table, result = self._table, self._result
         self.count += 1
         self._add_dns_faults(finding)
-        self._set_level(finding, is_ruled_out=result.checked and not is_tolerated)
+        is_ruled_out = result.checked and not is_tolerated
+        self._set_level(finding, is_ruled_out)
         if general := table.uncertainty(rests_on, finding.servers, finding.time, finding.until or finding.time):
             self._add_unproven(finding, general.reason)
         elif self._may_be_fault_impact and (causes := causes or fault_impact.causes_of(table, finding)):
             self._add_fault_impact(finding, causes)
         elif uncertainty:
             self._add_unproven(finding, uncertainty)
-        elif self._is_unconfirmed and not is_tolerated:
+        elif self._may_be_too_fast and (is_ruled_out or finding.is_promoted):
             self._add_unconfirmed(finding)
         else:
             if result.checked and gray_faults.apply_limits(finding, table.run):
@@ -197,6 +198,14 @@ class Findings:
     def would_fail(self, kind: ViolationType, *, is_tolerated: bool = False) -> bool:
         """Returns True if a proven finding of this type would fail the run. `is_tolerated` is as for `append`."""
         return self._level_of(kind.code, self._result.checked and not is_tolerated) == "failure"
+
+    def _has_promoted_deadline(self) -> bool:
+        """Returns True if this guarantee's deadline is not enforced, but `--fail-on` makes a miss fail the run."""
+        name = self._result.name
+        if self._result.checked or not catalog.is_liveness(name):
+            return False
+        misses = [kind for kind in catalog.guarantees()[name].violation_types if kind.code not in LEVELS]
+        return any(self.would_fail(kind) for kind in misses)
 
     def _level_of(self, code: str, is_ruled_out: bool) -> Level:
         """Returns the level that a proven finding with this code has in this run."""
@@ -262,14 +271,16 @@ class Findings:
         result = self._result
         result.stats = stats
         result.tested = bool(self.count or not untested)
+        reasons = list(reasons)
         result.inconclusive += reasons
+        result.needs_proof |= bool(reasons) and self._has_promoted_deadline()
         if untested and not result.tested:
             result.inconclusive.append(Reason(NOT_TESTED, untested))
-        for findings in (result.violations, result.warnings, result.noted):
-            findings.sort(key=lambda finding: finding.time)
         result.more_violations += len(result.violations[VIOLATIONS_MAX:])
-        for listed in (result.violations, result.inconclusive, result.unconfirmed, result.warnings, result.noted):
-            del listed[VIOLATIONS_MAX:]
+        result.violations, result.warnings, result.noted = map(
+            to_list, (result.violations, result.warnings, result.noted)
+        )
+        del result.inconclusive[VIOLATIONS_MAX:], result.unconfirmed[VIOLATIONS_MAX:]
         if result.violations:
             result.valid = False
         elif result.inconclusive:

@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.impact import to_list
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, ViolationRecord, not_reported
 
 NAMED_MAX = 5
@@ -93,18 +94,20 @@ def merge(guarantee: str, results: Mapping[str, Result], labels: Mapping[str, st
     violations = _merge_violations({group: result.violations for group, result in results.items()}, labels)
     warnings = _merge_violations({group: result.warnings for group, result in results.items()}, labels)
     noted = _merge_violations({group: result.noted for group, result in results.items()}, labels)
+    unconfirmed = _merge_violations({group: result.unconfirmed for group, result in results.items()}, labels)
     dns_outages = _merge_violations({group: result.dns_outages for group, result in results.items()}, labels)
     return Result(
         guarantee,
         combine(result.valid for result in (checked or results).values()),
-        violations[:VIOLATIONS_MAX],
+        to_list(violations),
         sum(result.violation_count for result in results.values()) - len(violations[:VIOLATIONS_MAX]),
         _merge_reasons(checked or results, labels),
         _merge_stats(result.stats for result in results.values()),
         bool(checked),
         any(result.tested for result in (checked or results).values()),
-        warnings=warnings[:VIOLATIONS_MAX],
-        noted=noted[:VIOLATIONS_MAX],
+        warnings=to_list(warnings),
+        noted=to_list(noted),
+        unconfirmed=unconfirmed[:VIOLATIONS_MAX],
         needs_proof=any(result.needs_proof for result in results.values()),
         fault_impact=_merge_violations({group: result.fault_impact for group, result in results.items()}, labels),
         dns_outages=dns_outages[:VIOLATIONS_MAX],

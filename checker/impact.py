@@ -21,9 +21,10 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from onethrone.checker import catalog
+from onethrone.checker.facts import dns
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import KNOWN_LIMIT, Result, ViolationRecord
+from onethrone.checker.results import DNS_FAULT, KNOWN_LIMIT, VIOLATIONS_MAX, Result, ViolationRecord
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import Phrases, describe_cluster, name_servers
 
@@ -67,6 +68,16 @@ def by_badness(findings: Iterable[ViolationRecord]) -> list[ViolationRecord]:
         return finding.is_promoted, *rank, *(-part for part in extent), finding.time
 
     return sorted(findings, key=badness)
+
+
+def to_list(findings: Iterable[ViolationRecord]) -> list[ViolationRecord]:
+    """Returns at most `VIOLATIONS_MAX` findings, by time: the worst of each code and level, and then the earliest."""
+    by_time = sorted(findings, key=attrgetter("time"))
+    if len(by_time) <= VIOLATIONS_MAX:
+        return by_time
+    worst = {(finding.code, finding.level): finding for finding in reversed(by_badness(by_time))}
+    by_time.sort(key=lambda finding: worst[finding.code, finding.level] is not finding)
+    return sorted(by_time[:VIOLATIONS_MAX], key=attrgetter("time"))
 
 
 def worst_first(results: Iterable[Result]) -> list[ViolationRecord]:
@@ -123,7 +134,9 @@ def describe_causes(impact: Sequence[ViolationRecord]) -> str:
 def _sentence(phrases: Phrases) -> str:
     """Returns the impact sentence for the violations of one type, with their count or their groups if useful."""
     worst, groups = phrases.worst, phrases.groups
-    count = len(phrases.violations) + phrases.result.more_violations
+    count = len(phrases.violations)
+    if worst.level == "failure":
+        count += phrases.result.more_violations
     if worst.code.startswith(PREFIX):
         return f"Your guarantee {worst.guarantee} was violated{f' {count:,} times' if count > 1 else ''}."
     if worst.code not in catalog.violation_types():  # from a version without codes, or a later one
@@ -131,11 +144,14 @@ def _sentence(phrases: Phrases) -> str:
     violation_type = catalog.violation_types()[worst.code]
     text = violation_type.impact(phrases)
     if worst.since is not None and len(phrases.violations) > 1 and not violation_type.states_count:
-        text += f" ({'one' if phrases.at_least else 'the longest'} of {count:,} occurrences)"
+        at_least = phrases.at_least if count == len(phrases.violations) else ""
+        text += f" (the longest of {at_least}{count:,} occurrences)"
     elif len(groups) > 1:
         text += f" in {phrases.at_least}{plural(len(groups), phrases.words.group)}"
     elif groups:
         text += f" ({phrases.words.group} {worst.group})"
     if worst.explained_by == KNOWN_LIMIT:
         text += " (a known limit)"
+    if worst.explained_by == DNS_FAULT:
+        text += f". At that time, {dns.describe(worst.faults)}"
     return f"{text}. {violation_type.details(phrases)}".rstrip()

@@ -24,6 +24,9 @@ DATA_FAULT = "data-fault"
 KNOWN_LIMIT = "known-limit"
 """The `explained_by` of an outage that one of the run's known limits covers. The fault comes first in `faults`."""
 
+DNS_FAULT = "dns-fault"
+"""The `explained_by` of an outage during a DNS fault (`checker.dns_outages`)."""
+
 NOT_TESTED = "not-tested"
 """The reason code of a guarantee that the run never exercised."""
 
@@ -66,12 +69,13 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
 
     For `leader-behind`, the leader. For `stale-read`, the successor of a deposed leader. For `overlap` and for fencing
     tokens, the newer candidate. For a missed failover, the lost primary. For a setting, the server at fault.
+    For a `no-leader` with the number `replaced`, the old leader that did not step down.
     """
     explained_by: str | None = None
     """Why the finding does not count as a violation, if there is such an explanation.
 
     `DATA_FAULT` for the impact of a data fault, with the causes in `faults`. `KNOWN_LIMIT` for a known limit.
-    "dns-fault" for a DNS outage. A key of `checker.leases.allowances.ALLOWANCES` for an overlap that no lease could
+    `DNS_FAULT` for a DNS outage. A key of `checker.leases.allowances.ALLOWANCES` for an overlap that no lease could
     have prevented.
     """
     spans: list[tuple[int, int]] = []

@@ -317,7 +317,8 @@ def check(
             table = load(history)
             saved_policy = table.run.warning_policy
             if policy is not None:
-                table.run.warning_policy = policy
+                for own in (table, *table.groups.values()):  # each group has its own copy of the `run` op
+                    own.run.warning_policy = policy
             verdict = check_table(table, history.path, History(history.path), guarantees)
     except InvalidValue as error:
         line = None if error.index is None else history.line_of(error.index)

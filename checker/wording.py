@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Result, Valid, ViolationRecord, format_duration
+from onethrone.checker.results import VIOLATIONS_MAX, Result, Valid, ViolationRecord, format_duration
 from onethrone.checker.vocabulary import Vocabulary
 
 TOOL_NAME = "onethrone"
@@ -68,7 +68,10 @@ class Phrases(NamedTuple):
     @property
     def at_least(self) -> str:
         """The prefix "at least " for a count if some violations are not listed, or else ""."""
-        return "at least " if self.result.more_violations else ""
+        if self.worst.level == "failure":
+            return "at least " if self.result.more_violations else ""
+        listed = self.result.warnings if self.worst.level == "warning" else self.result.noted
+        return "at least " if len(listed) >= VIOLATIONS_MAX else ""
 
     @property
     def in_epochs(self) -> str:

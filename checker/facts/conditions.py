@@ -356,10 +356,11 @@ class PrimaryConditions(Conditions):
 
     def reaches_store(self, host: str) -> bool:
         """Returns True if `host` can reach a majority of the DCS, whose servers forward requests, or if there is no
-        DCS.
+        DCS. The servers of that majority must also reach each other.
         """
         store = self.rules.coordinators
-        return not store or 2 * len(self._spread(self._talking_with(host, store - self.stopped), store)) > len(store)
+        sides = (self._spread(frozenset([server]), store) for server in self._talking_with(host, store - self.stopped))
+        return not store or any(2 * len(side) > len(store) for side in sides)
 
     def within_reach(self, hosts: Hosts) -> Hosts:
         """Returns `hosts`, plus the online members and coordinators that have a direct or indirect link to them."""

@@ -30,8 +30,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from onethrone.checker import application, forwarding, gray_faults
-from onethrone.checker.dns_outages import dns_outage
+from onethrone.checker import application, dns_outages, forwarding, gray_faults
 from onethrone.checker.facts import clients, dns, members, replicas, writes
 from onethrone.checker.facts.conditions import (
     NOBODY,
@@ -50,9 +49,10 @@ from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, ViolationRecord, format_duration, not_reported, seconds
+from onethrone.checker.results import DNS_FAULT, Reason, Result, ViolationRecord, format_duration, not_reported, seconds
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty, DutyWait, measure
+from onethrone.checker.wording import Phrases
 
 RECOVERY_NAMES: Final = {"majority": "majority recovery", "everyone": "full recovery"}
 RECENT_NS: Final = 2_000_000_000
@@ -112,6 +112,7 @@ def check(table: Table) -> Result:
         untested = "no recovery phase had a healthy majority"
     reasons += _check_application(table, findings)
     reasons += _check_members(table, findings)
+    _check_dns_faults(table, findings, waits.overdue)
     gaps_ns = [until - since for duty in duties for since, until in duty.met.gaps(duty.since, duty.until)]
     result = findings.result(stats | {"longest_gap_s": seconds(max(gaps_ns, default=0))}, reasons, untested)
     result.dns_outages = [outage for duty in duties for outage in _dns_outages(table, duty)]
@@ -402,23 +403,39 @@ def _describe_error(failures: list[FailedAttempt]) -> str:
     return f"; clients got {str(same[0].op.error)[:ERROR_CHARS]!r} ({plural(len(same), 'time')})" if same else ""
 
 
+def _check_dns_faults(table: Table, findings: Findings, overdue: list[DutyWait]) -> None:
+    """Adds a warning for each long time without a write during DNS faults, unless another finding already covers it."""
+    reported = [(wait.since, wait.until) for wait in (*overdue, *convergence.measured(table).overdue)]
+    gaps = [(one.time, one.until or 0) for one in dns_outages.leadership_outages(table) if one.code == "no-leader"]
+    reported += [(since, until) for since, until in gaps if until - since > table.run.convergence_ns]
+    outages = dns_outages.write_outages(table)
+    dns_outages.add_warnings(table, findings, NOT_SERVING, outages, deadline_ns(table.run), reported)
+
+
 def _dns_outages(table: Table, duty: Duty) -> Iterator[ViolationRecord]:
     """Yields a DNS outage record for each gap between writes that exceeds the deadline and overlaps a DNS allowance."""
     for gap in duty.met.gaps(duty.since, duty.until):
         if gap[1] - gap[0] > duty.deadline_ns and dns.allowances(table, duty.hosts).overlapping(*gap):
             faults = dns.causes(table, duty.hosts, *gap)
-            yield from dns_outage(
+            yield from dns_outages.dns_outage(
                 GUARANTEE.name, NOT_SERVING.code, "no write succeeded", sorted(duty.hosts), faults, gap
             )
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
 
+
+def _not_serving(of: Phrases) -> str:
+    """Describes the impact of the worst `not-serving`."""
+    circumstance = "during a DNS fault" if of.worst.explained_by == DNS_FAULT else "despite a healthy majority"
+    return f"No write succeeded for {of.duration} {circumstance}"
+
+
 NOT_SERVING = ViolationType(
     code="not-serving",
     severity="medium",
     title="a healthy majority did not accept writes",
-    impact=lambda of: f"No write succeeded for {of.duration} despite a healthy majority",
+    impact=_not_serving,
     rank=17,
     extent=by_number("duration_s"),
     data_fault_rule="refusal",

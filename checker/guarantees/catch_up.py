@@ -98,12 +98,12 @@ def _due(table: Table, host: str) -> Intervals:
     return recovery.serving(table.written, host)
 
 
-def _must_serve(table: Table, host: str, before: Op) -> bool:
-    """Returns True if a host has to serve reads, which requires that it answered a read earlier than the op `before`.
+def _must_serve(table: Table, host: str, answer: Op) -> bool:
+    """Returns True if a host has to serve reads, which it does from the first read that it answered, stale or not.
 
     With `leader_reads`, the history must also show that followers serve reads.
     """
-    if _first_read(table, host) >= before.index:
+    if _first_read(table, host) > answer.index:
         return False
     return not table.run.leader_reads or len(values.read_at_the_end(table)) > 1 or _followers_serve(table)
 
@@ -136,14 +136,14 @@ def _backlogs(table: Table, host: str) -> Iterator[Backlog]:
     own = [one for one in _failures(table) if one.invoke.server == host and one.invoke.time in _due(table, host)]
     may_refuse = table.run.leader_reads and len(values.read_at_the_end(table)) == 1
     for start, end in recovery.healed(table.written):
-        failed = [one for one in own if start <= one.invoke.time < end]
+        failed = [one for one in own if start <= one.invoke.time < end and _must_serve(table, host, one.answer)]
         if all(may_refuse and (one.answer.f, one.answer.type) == ("read-all", "fail") for one in failed):
             continue
         while failed:
             met_at = _caught_up_at(table, host, failed[0].invoke.time + 1, end)
             count = bisect_left(failed, met_at, key=attrgetter("invoke.time"))
             misses, failed = failed[:count], failed[count:]
-            if misses and _must_serve(table, host, misses[0].invoke):
+            if misses:
                 yield Backlog(misses, met_at)
 
 

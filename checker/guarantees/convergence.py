@@ -60,7 +60,7 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, by_number
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Result, seconds
+from onethrone.checker.results import DNS_FAULT, Reason, Result, seconds
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty, DutyWait, WaitMeasurement, measure
 from onethrone.checker.wording import GuaranteeSummary, Phrases
@@ -81,10 +81,13 @@ def check(table: Table) -> Result:
     findings = Findings(table, GUARANTEE.name, is_harmless=only_lacks_followers(table))
     stats, reasons = check_waits(table, findings, NO_LEADER, is_gray=False)
     _check_diverged_members(table, findings)
+    outages = list(dns_outages.leadership_outages(table))
+    overdue = [(wait.since, wait.until) for wait in measured(table).overdue]
+    dns_outages.add_warnings(table, findings, NO_LEADER, outages, table.run.convergence_ns, overdue)
     stats |= {"failovers": failovers.count_among_servers(table), **run_stats.stats(table)}
     untested = None if stats["proving"] else "no majority stayed healthy for long enough to elect a leader"
     result = findings.result(stats, [*reasons, *_slow_boots(table), *_missing_recoveries(table)], untested)
-    result.dns_outages = list(dns_outages.leadership_outages(table))
+    result.dns_outages = outages
     return result
 
 
@@ -494,7 +497,20 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     advice = _boot_advice(table, loading) if loading and not table.run.replication else ""
     advice = advice or undeclared_roles.advice_on_missing_leader(table, members, time) or ""
     numbers.update(failover)
-    findings.add_wait(kind, message, ops, wait, gray, leader=lost, advice=advice, **numbers)
+    lingering = None if lost or kind is not NO_LEADER else _lingering_leader(table, leading, time)
+    if lingering:
+        numbers["replaced"] = 1
+    findings.add_wait(kind, message, ops, wait, gray, leader=lost or lingering, advice=advice, **numbers)
+
+
+def _lingering_leader(table: Table, leading: list[str], time: int) -> str | None:
+    """Returns the old leader if the two servers `leading` at `time` are a leader and its successor, or else None."""
+    if len(leading) != 2:
+        return None
+    began = {host: table.when("established", of=host).recorded.overlapping(time, time + 1)[0][0] for host in leading}
+    old, new = sorted(leading, key=began.__getitem__)
+    # Two servers that won at about the same time are rivals, and neither has replaced the other.
+    return old if began[new] - began[old] > table.run.detection_ns else None
 
 
 def _is_unchanged_since_restart(table: Table, host: str, time: int) -> bool:
@@ -583,12 +599,17 @@ def _describe_state(table: Table, host: str, time: int) -> str:
 
 def _no_leader(of: Phrases) -> str:
     """Describes the impact of the worst violation, such as "No leader for 12 s despite a healthy majority"."""
+    if of.worst.explained_by == DNS_FAULT:
+        return f"No {of.words.leader} for {of.duration} during a DNS fault"
     if obstacle := describe_obstacle(of.worst.numbers):
         return (
             f"No {of.words.leader} for {of.duration}, because the configuration makes failover impossible: {obstacle}"
         )
     if "eligible" in of.worst.numbers:
         return f"No new {of.words.leader} for {of.duration}, although a replica could have been promoted"
+    if "replaced" in of.worst.numbers:
+        old = f"the old {of.words.leader}, {of.worst.leader},"
+        return f"Two {of.words.leaders} for {of.duration}, because {old} did not step down"
     if of.worst.numbers.get("brief_leaders"):
         missing = f"stable {of.words.leader}"
     elif of.worst.numbers.get("leaders"):
@@ -607,6 +628,8 @@ def _not_following(of: Phrases) -> str:
 
 def _held(summary: GuaranteeSummary) -> str:
     """Returns the summary's clause for a run in which every healthy majority had a leader in time."""
+    if "gray-failures" in summary.results and summary.results["gray-failures"].findings:
+        return ""
     deadline_s = summary.result.stats["deadline_s"]
     return f"every healthy majority had a {summary.words.leader} within the deadline of {deadline_s} s"
 

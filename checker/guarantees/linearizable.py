@@ -79,7 +79,7 @@ def check(table: Table) -> Result:
     reasons = []
     if len(appends) >= TRIES_MIN and not shown:
         error = next((f"; clients got {op.error[:200]!r}" for op in reversed(appends) if op.error), "")
-        reasons.append(Reason("no-writes", f"none of {len(appends)} appended values appeared in any list{error}"))
+        reasons.append(Reason("no-appends", f"none of {len(appends)} appended values appeared in any list{error}"))
     else:
         reasons += _stopped_appends(table, keys)
     reasons += _unread_lists(table, keys)

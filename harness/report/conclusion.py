@@ -39,11 +39,8 @@ LISTED_MAX = 2
 """Maximum number of impacts, or of fault types, that the conclusion names."""
 REASON_CHARS_MAX = 300
 
-_ORDINARY_OPENING = re.compile(
-    r"(A|An|Clients|Deposed|It|Leaders|Lost|Most|No|None|Other|Primaries|Reads|"
-    r"Services|Some|Something|The|This|Two|Writes|Your) "
-)
-"""First words that are written in lowercase after the verdict. Any other first word may be the name of a server."""
+_CAPITALIZED_WORD = re.compile(r"[A-Z][a-z]*(?=[ ,'])")
+"""Matches an ordinary first word, such as "Lost", but not "DNS" or "ZooKeeper"."""
 
 _MAIN_GUARANTEES = {"convergence": "failover", "durability": "lost writes", "unique-leader": "two {leaders}"}
 """The guarantees that are mentioned even if the system does not declare them, with their wording."""
@@ -78,7 +75,7 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
         "Impact" if verdict.valid == "unknown" else "Also": " ".join(filter(None, _further_impact(verdict))),
         "Violated": _violated(verdict),
         "Warning": _describe_warnings(verdict),
-        "Accepted": [_with_code(accepted) for accepted in verdict.accepted_impact],
+        "Accepted": [_with_code(accepted, verdict) for accepted in verdict.accepted_impact],
         **_advice_row(verdict),
         "Outage": _outage(verdict) if verdict.valid is True else "",
         "Settings": _describe_settings(verdict),
@@ -103,11 +100,12 @@ def _report(path: Path, verdict: Verdict) -> str:
 def _headline(verdict: Verdict) -> str:
     """Returns the first line of the conclusion, such as "FAILED: pysyncobj lost 35 of 164 acknowledged writes"."""
     if verdict.valid == "unknown":
-        return f"INCONCLUSIVE: {_lowercase_opening(group_reasons(verdict)[0].title)}"
+        return f"INCONCLUSIVE: {_lowercase_opening(group_reasons(verdict)[0].title, verdict)}"
     if verdict.outcome == "passed":
         return summary.passed_headline(verdict.cluster_under_test, verdict.failovers or 0)
     word, worst = "PASSED WITH WARNINGS" if verdict.valid is True else "FAILED", _main_impact(verdict)[0]
-    return f"{word}: {_lowercase_opening(name_cluster(worst.brief, worst.code, verdict.cluster_under_test))}"
+    sentence = name_cluster(worst.brief, worst.code, verdict.cluster_under_test)
+    return f"{word}: {_lowercase_opening(sentence, verdict)}"
 
 
 def _main_impact(verdict: Verdict) -> list[ImpactSentence]:
@@ -115,9 +113,12 @@ def _main_impact(verdict: Verdict) -> list[ImpactSentence]:
     return verdict.warning_impact if verdict.valid is True else verdict.impact
 
 
-def _lowercase_opening(sentence: str) -> str:
-    """Returns the sentence with its first letter in lowercase, unless it may start with a name."""
-    return sentence[0].lower() + sentence[1:] if _ORDINARY_OPENING.match(sentence) else sentence
+def _lowercase_opening(sentence: str, verdict: Verdict) -> str:
+    """Returns the sentence with its first letter in lowercase, unless it starts with a name."""
+    hosts = [host for result in verdict.results for finding in result.findings for host in finding.servers]
+    names = {"Onethrone", *verdict.cluster_under_test.split(), *hosts}
+    word = _CAPITALIZED_WORD.match(sentence)
+    return sentence[0].lower() + sentence[1:] if word and word[0] not in names else sentence
 
 
 def _violated(verdict: Verdict) -> str:
@@ -130,7 +131,7 @@ def _violated(verdict: Verdict) -> str:
 
 def _describe_warnings(verdict: Verdict) -> list[str]:
     """Returns a line for each type of warning. The one in the headline only needs its code, and how to use that."""
-    lines = [_with_code(warning) for warning in verdict.warning_impact]
+    lines = [_with_code(warning, verdict) for warning in verdict.warning_impact]
     if verdict.outcome == "warnings":
         code = verdict.warning_impact[0].code
         lines[0] = f"{code}: add --fail-on {code} to fail such runs, or --accept {code} if this is expected"
@@ -148,9 +149,9 @@ def _describe_settings(verdict: Verdict) -> list[str]:
     return ["; ".join(outcomes), *untested] if outcomes else untested
 
 
-def _with_code(impact: ImpactSentence) -> str:
+def _with_code(impact: ImpactSentence, verdict: Verdict) -> str:
     """Returns a warning's code and its first sentence, such as "lost-write: lost 3 of 90 acknowledged writes"."""
-    return f"{impact.code}: {_lowercase_opening(impact.brief).removesuffix('.')}"
+    return f"{impact.code}: {_lowercase_opening(impact.brief, verdict).removesuffix('.')}"
 
 
 def _advice_row(verdict: Verdict) -> dict[str, str]:
@@ -168,7 +169,7 @@ def _reason_row(verdict: Verdict) -> dict[str, str]:
         return {}
     first, *others = verdict.reasons
     group, more = group_reasons(verdict)[0], plural(len(others), "more reason")
-    title = _lowercase_opening(group.title).removesuffix(".")
+    title = _lowercase_opening(group.title, verdict).removesuffix(".")
     if first.endswith(title) or first in (NO_FAULT.message, NO_LEADER_EVER.message):
         return {"Advice": f"{group.advice} Add -v to see {more} for this verdict." if others else group.advice}
     reason = truncate(first.removeprefix(f"{title}: "), REASON_CHARS_MAX)

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.results import DNS_FAULT, ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.causes import circumstances, failovers, leases, servers, waits, writes
 from onethrone.harness.report.causes.lines import LINES_MAX, Diagnosis, ExplanationLine
@@ -116,6 +116,8 @@ def explanation_of(
 def explain_violation(record: RunEvidence, violation: ViolationRecord) -> Explanation:
     """Returns the explanation of a finding of any level, which must be one that `record` was built for."""
     group, proof, reasoning = record.group_of(violation), record.proof(violation), DIAGNOSERS.get(violation.code)
+    if violation.explained_by == DNS_FAULT:
+        reasoning = waits.dns_outage
     cause = reasoning(group, violation, proof) if reasoning and proof else None
     if cause is None:
         cause = servers.generic_diagnosis(group, violation, proof)

@@ -100,7 +100,7 @@ EXPLANATIONS = {
         "The report lists its errors under Clients.",
     ),
     "no-appends": (
-        "Appends stopped working, so the lists were not tested from then on.",
+        "Appends did not work, so the lists were not fully tested.",
         "Read the clients' errors in the report: the cause may be in the system or in its client.",
     ),
     "few-tries": (

@@ -9,10 +9,14 @@ from typing import Any
 import pytest
 
 from onethrone.checker import catalog, levels
+from onethrone.checker.impact import to_list
 from onethrone.checker.levels import WarningPolicy
+from onethrone.checker.results import VIOLATIONS_MAX, ViolationRecord
 from onethrone.checker.verdict import check
 from onethrone.harness.report.conclusion import conclusion
+from tests.checker.gray_histories import DEAF_LEADER, deafen, outage
 from tests.checker.guarantees.test_failover_cost import KEPT, enforcing, split_brain
+from tests.checker.history_builder import good
 from tests.checker.lease_builder import LeaseHistoryBuilder
 
 
@@ -91,3 +95,56 @@ def test_an_overlap_after_a_pause_is_a_warning_unless_it_is_fenced(
     assert (verdict.valid, [overlap.level for overlap in verdict.allowed_overlaps]) == (True, [level])
     assert "n2 and n3 were both leader for 4.8" in verdict.summary
     assert "fencing token" in verdict.summary
+
+
+@pytest.mark.parametrize(("fail_on", "outcome"), [((), "warnings"), (("two-primaries",), "inconclusive")])
+def test_a_promoted_warning_that_short_timeouts_can_cause_must_be_confirmed(
+    fail_on: tuple[str, ...], outcome: str, tmp_path: Path
+) -> None:
+    verdict = check(lossy(tmp_path, {"speedup": 4}), policy=WarningPolicy(fail_on))
+    assert (verdict.outcome, bool(verdict.unconfirmed)) == (outcome, bool(fail_on))
+
+
+@pytest.mark.parametrize(("code", "outcome"), [("lost-write", "passed"), ("stale-leader", "inconclusive")])
+def test_a_deadline_that_may_have_been_missed_cannot_pass_a_run_that_fails_on_it(
+    code: str, outcome: str, tmp_path: Path
+) -> None:
+    builder = good(unjudged=["stepping-down"])
+    builder.drop("state", at=2.3, process="n3")
+    builder.state("n3", at=3.7).time_error = 200_000_000
+    assert check(builder.write(tmp_path / "history.jsonl"), policy=WarningPolicy((code,))).outcome == outcome
+
+
+def test_a_long_list_of_findings_keeps_the_worst_of_each_code() -> None:
+    def finding(code: str, time: int, duration_s: float) -> ViolationRecord:
+        return ViolationRecord("stability", "", [], [], [], time, code=code, numbers={"duration_s": duration_s})
+
+    early = [finding("unprovoked-failover", time, 1) for time in range(VIOLATIONS_MAX)]
+    late = [finding("unprovoked-failover", 500, 9), finding("writes-rejected", 600, 1)]
+    assert to_list([*late, *early]) == [*early[:-2], *late]
+
+
+def test_the_headline_names_the_old_primary_that_did_not_step_down() -> None:
+    path = Path(__file__).parents[1] / "snapshots/inputs/histories/old-primary-never-demotes-without-rewind.jsonl.gz"
+    assert "two leaders for 3 min 8 s, because the old leader, n1, did not step down" in conclusion(path, check(path))
+
+
+def test_the_headline_continues_in_lowercase(tmp_path: Path) -> None:
+    builder = good(claimed=["linearizable"])
+    for value in range(1, 30):
+        builder.append(value, "fail", "n2", at=3 + value / 10)
+    path = builder.write(tmp_path / "history.jsonl")
+    assert "INCONCLUSIVE: appends did not work" in conclusion(path, check(path))
+
+
+@pytest.mark.parametrize(
+    ("policy", "outcome"),
+    [(None, "warnings"), (WarningPolicy(fail_on=("all",)), "failed"), (WarningPolicy(accept=("all",)), "passed")],
+)
+def test_a_policy_applies_to_every_group(policy: WarningPolicy | None, outcome: str, tmp_path: Path) -> None:
+    builder = outage(known_limits=[DEAF_LEADER], groups={"a": ["n1", "n2", "n3"]})
+    deafen(builder, "n3")
+    for op in builder.ops:
+        if op.f == "state":
+            op.value["group"] = "a"
+    assert check(builder.write(tmp_path / "history.jsonl"), policy=policy).outcome == outcome

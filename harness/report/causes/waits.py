@@ -84,9 +84,10 @@ def no_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diag
     start = f"From here on, {hosts} are a healthy majority"
     if group.timeline.shows_membership:
         start += f" (the voters are {join_names(group.timeline.voters_at(violation.time))})"
-    if violation.leader:
+    lost = violation.leader if "replaced" not in violation.numbers else None
+    if lost:
         obstacle = describe_obstacle(violation.numbers)
-        why = f"No replica took over from {violation.leader}"
+        why = f"No replica took over from {lost}"
         if "recovered_s" in violation.numbers:
             why += " before the deadline"
         if obstacle:
@@ -104,8 +105,18 @@ def no_leader(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diag
         if winner and group.timeline.until(winner) >= until:
             outcome += f" ({winner.host})"
     lines = [ExplanationLine(since, start), _ending_line(group, violation, outcome)]
-    activity = None if violation.leader else _activity_line(group, stuck[0], since, violation.time, until)
+    activity = None if lost else _activity_line(group, stuck[0], since, violation.time, until)
     return Diagnosis(why, [*lines, activity], (since, until), servers=stuck, scope=_scope(group, violation))
+
+
+def dns_outage(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains an outage that no deadline applied to, because of a DNS fault."""
+    since, until = _span(violation)
+    lines = [
+        ExplanationLine(since, "The outage begins"),
+        ExplanationLine(until, "It lasts at least until here"),
+    ]
+    return Diagnosis(violation.message, lines, (since, until), scope=_scope(group, violation))
 
 
 def _stuck_servers(group: Group, violation: ViolationRecord, leaders: list[str]) -> list[str]:

@@ -9,6 +9,7 @@ import pytest
 
 from onethrone.checker.history import HistoryError
 from onethrone.checker.watch import DEADLINE_PASSED, ConvergenceWatch
+from onethrone.harness.report.explanation import explanation_of
 from tests.checker.gray_histories import DEADLINES, outage
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.lease_builder import LeaseHistoryBuilder
@@ -50,13 +51,29 @@ def test_an_outage_says_who_asked_for_which_name_and_what_they_got(tmp_path: Pat
     add_dns_fault(builder := outage(), {"n1": ["n2"], "n2": ["n1"]}, 2, 29, "stale", fields=stale)
     builder.fault("f2", "pause", [{"paused": ["n3"]}], 2.5, 31)
     verdict = builder.check(tmp_path)
-    assert verdict.valid is True
-    assert verdict.details.startswith(
-        "Attributed to DNS faults, so not counted as a violation: at 2.5 s, there was no leader for 27.5 s "
-        "after n1 and n2 got a "
-        "stale address for n2.lab (10.0.0.2, now n1's) and n1.lab (10.0.0.1, now n2's) because of dns fault f1."
+    assert verdict.headline == "PASSED WITH WARNINGS: No leader for 27.5 s during a DNS fault."
+    (warning,) = verdict.warnings
+    assert warning.message == (
+        "there was no leader for 27.5 s; at the same time, n1 and n2 got a "
+        "stale address for n2.lab (10.0.0.2, now n1's) and n1.lab (10.0.0.1, now n2's) because of dns fault f1"
     )
-    assert verdict.dns_outages[0].faults[0]["asked"] == {"n1": ["n2"], "n2": ["n1"]}
+    assert warning.faults[0]["asked"] == {"n1": ["n2"], "n2": ["n1"]}
+    assert "stale address" in str(explanation_of(builder.ops, verdict))
+
+
+@pytest.mark.parametrize("has_leader", [False, True])
+@pytest.mark.parametrize(("fault_ends_at", "is_warning"), [(10, False), (20, True)])
+def test_an_outage_is_a_warning_if_it_fills_a_deadline_while_dns_fails(
+    has_leader: bool, fault_ends_at: int, is_warning: bool, tmp_path: Path
+) -> None:
+    builder = outage(until=4 if has_leader else 21, lookup_times=TIMES, client_timeout_s=2)
+    add_dns_fault(builder, EVERYBODY, 2, fault_ends_at, "timeout")
+    for number in range(2, 146):
+        builder.create(number, at=number / 2, type="fail" if 2.5 < number / 2 < 22 else "ok")
+    verdict = builder.check(tmp_path)
+    assert verdict.valid is True
+    assert [one.code for one in verdict.warnings] == ["not-serving" if has_leader else "no-leader"] * is_warning
+    assert bool(verdict.dns_outages) != is_warning
 
 
 def test_a_follower_that_stays_out_is_shown_and_a_brief_election_is_not(tmp_path: Path) -> None:
@@ -131,7 +148,8 @@ def test_a_known_limit_can_name_the_fault(tmp_path: Path) -> None:
     add_dns_fault(builder := outage(known_limits=[{"kind": "dns", "role": "follower"}]), {"n1": ["n2"]}, 2, 29)
     verdict = builder.check(tmp_path)
     assert (verdict.valid, len(verdict.warnings)) == (True, 1)
-    assert "n1 got NXDOMAIN for n2.lab" in verdict.details
+    assert "n1 got NXDOMAIN for n2.lab" in verdict.warnings[0].message
+    assert "every healthy majority had a leader" not in verdict.details
 
 
 def test_a_leader_needs_no_lookup_to_step_down(tmp_path: Path) -> None:

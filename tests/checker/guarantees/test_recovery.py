@@ -220,3 +220,14 @@ def test_a_diverged_member_need_not_rejoin_but_must_stop_acting_as_primary(
     if demotes_at:
         builder.idles("n1", demotes_at)
     assert builder.finish().check(tmp_path).violated == violated
+
+
+@pytest.mark.parametrize(("stale_until", "expected"), [(18, "passed"), (60, [("not-caught-up", "n2")])])
+def test_a_member_whose_very_first_read_is_stale_must_catch_up(
+    stale_until: int, expected: object, tmp_path: Path
+) -> None:
+    builder = cluster()
+    restart(builder, "n2", 10, follows_at=11)
+    for second in range(12, 90):
+        builder.read(1000 + second - 4, "n2", at=second + 0.5, found=second > stale_until)
+    assert outcome(finish(builder).check(tmp_path)) == expected

@@ -32,6 +32,8 @@ def status(verdict: Verdict) -> str:
         (STORE_DOWN, None, False, WORKED),
         (STORE_DOWN, None, True, BROKEN),
         (partition("n1", "d1 d2 d3"), None, True, BROKEN),
+        (partition("d1", "d2", "d3"), None, True, BROKEN),
+        (partition("d1", "d2 d3"), None, False, UNTESTED),
         (STORE_DOWN, ([{"paused": ["n3"]}], 25, 28), True, BROKEN),
         (STORE_DOWN, ([{"paused": ["n3"]}], 21, 22), True, UNTESTED),
         (STORE_DOWN, (partition("n1", "n3"), 15, 30), True, UNTESTED),

@@ -137,7 +137,8 @@ def test_an_outage_under_a_dns_fault_is_reported_with_that_name(
 ) -> None:
     run = onethrone.run(system, hosts="lab:3", schedule=ROOT / f"examples/schedules/{name}.toml", results=tmp_path)
     assert run.valid, run.summary
-    assert code in [outage.code for outage in run.verdict.dns_outages], run.summary
-    assert re.search(rf"got {got} for n\d\.lab\.internal", run.summary), run.summary
+    outages = [*run.verdict.dns_outages, *run.verdict.warnings]
+    assert code in [outage.code for outage in outages], run.summary
+    assert any(re.search(rf"got {got} for n\d\.lab\.internal", outage.message) for outage in outages), run.summary
     assert run.report is not None
     assert "Attributed to DNS faults, so not counted as a violation" in run.report.read_text()
