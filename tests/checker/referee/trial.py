@@ -42,6 +42,7 @@ LEASE_CHECKS: dict[str, Check] = {
     "failover": leases.failover,
 }
 OPT_IN = {"linearizable-reads", "linearizable", "lease-expiry"}
+DNS_WARNINGS = {"convergence": "no-leader", "availability": "not-serving"}
 OF_VALUES = ("durability", "linearizable-reads", "linearizable")
 OF_TIME = ("convergence", "gray-failures", "stepping-down", "availability", "catch-up", "failover")
 
@@ -95,6 +96,9 @@ def _findings(case: Case, name: str) -> Iterator[Finding]:
         yield finding._replace(answer=_weakened(case, name, finding.answer))
     if case.is_misdated and name in ("gray-failures", "availability", "mutual-exclusion"):
         yield Finding(OPEN, is_tolerated=True)
+    # The referee does not time outages during DNS faults, and only knows that they are warnings at most.
+    if name in DNS_WARNINGS and (with_effect(case, "name", "names") or any("moved" in f.value for f in faults(case))):
+        yield Finding(OPEN, (DNS_WARNINGS[name],), is_tolerated=True)
 
 
 def _weakened(case: Case, name: str, answer: Answer) -> Answer:
