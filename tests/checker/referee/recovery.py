@@ -116,8 +116,8 @@ def catch_up(case: Case) -> Iterator[Answer | Finding]:
     for host in case.roles if answered else ():
         reads = [op for op in case.clients if op["f"] in ("read", "read-all") and op.get("server") == host]
         for series in _backlogs(case, host):
-            if any(op["type"] == "ok" and op["index"] < series[-1][0]["index"] for op in reads):
-                has_read = any(op["type"] == "ok" and op["index"] < series[0][0]["index"] for op in reads)
+            if any(op["type"] == "ok" and op["index"] <= series[-1][1]["index"] for op in reads):
+                has_read = any(op["type"] == "ok" and op["index"] <= series[0][1]["index"] for op in reads)
                 is_due = has_read and (not case.run.get("leader_reads") or len(answered) > 1)
                 yield from _backlog(case, host, series, is_due=is_due)
 
