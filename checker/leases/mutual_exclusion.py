@@ -78,11 +78,6 @@ class Overlap:
         return tuple(sorted((self.older.host, self.newer.host)))
 
     @property
-    def is_fenced(self) -> bool:
-        """Whether the newer leader has a higher fencing token, so that a resource can reject the older leader."""
-        return self.older.token is not None and self.newer.token is not None and self.older.token < self.newer.token
-
-    @property
     def may_be_turns(self) -> bool:
         """Whether the candidates may just be taking turns quickly, because neither announces its leaderships."""
         return not (self.older.announced or self.newer.announced)
@@ -137,7 +132,7 @@ def check(table: Table) -> Result:
             findings.append(finding, ("presence", "absence"), None if lease.strict else allowance.uncertainty)
             continue
         limits.append(finding)
-        if overlap.is_fenced:
+        if _is_fenced(table, overlap):
             findings.add_statistic(finding)
         else:
             finding.advice = FENCING_ADVICE
@@ -145,6 +140,20 @@ def check(table: Table) -> Result:
     late_work_reports = () if findings.count > len(limits) else _uncertainties_about_late_reports(table)
     reasons = [turns] if turns else [*_uncertainties(leaderships(table)), *late_work_reports]
     return findings.result(_stats(table, limits), reasons, None if has_moved(table) else NEVER_MOVED)
+
+
+def _is_fenced(table: Table, overlap: Overlap) -> bool:
+    """Returns True if the deposed leader has the lower fencing token, so that a resource can reject its work."""
+    older, newer = overlap.older, overlap.newer
+    if older.token is None or newer.token is None:
+        return False
+    if older.token < newer.token:
+        return True
+    # On a volatile lock service, a long pause ends a leadership. The deposed leader then wakes up as the newer one.
+    return newer.token < older.token and any(
+        (earlier.host, earlier.token) == (newer.host, newer.token) and earlier.begun < older.begun
+        for earlier in leaderships(table)
+    )
 
 
 def _stats(table: Table, limits: Sequence[ViolationRecord]) -> dict[str, float]:

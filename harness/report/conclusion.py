@@ -182,7 +182,7 @@ def _further_impact(verdict: Verdict) -> Iterator[str]:
     yield from (impact.text for impact in verdict.impact[1:LISTED_MAX])
     fenced = [overlap for overlap in verdict.allowed_overlaps if overlap.level == "statistic"]
     for impact in impact_of(fenced, verdict.results, verdict.words):
-        yield f"{impact.brief} Fencing tokens can make that harmless."
+        yield f"{impact.brief} That is harmless if the protected resource checks the fencing token."
     yield verdict.fault_impact_text
     yield dns_outages.describe(verdict.dns_outages)
 

@@ -35,6 +35,18 @@ def paused_leader(old_token: int | None, new_token: int | None) -> LeaseHistoryB
     return builder.finish(90)
 
 
+@pytest.mark.parametrize(("resumed_with", "level"), [(2, "statistic"), (1, "warning")])
+def test_a_leader_that_wakes_up_with_its_old_token_is_fenced_on_a_volatile_lock_service(
+    resumed_with: int, level: str, tmp_path: Path
+) -> None:
+    builder = LeaseHistoryBuilder(volatile=True)
+    builder.works("n2", 1, 10, 2)
+    builder.pause("n2", 10.1, 40)
+    builder.works("n2", 40, 42, resumed_with)
+    builder.works("n3", 20, 90, 3)
+    assert [overlap.level for overlap in builder.finish(90).check(tmp_path).allowed_overlaps] == [level]
+
+
 def test_the_table_lists_only_real_codes() -> None:
     assert levels.LEVELS.keys() <= catalog.violation_types().keys()
 

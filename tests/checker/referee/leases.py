@@ -132,6 +132,14 @@ def _too_long(case: Case, span: Span, holder: str, *rivals: str) -> Answer:
     return OPEN
 
 
+def _is_fenced(case: Case, old: Leadership, new: Leadership) -> bool:
+    """Whether the later token is higher. A candidate may come back with a token from before its rival began."""
+    if old.token is None or new.token is None:
+        return False
+    earlier_tokens = [one.token for one in leaderships(case) if one.host == new.host and one.begun < old.begun]
+    return old.token < new.token or (new.token < old.token and new.token in earlier_tokens)
+
+
 def mutual_exclusion(case: Case) -> Iterator[Answer | Finding]:
     calm = min((fault.since for fault in faults(case)), default=inf)
     pairs = [(a, b) for a, b in permutations(leaderships(case), 2) if a.host != b.host and a.begun <= b.begun]
@@ -142,7 +150,7 @@ def mutual_exclusion(case: Case) -> Iterator[Answer | Finding]:
             answer = VIOLATED if case.run["lease"].get("strict") else _too_long(case, span, old.host, new.host)
             is_unclear = turns or case.by_silence_of(old.host, new.host) != VIOLATED
             yield answer | UNCERTAIN if is_unclear else answer
-            is_fenced = old.token is not None and new.token is not None and old.token < new.token
+            is_fenced = _is_fenced(case, old, new)
             if answer & HELD and not is_fenced:
                 yield Finding(VIOLATED if answer == HELD and not is_unclear else OPEN, ("overlap",), is_tolerated=True)
         if _too_long(case, (new.begun, earliest(old.work_reports[-1])), old.host, new.host) != HELD:
