@@ -25,7 +25,7 @@ from onethrone.checker.facts.forgetting.changes import DataChange, as_faults
 from onethrone.checker.facts.table import Table
 from onethrone.checker.impact import describe_causes, to_list
 from onethrone.checker.interface import ViolationType
-from onethrone.checker.levels import LEVELS, Level, level_of
+from onethrone.checker.levels import Level, level_of
 from onethrone.checker.results import (
     DATA_FAULT,
     NOT_TESTED,
@@ -199,14 +199,6 @@ class Findings:
         """Returns True if a proven finding of this type would fail the run. `is_tolerated` is as for `append`."""
         return self._level_of(kind.code, self._result.checked and not is_tolerated) == "failure"
 
-    def _has_promoted_deadline(self) -> bool:
-        """Returns True if this guarantee's deadline is not enforced, but `--fail-on` makes a miss fail the run."""
-        name = self._result.name
-        if self._result.checked or not catalog.is_liveness(name):
-            return False
-        misses = [kind for kind in catalog.guarantees()[name].violation_types if kind.code not in LEVELS]
-        return any(self.would_fail(kind) for kind in misses)
-
     def _level_of(self, code: str, is_ruled_out: bool) -> Level:
         """Returns the level that a proven finding with this code has in this run."""
         return "statistic" if self._is_harmless else level_of(code, is_ruled_out, self._table.run.warning_policy)
@@ -271,9 +263,7 @@ class Findings:
         result = self._result
         result.stats = stats
         result.tested = bool(self.count or not untested)
-        reasons = list(reasons)
         result.inconclusive += reasons
-        result.needs_proof |= bool(reasons) and self._has_promoted_deadline()
         if untested and not result.tested:
             result.inconclusive.append(Reason(NOT_TESTED, untested))
         result.more_violations += len(result.violations[VIOLATIONS_MAX:])
