@@ -27,7 +27,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final, Literal, NamedTuple
 
-from onethrone.checker.facts import disturbances, writes
+from onethrone.checker.facts import disturbances, replicas, writes
 from onethrone.checker.facts.conditions import conditions, leaders
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.leaderships import ReportedLeadership, leaderships, stretches
@@ -115,6 +115,9 @@ def _tenure(table: Table, leadership: ReportedLeadership) -> Tenure | None:
     if not table.run.replication:
         is_stated = any(op.value.epoch is not None and not op.value.epoch_inferred for op in leadership.reports)
         return Tenure(host, began.time, leadership.epoch if is_stated else None, began, ended)
+    primary = replicas.primaries(table).at(began.time)
+    if primary not in ("", host) and began.time not in replicas.lost(table, primary):
+        return None  # It led beside the real primary. If it is left over later, nobody has chosen it.
     since = table.when("primary", of=host).recorded.first_from(began.time)
     return Tenure(host, since, None, began, ended) if since < (ended.time if ended else FOREVER) else None
 

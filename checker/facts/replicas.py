@@ -11,12 +11,15 @@ lead, or is isolated from enough coordinators to be deposed.
 The rules:
 
 1.  A replica that begins to lead was promoted. Any other member that leads takes over only from a lost primary, so an
-    old primary that returns as primary does not take over. With a lock, neither does one that has not stepped down yet.
-    But if two members were promoted together, the one that stays takes over when the other steps down.
+    old primary that returns as primary does not take over. With a lock, neither does one that has not stepped down yet,
+    until a member switches over to it. But if two members were promoted together, the one that stays takes over when
+    the other steps down.
 2.  While the primary is lost, each replica keeps the status that it had. But a fault on the replica ends `caught-up`.
     So does the restart of a coordinator that is not a DCS, because it may not know the replicas or find them stale.
+    In synchronous mode, no replica becomes `caught-up` while the primary is lost or has no DCS.
 3.  Coordinators promote the most advanced replica. So a replica that they could have chosen has not diverged, unless
-    the old primary was still leading. Any other member may have diverged, until it follows a primary again.
+    the old primary was still leading, or the new primary never followed it. Any other member may have diverged, until
+    it follows a primary again.
 4.  Diverging explains why a member does not rejoin, but not why it stays primary. So a member does not count as
     `diverged` while it reports being primary or keeps acknowledging writes.
 
@@ -34,7 +37,7 @@ from typing import Final, NamedTuple
 
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.fact import IMPAIRING, ON_LINKS, Extent, Fact, Rows
-from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span, StepFunction, sweep, union
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, Span, StepFunction, sweep, union
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.replication import Replication
@@ -96,20 +99,34 @@ def primaries(table: Table) -> StepFunction[str]:
     holds_lock = table.run.replication is not None and table.run.replication.holds_lock
     promoted = {time: host for host in voters for time in promotions(table, host)}
     able = sweep({host: ALWAYS - lost(table, host) for host in voters}, frozenset)
-    for time in sorted({*promoted, *able.times}):
+    joins = [since for _, extent in table.rows("follows") for since, _ in extent.recorded]
+    for time in sorted({*promoted, *able.times, *joins}):
         since, primary = changes[-1]
         rivals = [(_leads_since(table, host, time), host) for host in able.at(time)]
-        # A member that has been able to lead all along may be the one that really has the lock.
         heirs = [
             (began, host)
             for began, host in rivals
-            if began >= since or not holds_lock or not lost(table, host).overlapping(since, time)
+            if began >= since or not holds_lock or _may_have_lock(table, host, primary, since, time)
         ]
         if time in promoted:
             changes.append((time, promoted[time]))
         elif heirs and primary not in able.at(time):
             changes.append((time, max(heirs)[1]))
     return StepFunction(changes)
+
+
+def _may_have_lock(table: Table, host: str, primary: str, since: int, time: int) -> bool:
+    """Returns True if `host`, which already led when `primary` took over at `since`, may have the lock at `time`.
+
+    That is so if it has been able to lead all along, or if `primary` or one of its replicas has switched over to it.
+    """
+    if not lost(table, host).overlapping(since, time):
+        return True
+    return any(
+        member == primary or _following(table, member, primary).overlapping(since, time)
+        for member in table.run.voters
+        if time in _following(table, member, host)
+    )
 
 
 @derived
@@ -189,14 +206,28 @@ def _as_replica(table: Table, settings: Replication, host: str, primary: str) ->
     restarts = [span for watcher in watchers for span in table.when("down", "paused", of=watcher).may]
     setbacks = impaired | Intervals((until, until + 1) for _, until in restarts if until < FOREVER)
     interrupted = setbacks | _bad_link(table, host, primary, *ON_LINKS)
+    # Only the primary's agent can make a replica the synchronous standby, and it needs the DCS for that.
+    unregistered = away | _without_coordinators(table, primary) if settings.synchronous else NEVER
+    settle_ns = round(settings.settle_s * 1e9)
     caught_up: list[Span] = []
     for since, until in following - interrupted:
-        if (settled_at := since + round(settings.settle_s * 1e9)) < until:
+        settled = (start + settle_ns for start, end in unregistered.gaps(since, until) if start + settle_ns < end)
+        if (settled_at := next(settled, None)) is not None:
             kept_until = _while_lost(away, until, 0 if until in interrupted else POLL_NS)
             caught_up.append((settled_at, min(kept_until, setbacks.first_from(until))))
     lately = ((since, min(FOREVER, until + table.run.convergence_ns)) for since, until in following)
     standby = [(since, _while_lost(away, until, 0)) for since, until in lately if settings.synchronous]
     return {"caught-up": Intervals(caught_up), "standby": Intervals(standby)}
+
+
+def _without_coordinators(table: Table, host: str) -> Intervals:
+    """Returns the times at which half of the coordinators or more may be offline, or have a bad link to `host`."""
+    coordinators = table.run.coordinators
+    missing = {
+        other: table.when("down", "paused", of=other).may | _bad_link(table, host, other, "drops")
+        for other in coordinators
+    }
+    return sweep(missing, len).where(lambda count: 2 * count >= max(1, len(coordinators)))
 
 
 def _while_lost(away: Intervals, time: int, slack_ns: int) -> int:
@@ -211,11 +242,15 @@ def _may_diverge(table: Table, settings: Replication, host: str, promoted_at: in
     """Returns True if `host` may hold writes that the primary promoted at `promoted_at` does not have.
 
     Coordinators promote the most advanced replica, so a replica that they could have chosen cannot be ahead, unless the
-    old primary was still leading.
+    old primary was still leading. But a member that never followed the old primary may be ahead on another timeline.
     """
     before = promoted_at - 1
-    if not (old := primaries(table).at(before)):
+    takeover = next((one for one in takeovers(table) if one.time == promoted_at), None)
+    if takeover is None:
         return False
+    old = takeover.old
+    if not _following(table, takeover.new, old).overlapping(takeover.old_since, promoted_at):
+        return True
     has_bad_link = any(before in _bad_link(table, host, other, *ON_LINKS) for other in _others(table, old))
     could_be_chosen = before in _as_replica(table, settings, host, old)["caught-up"] and not has_bad_link
     is_passed_over = settings.synchronous or host in settings.ineligible

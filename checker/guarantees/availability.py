@@ -344,7 +344,7 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
     served, duties = writes.served(table), [duty for _, duty in _duties(table, majorities, "may")]
     phases = {phase: (since, until) for since, until, phase in table.phases if phase in RECOVERY_NAMES}
     for phase, (began, ended) in phases.items():
-        if not majorities.where(lambda one: one and not one.is_read_only).overlapping(began, ended):
+        if not _had_to_accept_writes(table, began, ended):
             continue
         reason = Reason("no-recovery", f"no write was acknowledged at the end of the {RECOVERY_NAMES[phase]} phase")
         duty = next((duty for duty in reversed(duties) if duty.since < ended), None)
@@ -358,6 +358,18 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
             _has_failed(table, since, duty.until) or not served.touches(max(duty.since, began), duty.until)
         ):
             yield reason, (since, duty.until)
+
+
+def _had_to_accept_writes(table: Table, began: int, ended: int) -> bool:
+    """Returns True if a healthy majority was able to accept writes in the recovery phase between these times, in ns.
+
+    While faults are healed, a primary may seem able to for an instant, and then turn out to lack replicas or its lock.
+    """
+    writable = certain_majority(table).where(lambda one: one and not one.is_read_only).within(began, ended)
+    at_end = conditions(table, "sure").at(ended - 1).expected
+    if table.run.replication and (at_end is None or at_end.is_read_only):
+        return writable.length_ns > recent_ns(table.run)
+    return bool(writable)
 
 
 # ---- in words --------------------------------------------------------------------------------------------------------

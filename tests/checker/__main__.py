@@ -5,6 +5,7 @@
 prints how often the referee gave each answer, and each disagreement with its seed and a minimal file.
 The exit code is 1 if there is any.
 With `--histories leases`, the histories are those of candidates for a lease.  With `members`, the members change.
+With `primaries`, they are those of Patroni and Sentinel.
 With `recoveries`, clients are busy, and leaders and members misbehave between faults.
 
 The folder also has the counts so far: the same command with `--resume` goes on where the last one was stopped.

@@ -15,25 +15,28 @@ from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.random_leases import random_lease_history
 from tests.checker.random_membership_changes import RandomChanges
+from tests.checker.random_primaries import random_primary_history
 from tests.checker.random_recoveries import random_recovery_history
 from tests.checker.referee.answers import ACCEPTED, FAILED, HELD, INCONCLUSIVE, LEVELS, PASSED, WARNINGS, Answer
 from tests.checker.referee.levels import CODES
+from tests.checker.referee.primaries.trial import PRIMARY_CODES
 from tests.checker.referee.trial import CHECKS, LEASE_CHECKS, referee_answers
 
 LABELS = {True: PASSED, False: FAILED, "unknown": INCONCLUSIVE}
 NOT_TESTED, INEXACT = "not tested", "inexact"
 Verdicts = dict[str, str]
-ALL_CODES = tuple(code for codes in CODES.values() for code in codes)
+ALL_CODES = tuple(dict.fromkeys(code for codes in (*CODES.values(), PRIMARY_CODES) for code in codes))
 ROWS = (*CHECKS, *LEASE_CHECKS, *ALL_CODES, "verdict", "outcome")
 GENERATORS: dict[str, Callable[[int], RandomHistory]] = {
     "servers": random_history,
     "members": partial(random_history, kind=RandomChanges),
     "leases": random_lease_history,
     "recoveries": random_recovery_history,
+    "primaries": random_primary_history,
 }
 """By who holds the election: the same servers all along, members that change, or candidates for a lease.
 
-"recoveries" has servers with busy clients, and long calm times between faults.
+"recoveries" has servers with busy clients, and long calm times between faults. In "primaries", coordinators decide.
 """
 
 
@@ -70,10 +73,12 @@ def differences(checkers: Verdicts, referee: dict[str, Answer]) -> list[Kind]:
     """Where they differ; on a code or on the whole run only if they agree on every guarantee.
 
     To the referee, a guarantee that is not enforced or not tested has passed: nothing speaks against it.
+    For a primary, it only gives the level of each code and the outcome.
     """
+    rows = ROWS if "verdict" in referee else (*ALL_CODES, "outcome")
     kinds = [
         Kind(name, checkers.get(name, "not checked"), " or ".join(sorted(referee.get(name, ["not checked"]))))
-        for name in ROWS
+        for name in rows
         if checkers.get(name, PASSED).replace(NOT_TESTED, PASSED) not in referee.get(name, HELD)
     ]
     return [kind for kind in kinds if kind.guarantee in CHECKS | LEASE_CHECKS] or kinds[:1]
@@ -97,6 +102,9 @@ def compare_file(path: Path) -> tuple[dict[str, Answer], list[Kind]]:
 
 def shrink(history: RandomHistory, kind: Kind, path: Path) -> RandomHistory:
     """A history in which no op can be dropped, on which the two disagree in the same way."""
+    if "replication" in history.ops[0]["value"]:  # The referee for primaries only reads complete histories.
+        history.write(path)
+        return history
     while True:
         for smaller in shrinks(history):
             if kind in compare(smaller, path)[1]:

@@ -9,12 +9,13 @@ from statistics import mean
 import pytest
 
 from tests.checker.comparison import GENERATORS, checked, compare_file, differences
-from tests.checker.referee.answers import VIOLATED, Answer
+from tests.checker.referee.answers import PASSED, VIOLATED, Answer
+from tests.checker.referee.case import read
 from tests.checker.referee.trial import CHECKS, LEASE_CHECKS, referee_answers
 
 HERE = Path(__file__).parent
 STORED = sorted([*HERE.glob("disagreements/*.jsonl"), *HERE.parent.glob("histories/*.jsonl")])
-SEEDS = {"servers": 70, "members": 15, "leases": 50, "recoveries": 40}
+SEEDS = {"servers": 70, "members": 15, "leases": 50, "recoveries": 40, "primaries": 60}
 PLANTED = {
     "the failover deadline is endless": ("servers", "schema.RunOp.convergence_ns", 10**15),
     "a leader must step down at once": ("servers", "schema.RunOp.stepping_down_ns", 0),
@@ -30,6 +31,8 @@ PLANTED = {
     "members may recover slowly": ("recoveries", "recovery.DEADLINE_MIN_NS", 10**15),
     "a server gets no time to boot": ("recoveries", "guarantees.convergence.head_starts", lambda _: {}),
     "no replica is delayed": ("recoveries", "schema.RunOp.delays_s", {}),
+    "there is never a split brain": ("primaries", "failover_cost.split_brains", lambda _: []),
+    "a primary never changes": ("primaries", "facts.replicas.takeovers", lambda _: []),
     "a lease never expires": ("leases", "schema.LeaseTerms.duration_ns", 10**15),
 }
 """Changes to the checker: the histories that show each, what it replaces, and by what."""
@@ -54,6 +57,17 @@ def disagreements(answers: Answers, histories: str) -> Iterator[str]:
 @pytest.mark.parametrize("histories", SEEDS)
 def test_they_agree_on_random_histories(histories: str, answers: Answers) -> None:
     assert list(disagreements(answers, histories)) == []
+
+
+def test_a_correct_primary_has_only_the_costs_of_its_settings(answers: Answers) -> None:
+    harmless = {"lost-write", "two-primaries", "did-not-rejoin", "outcome"}
+    for path in (path for path in answers if path.stem.startswith("primaries")):
+        run = read(path)[0]["value"]
+        replicas = run["ensemble"].keys() - {"n1", *run["replication"]["deciders"]}
+        if "bug" not in run and replicas - set(run["replication"]["ineligible"]):
+            assert [
+                code for code, answer in answers[path].items() if PASSED not in answer and code not in harmless
+            ] == []
 
 
 def test_most_answers_are_exact(answers: Answers) -> None:

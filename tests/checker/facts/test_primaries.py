@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.facts import lost_leaders
+from onethrone.checker.history import read
 from onethrone.checker.loading import load
 from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, ConvergenceWatch
 from onethrone.harness.report.changes.elections import elections_of
@@ -310,3 +312,65 @@ def test_the_watch_waits_for_the_promotion_and_gives_a_diverged_member_one_deadl
     builder.streams("n3", "n2", 15.5)
     assert converges_at(builder, 11) == 19
     assert converges_at(failed_over(rewinds=False), 31) == 41
+
+
+@pytest.mark.parametrize(("streams_at", "violated"), [(3, DUE), (12, NOT_DUE)])
+@pytest.mark.parametrize("obstacle", [{"paused": ["n1"]}, {"down": ["d1", "d2"]}])
+def test_a_replica_is_no_standby_until_the_primary_could_register_it(
+    obstacle: Any, streams_at: float, violated: list[str], tmp_path: Path
+) -> None:
+    builder = PrimaryHistoryBuilder(holds_lock=True, failsafe=True, synchronous=True, settle_s=3)
+    builder.idles("n2", 2)
+    builder.streams("n2", "n1", streams_at)
+    builder.hit([obstacle], 10, 21)
+    builder.kill("n1", 20)
+    assert builder.finish().check(tmp_path).violated == violated
+
+
+def test_an_old_primary_has_the_lock_again_once_its_successor_follows_it(tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(**LOCK)
+    builder.writes("n1", 1, 1, 10)
+    builder.hit([{"paused": ["n1"]}], 10, 20)
+    builder.promote("n2", 15)
+    builder.writes("n2", 10, 16, 18)
+    builder.hit([{"paused": ["n2"]}], 18, 25)
+    builder.streams("n2", "n1", 26)
+    builder.writes("n1", 12, 27, 62)
+    verdict = builder.finish(n1=[[1, 9], [12, 46]]).check(tmp_path)
+    assert (verdict.outcome, [finding.code for finding in verdict.findings]) == ("warnings", ["lost-write"])
+
+
+def test_a_replica_may_have_diverged_from_a_new_primary_that_never_followed_the_old_one(tmp_path: Path) -> None:
+    builder = failed_over(3, holds_lock=True, rewinds=False)
+    builder.streams("n3", "n2", 16)
+    builder.kill("n2", 29)
+    builder.idles("n3", 29.2)
+    builder.promote("n1", 35)
+    assert builder.finish().check(tmp_path).violated == []
+
+
+def test_an_old_primary_that_restarts_as_primary_does_not_depose_its_successor(tmp_path: Path) -> None:
+    builder = failed_over(3)
+    builder.streams("n3", "n2", 16)
+    builder.promote("n1", 31)
+    builder.kill("n2", 33)
+    builder.promote("n3", 36, "n1")
+    losses = lost_leaders.losses(load(read(builder.finish().write(tmp_path / "history.jsonl"))))
+    assert [(loss.tenure.host, loss.report.time // 10**9) for loss in losses] == [("n1", 10), ("n2", 33)]
+
+
+def test_a_majority_that_exists_for_an_instant_does_not_have_to_accept_a_write(tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(**LOCK)
+    builder.writes("n1", 1, 1, 10)
+    builder.hit([{"down": ["d1", "d2"]}], 10, 19)
+    builder.idles("n1 n2", 12)
+    builder.phase("majority", 19.5)
+    builder.hit([{"down": ["d2", "d3"]}], 20, 30.1)
+    builder.writes("n1", 10, 19, 30, "fail")
+    builder.phase("everyone", 30)
+    builder.promote("n1", 32, "n2")
+    builder.writes("n1", 21, 33, 40)
+    builder.phase("end", 40)
+    builder.read_all("n1", [[1, 9], [21, 27]], 40.5)
+    builder.end(41)
+    assert builder.check(tmp_path).reasons == []

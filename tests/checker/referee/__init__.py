@@ -13,5 +13,6 @@ outcomes.  It does not ask whether a guarantee was tested, and knows neither sen
     waits        the two clocks
     safety, values, lists, exits, liveness, recovery, stability, leases        the guarantees
     levels       failures and warnings
+    primaries    all of this for a primary and its replicas
     trial        all of them, and the verdict
 """

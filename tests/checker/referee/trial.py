@@ -15,6 +15,7 @@ from tests.checker.referee.case import Case, read
 from tests.checker.referee.faults import faults, with_effect
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.members import changes
+from tests.checker.referee.primaries.trial import primary_answers
 
 Check = Callable[[Case], Iterable[Answer | Finding]]
 CHECKS: dict[str, Check] = {
@@ -49,7 +50,10 @@ OF_TIME = ("convergence", "gray-failures", "stepping-down", "availability", "cat
 
 def referee_answers(path: Path) -> dict[str, Answer]:
     """The answer for each guarantee, for the "verdict" and the "outcome", and the worst level of each code."""
-    run = Case(read(path))
+    ops = read(path)
+    if "replication" in ops[0]["value"]:
+        return primary_answers(ops)
+    run = Case(ops)
     groups, enforced = [Case(run.file, name) for name in run.groups] or [run], _enforced(run)
     rated = {
         name: [
