@@ -103,6 +103,7 @@ class RandomRecoveries(RandomOutages):
         self.do(fault_type, value)
 
     def heal_all(self) -> None:
+        self.wait(0.5)
         while self.faults:
             self.end_fault()
 

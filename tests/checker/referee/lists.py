@@ -90,7 +90,7 @@ def _stopped(case: Case, appends: list[recovery.Call], shown: set[int]) -> Answe
 
 def has_an_order(ops: list[Op], run: Op) -> bool:
     """For the ops of one key, each of which has its `invoke`."""
-    steps, are_fresh = [], "linearizable-reads" in run["claimed"]
+    steps, are_fresh = [], "linearizable-reads" in set(run["claimed"]) - set(run.get("unjudged", ()))
     for position, invoke in enumerate(ops):
         answer = next((op for op in ops[position + 1 :] if op["process"] == invoke["process"]), invoke)
         _, value, result = answer["value"]

@@ -74,11 +74,12 @@ def _is_brief(case: Case, since: float, until: float) -> bool:
     return until - since < case.detection and not cut_short and not wrote
 
 
-def _outages(case: Case, reading: str, *, gray: bool) -> Iterator[Wait]:
+@lru_cache(maxsize=16)
+def _outages(case: Case, reading: str, *, gray: bool) -> list[Wait]:
     late = (late_in_best_case if reading == BEST_CASE else late_in_worst_case)(
         case, _leaderless(case, reading), case.convergence
     )
-    return (wait for wait in late if any((due := certain(case, t.moment)) and due.is_gray for t in wait) == gray)
+    return [wait for wait in late if any((due := certain(case, t.moment)) and due.is_gray for t in wait) == gray]
 
 
 def _unless_witnessed(case: Case, wait: Wait) -> Answer:
@@ -121,17 +122,21 @@ def _codes(case: Case, wait: Wait) -> tuple[str, ...]:
     return "no-leader", "not-following"
 
 
-def _outage(case: Case, wait: Wait, answer: Answer) -> Finding:
+def _outage(case: Case, wait: Wait, answer: Answer, *codes: str) -> Finding:
     """If `convergence` is not enforced, a system that always has a leader may simply not report its followers."""
-    leaderless = length(tick for tick in wait if not any(fact[0] == "leads" for fact in tick.moment.may))
-    is_harmless = "convergence" in case.run.get("unjudged", ()) and leaderless < length(wait)
-    return Finding(answer | HELD if is_harmless else answer, _codes(case, wait))
+    has_leader = any(fact[0] == "leads" for tick in wait for fact in tick.moment.may)
+    is_harmless = "convergence" in case.run.get("unjudged", ()) and has_leader
+    return Finding(answer | HELD if is_harmless else answer, codes)
 
 
 def convergence(case: Case) -> Iterator[Answer | Finding]:
-    yield from (_outage(case, wait, _unless_witnessed(case, wait)) for wait in _outages(case, BEST_CASE, gray=False))
+    for wait in _outages(case, BEST_CASE, gray=False):
+        yield _outage(case, wait, _unless_witnessed(case, wait), *_codes(case, wait))
+    gray = [(w[0].moment.since, w[-1].moment.until) for one in WORST_CASE for w in _outages(case, one, gray=True)]
     for wait in (wait for reading in WORST_CASE for wait in _outages(case, reading, gray=False)):
-        yield _outage(case, wait, _uncertain(case, wait))._replace(codes=("no-leader", "not-following"))
+        is_also_gray = any(within(tick.moment, gray) for tick in wait)  # then `gray-failures` may have this outage
+        answer = _uncertain(case, wait) | HELD if is_also_gray else _uncertain(case, wait)
+        yield _outage(case, wait, answer, "no-leader", "not-following")
     yield from (_recovery(case, names) for names in RECOVERIES)
     yield from (_boots(case, host) for host in (case.voters if case.group else case.roles))
 
@@ -140,7 +145,8 @@ def _recovery(case: Case, names: tuple[str, str]) -> Answer:
     if not case.phases(*names):
         return UNCERTAIN
     since, until = case.phases(*names)[-1]
-    since = max([since, *(fault.since for fault in faults(case) if fault.since < until)])
+    starts = [fault for fault in faults(case) if fault.ops[0]["value"]["step"] == "start"]
+    since = max([since, *(fault.since for fault in starts if fault.since < until)])
     blurred = [*(period.may for period in periods(case)), *steps(case, "ok", "info", "fail")]
     answer = UNCERTAIN
     for moment in moments(case):
@@ -153,7 +159,7 @@ def _recovery(case: Case, names: tuple[str, str]) -> Answer:
         faulted = "everyone" in names and any(fault.at(moment.since)[1] for fault in faults(case))
         shown = all(has(moment.sure, host, "joined") and not has(moment.may, host, "assumed") for host in due.hosts)
         if shown and not faulted and not within(moment, blurred) and _leaders(case, moment, WORST_CASE[0]):
-            return HELD
+            return NOT_VIOLATED if case.silent else HELD
     return answer
 
 
@@ -189,7 +195,8 @@ def gray_failures(case: Case) -> Iterator[Answer | Finding]:
         if _is_too_old(case, wait):
             yield UNCERTAIN
         else:
-            yield OPEN if _may_be_known_limit(case, wait) else _unless_witnessed(case, wait)
+            answer = OPEN if _may_be_known_limit(case, wait) else _unless_witnessed(case, wait)
+            yield _outage(case, wait, answer, "gray-outage")
     for wait in (wait for reading in WORST_CASE for wait in _outages(case, reading, gray=True)):
         always_gray = all((due := certain(case, tick.moment)) and due.is_gray for tick in wait)
         yield _uncertain(case, wait) | (UNCERTAIN if always_gray else HELD)  # or else `convergence` may have it

@@ -232,6 +232,8 @@ def leaders(case: Case, roles: Facts, effects: Facts, members: Members, any_quor
             for fact in roles
             if fact[0] == "follows" and fact[2] in (None, case.sids[leader]) and len({fact[3], epoch} - {None}) < 2
         }
+        if any_quorum and "convergence" in case.run.get("unjudged", ()):  # it may not report its followers
+            behind |= members.voters
         behind = {
             host
             for host in behind

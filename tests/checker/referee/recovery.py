@@ -56,12 +56,14 @@ def serving(case: Case, host: str, *, surely: bool) -> list[Span]:
     def must_serve(moment: Moment) -> bool:
         roles = moment.sure if surely else moment.may
         roles |= {("stalled", period.host) for period in stalls if within(moment, [period.may])}
-        if not within(moment, healed(case)) or within(moment, booting) or not has(roles, host, "joined"):
+        if not within(moment, healed(case)) or within(moment, booting):
             return False
-        if surely and (host in moment.members.outsiders or case.groups):
+        if case.groups:  # the referee does not know in which group a value is
+            return not surely
+        if not has(roles, host, "joined") or (surely and host in moment.members.outsiders):
             return False
         views = [bool(leaders(case, roles, effects, moment.members)) for effects in (moment.sure, moment.may)]
-        return all(views) if surely else any(views) or bool(case.groups)
+        return all(views) if surely else any(views)
 
     return joined(filter(must_serve, cut(moments(case), (time for span in booting for time in span))))
 
@@ -194,7 +196,8 @@ def _backlog(case: Case, host: str, series: list[Call], *, is_due: bool) -> Iter
     answer = _timed(case, host, spans, restarts, deadline(case) + values.delay(case, series[0][0]), is_due=is_due)
     yield Finding(answer, ("not-caught-up",))
     last = max((call for call in finals if call[1]["server"] == host), key=lambda c: c[1]["index"], default=None)
-    if last in series:
+    later = [i for i, op in values.final_reads(case) if op["server"] == host and i["time"] > series[-1][0]["time"]]
+    if last and last in series and not later:
         is_sure = is_due and is_in(last[0]["time"], serving(case, host, surely=True)) and last[0]["time"] < case.horizon
         yield UNCERTAIN if is_sure else NOT_VIOLATED
 

@@ -52,13 +52,17 @@ def moments_with_head_starts(case: Case) -> list[Moment]:
     spans = [(host, span) for host in case.roles for span in head_starts(case, host, case.convergence)]
     found = list(cut(moments(case), (time for _, span in spans for time in span)))
     for host, (since, until) in spans:
-        starting, surely = frozenset([("starting", host)]), True
+        starting, may_have_rejoined, is_sure = frozenset([("starting", host)]), False, True
         for n, moment in enumerate(found):
-            if since <= moment.since < until:
-                is_up = not has(moment.may, host, "absent")  # or else its role may be that of its last life
-                if _has_rejoined(case, moment.sure, host):
-                    break
-                surely = surely and not (is_up and _has_rejoined(case, moment.may, host))
-                sure = moment.sure | starting if surely else moment.sure
-                found[n] = moment._replace(sure=sure, may=moment.may | starting)
+            if not since <= moment.since < until:
+                continue
+            if _has_rejoined(case, moment.sure, host):
+                break
+            if _has_rejoined(case, moment.may, host):
+                may_have_rejoined |= not has(moment.may, host, "stopped")  # or else that is the role of its last life
+            elif may_have_rejoined:
+                is_sure = False  # it gets no second head start if it drops out again
+            found[n] = moment._replace(
+                sure=moment.sure | starting if is_sure else moment.sure, may=moment.may | starting
+            )
     return found

@@ -52,7 +52,7 @@ def _trouble(case: Case, *, surely: bool) -> list[Span]:
     spans = joined(m for m in moments(case) if m.members.changing or any(fact[0] in lasting for fact in m.may))
     spans += [period.may for period in periods(case) if 2 * period.delay >= case.detection]
     spans += [(earliest(op), latest(op) + 1) for op in case.those("reconfigure", "child-exited")]
-    for fault in (fault for fault in faults(case) if not fault.had_no_effect):
+    for fault in (fault for fault in faults(case) if fault.effects or not fault.had_no_effect):
         value = fault.value
         if value.get("is_load") or value.get("size", {}).get("loss") or value.get("runs_ordinarily"):
             spans.append((fault.since, fault.until))

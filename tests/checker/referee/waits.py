@@ -10,6 +10,7 @@ from tests.checker.referee.case import SECOND, Case, Span, ns
 from tests.checker.referee.faults import allowances, periods, steps
 from tests.checker.referee.members import Hosts, changes
 from tests.checker.referee.moments import Moment
+from tests.checker.referee.restarts import cut
 
 
 class Tick(NamedTuple):
@@ -96,7 +97,14 @@ def late_in_worst_case(case: Case, ticks: Iterable[Tick], deadline: float) -> It
         suspended = [period for period in periods(case) if period.host in wait[0].hosts and period.stood_still]
         stalls = [period.stalled for period in suspended if period.delay >= case.detection]
         stops = [period.known for period in suspended] + steps(case, "ok", "fail", "info")
-        parts = waits(case, (tick._replace(duty=not within(tick.moment, stalls)) for tick in wait))
+        # A standstill may have been at either end of its period.
+        late = [(period.may[1] - period.delay, period.may[1]) for period in suspended if period.delay >= case.detection]
+        pieces = [t._replace(moment=m) for t in wait for m in cut([t.moment], (since for since, _ in late))]
+        parts = [
+            part
+            for spans in (stalls, late)
+            for part in waits(case, (tick._replace(duty=not within(tick.moment, spans)) for tick in pieces))
+        ]
         clocks = [length(tick for tick in part if not within(tick.moment, stops)) for part in parts]
         explained = length(tick for tick in wait if within(tick.moment, stops))
         if max([*clocks, explained, length(wait) / 3]) > most:
