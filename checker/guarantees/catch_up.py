@@ -244,6 +244,14 @@ def _gains(table: Table, host: str, since: int, until: int) -> Iterator[int]:
             yield op.time
 
 
+def _waited_until(table: Table, request: Miss) -> int:
+    """Returns until when a client waited for an answer. If that is long after its timeout, the client stalled."""
+    invoke, answer = request
+    if table.run.client_timeout_s is None or invoke.f == "read-all":  # a final read may take longer
+        return answer.time
+    return min(answer.time, invoke.time + 2 * table.run.client_timeout_ns)
+
+
 def _uncertainties(table: Table, host: str, misses: list[Miss], until: int) -> Iterator[Uncertainty]:
     """Yields the times that do not count in the best case: until a host's last progress, and while nobody read from it.
 
@@ -252,7 +260,7 @@ def _uncertainties(table: Table, host: str, misses: list[Miss], until: int) -> I
     since, pause_ns = misses[0].invoke.time, recovery.deadline_ns(table.run) // 2
     yield from (Uncertainty(GAINING, ("wait",), since, time) for time in _gains(table, host, since, until))
     requests = [*misses, *(Miss(read.invoke, read.answer) for read in values.final_reads(table))]
-    asking = Intervals((invoke.time, answer.time + 1) for invoke, answer in requests)
+    asking = Intervals((request.invoke.time, _waited_until(table, request) + 1) for request in requests)
     yield from (
         Uncertainty(FEW_READS, ("wait",), *gap) for gap in asking.gaps(since, FOREVER) if gap[1] - gap[0] > pause_ns
     )

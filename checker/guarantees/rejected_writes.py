@@ -22,6 +22,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from itertools import accumulate, takewhile
 from typing import Final
 
 from onethrone.checker.facts import clients, disturbances, writes
@@ -57,20 +58,20 @@ def find(table: Table) -> Iterator[list[Attempt]]:
 def _bad_stretches(seconds: list[list[Attempt]]) -> Iterator[list[Attempt]]:
     """Yields the writes of each stretch of seconds in which failures outweigh successes, as in Kadane's algorithm.
 
-    A second adds 1 to the score if all of its writes failed, and subtracts 1 if none did. A stretch ends at its highest
-    score, and the next stretch can begin once the score is back at 0.
+    A second adds 1 to the score if all of its writes failed, and subtracts 1 if none did. A stretch ends at the highest
+    score that it reaches before it is back at 0. The search goes on from that end, so that a brief, severe stretch
+    cannot hide a milder one after it.
     """
-    first = end = 0
-    score = highest = 0.0
-    for position, attempts in enumerate(seconds):
-        failures = sum(1 for attempt in attempts if not attempt.is_ok)
-        score += 2 * failures / len(attempts) - 1
-        if score > highest:
-            highest, end = score, position + 1
-        if score <= 0 or position == len(seconds) - 1:
-            yield [attempt for second in seconds[first:end] for attempt in second]
-            first = end = position + 1
-            score = highest = 0.0
+    scores = [2 * sum(1 for attempt in attempts if not attempt.is_ok) / len(attempts) - 1 for attempts in seconds]
+    first = 0
+    while first < len(seconds):
+        totals = list(takewhile(lambda total: total > 0, accumulate(scores[n] for n in range(first, len(scores)))))
+        if not totals:
+            first += 1
+            continue
+        end = first + totals.index(max(totals)) + 1
+        yield [attempt for second in seconds[first:end] for attempt in second]
+        first = end
 
 
 def _counted(table: Table) -> Iterator[Attempt]:

@@ -26,9 +26,7 @@ from onethrone.harness.simulator.worker import make_processes
 from tests.checker.comparison import GENERATORS, Kind, compare_seeds, shrink, table
 
 KEEP = Path("build/referee")
-CHUNK = 500
-KEPT_MAX = 5
-"""Maximum number of minimal files of one kind of disagreement."""
+CHUNK = 100
 
 
 class Progress(msgspec.Struct):
@@ -57,6 +55,7 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0, help="The first seed. Default: 0.")
     parser.add_argument("--processes", type=int, default=2, help="Number of processes. Default: 2.")
     parser.add_argument("--keep", type=Path, default=KEEP, help=f"Folder for minimal histories. Default: {KEEP}.")
+    parser.add_argument("--shrink", type=int, default=5, help="Minimal histories per kind of difference. Default: 5.")
     parser.add_argument("--resume", action="store_true", help="Go on where the last run with this folder was stopped.")
     options = parser.parse_args()
     options.keep.mkdir(parents=True, exist_ok=True)
@@ -75,7 +74,7 @@ def main() -> int:
             for seed, kind in disagreements:
                 times_seen[kind] += 1
                 where = ""
-                if times_seen[kind] <= KEPT_MAX:
+                if times_seen[kind] <= options.shrink:
                     path = options.keep / f"{kind.guarantee}-{kind.checker}-{kind.referee}-{seed}.jsonl".replace(
                         " ", "-"
                     )

@@ -165,10 +165,14 @@ class RandomRecoveries(RandomOutages):
             self.write(host)
 
     def reject_writes(self) -> None:
-        per_second = self.rng.choice((1, 2, 2, 3))
-        for _ in self.seconds(13):
-            for _ in range(per_second):
-                self.write(self.leader or "n1", "fail")
+        """Most writes fail. A burst that is too short to count may come first."""
+        parts = [(13, self.rng.choice((1, 2, 2, 3)))]
+        if self.rng.random() < 0.3:
+            parts = [(8, 7), (3, 0), (13, 2)]
+        for around_s, per_second in parts:
+            for _ in self.seconds(around_s):
+                for _ in range(per_second):
+                    self.write(self.leader or "n1", "fail")
 
     def resign(self) -> None:
         """Leaders give up their role: without a fault, some time after one, or while a member stays down."""

@@ -16,7 +16,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness.report.conclusion import conclusion
 from tests.checker.gray_histories import DEAF_LEADER, deafen, outage
 from tests.checker.guarantees.test_failover_cost import KEPT, enforcing, split_brain
-from tests.checker.history_builder import good
+from tests.checker.history_builder import HistoryBuilder, good
 from tests.checker.lease_builder import LeaseHistoryBuilder
 
 
@@ -95,6 +95,23 @@ def test_a_loss_that_nobody_counted_cannot_pass_a_run_that_fails_on_it(
     verdict = check(path, policy=WarningPolicy(fail_on))
     assert verdict.outcome == outcome
     assert ("Not tested  lost writes" if outcome == "passed" else "final read") in conclusion(path, verdict)
+
+
+@pytest.mark.parametrize(("fail_on", "counts"), [((), False), (("stale-leader",), False), (("no-leader",), True)])
+def test_an_outage_that_may_have_been_too_long_cannot_pass_a_run_that_fails_on_it(
+    fail_on: tuple[str, ...], counts: bool, tmp_path: Path
+) -> None:
+    builder = HistoryBuilder(3)
+    builder.ops[0].value["unjudged"] = ["convergence"]
+    builder.elect("n3", epoch=1, at=0.5)
+    for host in builder.hosts:
+        builder.state(host, at=10)
+    builder.elect("n2", epoch=2, at=14)
+    for op in builder.ops[1:]:
+        op.time_error = 2 * 10**9 if op.time >= 14 * 10**9 else 0
+    builder.end(at=30)
+    verdict = check(builder.write(tmp_path / "history.jsonl"), policy=WarningPolicy(fail_on))
+    assert any("did not agree on a leader" in reason for reason in verdict.reasons) is counts
 
 
 @pytest.mark.parametrize(

@@ -191,6 +191,16 @@ def test_a_member_must_catch_up_after_each_fault(
     assert outcome(finish(builder).check(tmp_path)) == expected
 
 
+def test_one_read_of_a_stalled_client_does_not_fail_a_run(tmp_path: Path) -> None:
+    builder = cluster()
+    restart(builder, "n1", 10, follows_at=11)
+    builder.read(1011, "n1", at=11.5, found=True)
+    builder.add(7, "invoke", "read", [1011, None], at=20, server="n1")
+    builder.add(7, "info", "read", [1011, None], at=40, server="n1", error="timeout")
+    builder.read(1040, "n1", at=40.5, found=True)
+    assert outcome(finish(builder).check(tmp_path)) == "inconclusive"
+
+
 @pytest.mark.parametrize(("serves_at", "expected"), [(50, "passed"), (80, [("not-caught-up", "n1")])])
 def test_a_follower_has_the_time_for_a_boot_to_serve_its_first_read(
     serves_at: int, expected: object, tmp_path: Path

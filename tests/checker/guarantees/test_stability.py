@@ -229,6 +229,14 @@ def test_most_writes_fail_for_ten_seconds(length_s: int, ok_of_five: int, expect
     assert all("clients got 'overloaded'" in warning.message for warning in found)
 
 
+def test_a_brief_burst_of_failures_does_not_hide_a_long_period_after_it(tmp_path: Path) -> None:
+    builder = cluster()
+    for since, until, ok_of_five in (1, 22, 5), (22, 28, 0), (28, 31, 5), (31, 44, 2):
+        write(builder, "n1", since, until, ok_of_five)
+    write(builder, "n1", 44, 99, 5)
+    assert [warning.code for warning in warnings(builder, tmp_path)] == ["writes-rejected"]
+
+
 def test_followers_may_refuse_all_writes(tmp_path: Path) -> None:
     builder = cluster(leader_reads=True)
     for server, ok_of_five in (("n1", 5), ("n2", 0), ("n3", 0)):

@@ -150,13 +150,14 @@ def _is_small(case: Case, size: Op) -> bool:
     return all(size.get(name, 0) <= limit for name, limit in limits.items())
 
 
-def steps(case: Case, *outcomes: str) -> list[Span]:
+def steps(case: Case, *outcomes: str, verified_only: bool = False) -> list[Span]:
     """When a step with one of these outcomes awaited its answer.  Those of small faults do not count."""
     return [
         (first["time"], fault.until if last["type"] == "invoke" else last["time"])
         for fault in faults(case)
         for first, last in fault.steps
         if last["type"].replace("invoke", "info") in outcomes and fault.is_large()
+        if fault.verified or not verified_only
     ]
 
 

@@ -105,7 +105,7 @@ def _timed(case: Case, host: str, series: list[Span], restarts: list[Span], most
 
 def _pauses(spans: list[Span], most: float) -> list[Span]:
     """The gaps between these spans that are longer than `most`."""
-    ends = {until for _, until in spans}
+    ends = {until for _, until in spans if until < inf}
     gaps = [(end, min((since for since, until in spans if until > end), default=end)) for end in ends]
     return [(since, until) for since, until in gaps if until - since > most]
 
@@ -118,8 +118,9 @@ def catch_up(case: Case) -> Iterator[Answer | Finding]:
     for host in case.roles if answered else ():
         reads = [op for op in case.clients if op["f"] in ("read", "read-all") and op.get("server") == host]
         for series in _backlogs(case, host):
-            if any(op["type"] == "ok" and op["index"] <= series[-1][1]["index"] for op in reads):
-                has_read = any(op["type"] == "ok" and op["index"] <= series[0][1]["index"] for op in reads)
+            answers = [op["index"] for _, op in series]
+            if any(op["type"] == "ok" and op["index"] <= max(answers) for op in reads):
+                has_read = any(op["type"] == "ok" and op["index"] <= min(answers) for op in reads)
                 is_due = has_read and (not case.run.get("leader_reads") or len(answered) > 1)
                 yield from _backlog(case, host, series, is_due=is_due)
 
@@ -191,8 +192,12 @@ def _progress(case: Case, host: str, series: list[Call]) -> Iterator[float]:
 def _backlog(case: Case, host: str, series: list[Call], *, is_due: bool) -> Iterator[Answer | Finding]:
     spans: list[Span] = [(invoke["time"], op["time"]) for invoke, op in series]
     finals = [call for outcome in ("ok", "info", "fail") for call in values.final_reads(case, outcome)]
-    asking = spans + [(invoke["time"], op["time"]) for invoke, op in finals]
-    restarts = _pauses(asking, deadline(case) / 2) + [(0, time) for time in _progress(case, host, series)]
+    patience = 2 * case.timeout if "client_timeout_s" in case.run else inf  # or else the client itself has stalled
+    asking = [(since, min(until, since + patience)) for since, until in spans]
+    asking += [(invoke["time"], op["time"]) for invoke, op in finals]
+    restarts = _pauses([*asking, (inf, inf)], deadline(case) / 2) + [
+        (0, time) for time in _progress(case, host, series)
+    ]
     answer = _timed(case, host, spans, restarts, deadline(case) + values.delay(case, series[0][0]), is_due=is_due)
     yield Finding(answer, ("not-caught-up",))
     last = max((call for call in finals if call[1]["server"] == host), key=lambda c: c[1]["index"], default=None)

@@ -96,7 +96,7 @@ def late_in_worst_case(case: Case, ticks: Iterable[Tick], deadline: float) -> It
             continue
         suspended = [period for period in periods(case) if period.host in wait[0].hosts and period.stood_still]
         stalls = [period.stalled for period in suspended if period.delay >= case.detection]
-        stops = [period.known for period in suspended] + steps(case, "ok", "fail", "info")
+        stops = [period.known for period in suspended] + steps(case, "fail") + steps(case, "ok", verified_only=True)
         # A standstill may have been at either end of its period.
         late = [(period.may[1] - period.delay, period.may[1]) for period in suspended if period.delay >= case.detection]
         pieces = [t._replace(moment=m) for t in wait for m in cut([t.moment], (since for since, _ in late))]
