@@ -157,7 +157,7 @@ def test_a_follower_must_forward_writes_if_followers_did_before(
     builder = finish(refusing(times, *forwarding, accepts_at=accepts_at))
     verdict = builder.check(tmp_path)
     assert outcome(verdict) == expected
-    assert ("no longer forwarded writes" in str(explanation_of(builder.ops, verdict))) == bool(verdict.violations)
+    assert ("did not forward writes" in str(explanation_of(builder.ops, verdict))) == bool(verdict.violations)
 
 
 def test_a_member_that_always_refused_writes_may_go_on_doing_so(tmp_path: Path) -> None:

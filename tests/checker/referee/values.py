@@ -98,6 +98,8 @@ def durability(case: Case) -> Iterator[Answer | Finding]:
                 yield Finding(VIOLATED, ("garbage-read",))
             elif value not in tried or tried[value]["index"] > op["index"]:
                 yield Finding(UNCERTAIN if case.lines_missing else VIOLATED, ("garbage-read",))
+                if value in failed and not case.run.get("dirty_reads"):  # wrong even if its `invoke` is a missing line
+                    yield Finding(VIOLATED, ("garbage-read", "aborted-read"))
             elif value in failed and (
                 not case.run.get("dirty_reads") or finals.get(op["index"], 0) > failed[value]["index"]
             ):
