@@ -61,7 +61,7 @@ def test_inconclusive_does_not_pass_an_assertion() -> None:
 def test_load_has_the_saved_verdict_and_check_a_new_one(killed: onethrone.Run) -> None:
     folder = Path(shutil.copytree(killed.folder, "copy"))
     (folder / "history.jsonl").write_bytes(b"".join(history(killed).splitlines(keepends=True)[:-1]))
-    assert "cut-off" in [reason.code for reason in onethrone.check(folder).warnings]
+    assert "cut-off" in [reason.code for reason in onethrone.check(folder).uncertainties]
     assert onethrone.load(folder).verdict == killed.verdict
     for damaged in ("", "[]", json.dumps({"results": {"x": 1}}), json.dumps({"valid": True, "results": {}})):
         (folder / "results.json").write_text(damaged)

@@ -11,7 +11,7 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.history import History, HistoryError
-from onethrone.checker.results import seconds
+from onethrone.checker.results import format_duration, seconds
 from onethrone.checker.verdict import Verdict, check
 
 FOLDER = Path(__file__).parent.parent / "histories"
@@ -65,7 +65,7 @@ def test_a_violation_of_liveness_has_a_span_with_its_deadline_inside_and_no_othe
             assert violation.until is not None
             deadline_ns = round(result.stats["deadline_s"] * 1e9)
             assert violation.since + deadline_ns == violation.time < violation.until
-            assert f"for {seconds(violation.until - violation.since)} s (" in violation.message
+            assert f"for {format_duration(seconds(violation.until - violation.since))} (" in violation.message
 
 
 def test_a_violation_without_a_span_has_no_such_fields_in_results_json() -> None:

@@ -762,7 +762,7 @@ def test_an_expiry_that_is_not_enforced_is_only_mentioned(tmp_path: Path) -> Non
     del builder.ops[0].value["claimed"]
     verdict = builder.check(tmp_path)
     assert verdict.summary.startswith("PASSED: ")
-    assert "4.78 s after its lease had expired (lease-expiry is not enforced)." in verdict.summary
+    assert "4.8 s after its lease had expired (lease-expiry is not enforced)." in verdict.summary
 
 
 # ---- failover ----

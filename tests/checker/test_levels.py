@@ -15,9 +15,9 @@ from onethrone.checker.results import VIOLATIONS_MAX, ViolationRecord
 from onethrone.checker.verdict import check
 from onethrone.harness.report.conclusion import conclusion
 from tests.checker.gray_histories import DEAF_LEADER, deafen, outage
-from tests.checker.guarantees.test_failover_cost import KEPT, enforcing, split_brain
 from tests.checker.history_builder import HistoryBuilder, good
 from tests.checker.lease_builder import LeaseHistoryBuilder
+from tests.checker.split_brain import KEPT, enforcing, split_brain
 
 
 def lossy(folder: Path, run: dict[str, Any] | None = None) -> Path:

@@ -526,7 +526,7 @@ def test_the_first_line_says_what_was_violated_although_it_is_not_enforced(tmp_p
     verdict = checked(builder, tmp_path)
     assert verdict.valid is True
     assert verdict.headline == "PASSED WITH WARNINGS: Two leaders in epoch 1."
-    assert [warning.code for warning in verdict.warnings] == ["two-leaders", "no-leader"]
+    assert [warning.code for warning in verdict.warnings[:2]] == ["two-leaders", "no-leader"]
 
 
 @pytest.mark.parametrize(

@@ -124,6 +124,9 @@ def _forecast_target(
     election = THROUGH_LEASE if has_lease else AMONG_SERVERS
     fault_sets, left_out = _fault_sets(plan, target, run)
     unchecked = run_schedule.untestable(run, system_of(run), ensemble_of(run)).guarantees if run else {}
+    checked = [guarantee for guarantee in catalog.guarantees_of(election) if guarantee not in unchecked]
+    if not (run and system_of(run).profile().replication):  # Only a primary has failover settings to check.
+        checked = [guarantee for guarantee in checked if guarantee != "settings"]
     return TargetForecast(
         target.name,
         runs,
@@ -133,7 +136,7 @@ def _forecast_target(
         servers=sorted(set().union(*sizes.values())),
         fault_sets=fault_sets,
         left_out=left_out,
-        checked=[guarantee for guarantee in catalog.guarantees_of(election) if guarantee not in unchecked],
+        checked=checked,
         unchecked=unchecked,
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
         uncommon=_uncommon_fault_types(run, set().union(*fault_sets.values())) if run else [],

@@ -65,17 +65,12 @@ def test_a_fault_that_was_not_verified_makes_no_failover(tmp_path: Path) -> None
         assert (verdict.failovers, verdict.valid_in_campaign) == (0, "unknown")
 
 
-@pytest.mark.parametrize(
-    ("builder", "advice"),
-    [
-        (good(default_faults=True, unjudged=["convergence"]), "add convergence = "),
-        (handover(run={"default_faults": True, "unjudged": ["failover"]}), "add failover = "),
-    ],
-)
-def test_a_failover_without_a_deadline_does_not_count(builder: HistoryBuilder, advice: str, tmp_path: Path) -> None:
-    verdict = checked(builder, tmp_path)
+def test_a_failover_without_a_deadline_counts_only_for_a_lease(tmp_path: Path) -> None:
+    lease = checked(handover(run={"default_faults": True, "unjudged": ["failover"]}), tmp_path)
+    assert (lease.valid, lease.failovers) == (True, 1)
+    verdict = checked(good(default_faults=True, unjudged=["convergence"]), tmp_path)
     assert (verdict.valid, verdict.to_dict()["failovers"]) == ("unknown", 0)
-    assert advice in verdict.headline
+    assert "--failover-deadline" in verdict.headline
 
 
 @pytest.mark.parametrize(("victim", "at", "valid"), [("n2", 10, True), ("n4", 10, "unknown"), ("n2", 30, "unknown")])

@@ -60,7 +60,7 @@ def test_a_campaign_is_inconclusive_only_until_one_run_has_checked_a_failover(st
     op["value"] |= {"default_faults": True, "unjudged": ["convergence"]}
     finish_run(state, first_run(state), f"{json.dumps(op)}\n{rest}", "complete")
     (reason,) = decide(PLAN_OF_ONE, state.totals).inconclusive
-    assert "add convergence = " in reason
+    assert "--failover-deadline" in reason
     finish_run(state, first_run(state), GOOD, "complete")
     assert decide(PLAN_OF_ONE, state.totals).valid is True
 

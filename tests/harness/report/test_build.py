@@ -68,7 +68,7 @@ def test_every_reported_state_is_in_the_lanes_and_every_established_leader_has_a
     assert drawn == {(op.process, op.index) for op in ops}
     leaders = {(row.leader, row.change.epoch) for row in view["changes"].rows if row.change.epoch is not None}
     established = [op for op in ops if op.value["role"] == "LEADING" and op.value.get("established")]
-    assert leaders == {(op.process, op.value["epoch"]) for op in established}
+    assert leaders == {(op.process, op.value["epoch"]) for op in established if "epoch" in op.value}
     assert len(render(view, "onethrone check x")) > 10_000
 
 

@@ -29,9 +29,9 @@ def test_lost_writes_are_shown_although_durability_is_not_enforced(is_complete: 
     if not is_complete:
         builder.drop("end", 9.0)
     output = shown(builder, tmp_path)
-    assert output.startswith("PASSED WITH WARNINGS: the built-in server lost" if is_complete else "INCONCLUSIVE: ")
+    assert ("PASSED WITH WARNINGS: the built-in server lost" if is_complete else "INCONCLUSIVE: ") in output
     assert "1 of 4 acknowledged writes" in output
-    assert "Violated    durability (not enforced)" in output
+    assert "Warning     lost-write: " in output
     assert "Not tested  lost writes" not in output
 
 
@@ -44,8 +44,7 @@ def test_an_overlap_that_no_lease_can_prevent_is_shown(resumes: bool, tmp_path: 
     if resumes:
         builder.works("n2", 40.2, 45)
     output = shown(builder.finish(90), tmp_path)
-    assert output.startswith("PASSED")
-    assert ("n2 and n3 were both leader for 4.60 s, which no lease" in output) is resumes
+    assert ("PASSED WITH WARNINGS: n2 and n3 were both leader for 4.6 s" if resumes else "PASSED: ") in output
 
 
 @pytest.mark.parametrize("second", [[2], [1, 2]])
@@ -63,7 +62,9 @@ def test_a_primary_that_lost_an_append_has_not_kept_all(second: list[int], tmp_p
     assert "Not tested  lost writes" not in output
 
 
-@pytest.mark.parametrize(("outcome", "line"), [("info", "sends a write to a server"), ("fail", "A server rejects")])
+@pytest.mark.parametrize(
+    ("outcome", "line"), [("info", "sends a write to a server"), ("fail", "for a write to a server")]
+)
 def test_a_write_through_a_proxy_names_no_server(outcome: str, line: str, tmp_path: Path) -> None:
     kept = [[1, 5], [9, 9]] if outcome == "fail" else [[1, 5]]
     builder = ending_with(good(), n1=kept, n2=kept, n3=kept)

@@ -61,6 +61,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
     assert guarantees == {name for name, guarantee in checked.items() if not guarantee.opt_in} - {
         "gray-failures",
         "catch-up",
+        "settings",
         "stability",
     }
 
