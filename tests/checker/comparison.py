@@ -42,7 +42,8 @@ GENERATORS: dict[str, Callable[[int], RandomHistory]] = {
 
 def checked(path: Path) -> Verdicts:
     """The checkers' verdicts, the run's outcome and the worst level of each code, in the words of the referee."""
-    verdict, levels = check(path), {}
+    verdict = check(path)
+    levels: Verdicts = {}
     for level, name in ("accepted", ACCEPTED), ("warning", WARNINGS), ("failure", FAILED):
         levels |= {one.code: name for result in verdict.results for one in result.findings if one.level == level}
     return verdict_labels(verdict) | levels | {"outcome": verdict.outcome}

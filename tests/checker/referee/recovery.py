@@ -90,7 +90,7 @@ def _timed(case: Case, host: str, series: list[Span], restarts: list[Span], most
             if within(m, [whole])
         ]
 
-    if series[-1][1] - series[0][0] <= most or length(ticks([], surely=False)) <= most:
+    if max(until for _, until in series) - series[0][0] <= most or length(ticks([], surely=False)) <= most:
         return HELD
     if is_due and any(late_in_best_case(case, ticks(restarts, surely=True), most)):
         return frozenset([FAILED])

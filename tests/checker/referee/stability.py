@@ -55,7 +55,7 @@ def _trouble(case: Case, *, surely: bool) -> list[Span]:
     for fault in (fault for fault in faults(case) if fault.effects or not fault.had_no_effect):
         value = fault.value
         if value.get("is_load") or value.get("size", {}).get("loss") or value.get("runs_ordinarily"):
-            spans.append((fault.since, fault.until))
+            spans.append((fault.since, max(fault.until, fault.ops[-1]["time"])))
         elif not (value.get("effects") or value.get("cuts_clients")):
             spans += [(first["time"], last["time"] + 1) for first, last in fault.steps]
     if surely:
