@@ -100,7 +100,8 @@ def primaries(table: Table) -> StepFunction[str]:
     promoted = {time: host for host in voters for time in promotions(table, host)}
     able = sweep({host: ALWAYS - lost(table, host) for host in voters}, frozenset)
     joins = [since for _, extent in table.rows("follows") for since, _ in extent.recorded]
-    for time in sorted({*promoted, *able.times, *joins}):
+    demotions = [until for _, extent in table.rows("leads") for _, until in extent.recorded if until < FOREVER]
+    for time in sorted({*promoted, *able.times, *joins, *demotions}):
         since, primary = changes[-1]
         rivals = [(_leads_since(table, host, time), host) for host in able.at(time)]
         heirs = [
@@ -213,7 +214,9 @@ def _as_replica(table: Table, settings: Replication, host: str, primary: str) ->
     for since, until in following - interrupted:
         settled = (start + settle_ns for start, end in unregistered.gaps(since, until) if start + settle_ns < end)
         if (settled_at := next(settled, None)) is not None:
-            kept_until = _while_lost(away, until, 0 if until in interrupted else POLL_NS)
+            # If nothing explains why it stopped following, we may only have noticed the primary's loss late.
+            is_explained = until in interrupted or until in away
+            kept_until = _while_lost(away, until, 0 if is_explained else POLL_NS)
             caught_up.append((settled_at, min(kept_until, setbacks.first_from(until))))
     lately = ((since, min(FOREVER, until + table.run.convergence_ns)) for since, until in following)
     standby = [(since, _while_lost(away, until, 0)) for since, until in lately if settings.synchronous]

@@ -8,7 +8,7 @@ from statistics import mean
 
 import pytest
 
-from tests.checker.comparison import GENERATORS, checked, compare_file, differences
+from tests.checker.comparison import GENERATORS, checked, compare, compare_file, differences
 from tests.checker.referee.answers import PASSED, VIOLATED, Answer
 from tests.checker.referee.case import read
 from tests.checker.referee.trial import CHECKS, LEASE_CHECKS, referee_answers
@@ -57,6 +57,12 @@ def disagreements(answers: Answers, histories: str) -> Iterator[str]:
 @pytest.mark.parametrize("histories", SEEDS)
 def test_they_agree_on_random_histories(histories: str, answers: Answers) -> None:
     assert list(disagreements(answers, histories)) == []
+
+
+@pytest.mark.parametrize("seed", [22185, 24655, 24852])
+def test_they_agree_on_rare_histories_of_primaries(seed: int, tmp_path: Path) -> None:
+    """The winner of a race is isolated; a replica must settle again; a primary is lost twice within one poll."""
+    assert compare(GENERATORS["primaries"](seed), tmp_path / "history.jsonl")[1] == []
 
 
 def test_a_correct_primary_has_only_the_costs_of_its_settings(answers: Answers) -> None:

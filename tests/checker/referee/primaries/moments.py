@@ -183,7 +183,7 @@ class Run:
 
     def _find_candidate(self, host: str) -> None:
         """Marks when a replica has caught up, and when it may be the synchronous standby."""
-        is_caught_up = is_standby = False
+        is_caught_up = is_standby = has_settled = False
         streaming_since, followed_at = inf, -inf
         for before, moment in pairwise(self.moments):
             primary, faults = moment.primary, moment.faults
@@ -197,8 +197,9 @@ class Run:
             is_streaming = follows and not is_disturbed
             is_settling = is_streaming and (not self.settings.get("synchronous") or self._can_choose_standby(moment))
             streaming_since = min(streaming_since, moment.since) if is_settling else inf
-            has_settled = moment.since >= streaming_since + self.settings.get("settle_s", 0)
-            is_caught_up = has_settled or (is_caught_up and (is_streaming or is_lost))
+            is_still_settled = has_settled and is_caught_up and is_streaming
+            has_settled = is_still_settled or moment.since >= streaming_since + self.settings.get("settle_s", 0)
+            is_caught_up = has_settled or (is_caught_up and is_lost)
             followed_at = moment.until if follows else followed_at
             is_standby = moment.since < followed_at + self.deadline_s or (is_standby and is_lost)
             if is_caught_up:
