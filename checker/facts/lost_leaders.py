@@ -118,6 +118,10 @@ def _tenure(table: Table, leadership: ReportedLeadership) -> Tenure | None:
     primary = replicas.primaries(table).at(began.time)
     if primary not in ("", host) and began.time not in replicas.lost(table, primary):
         return None  # It led beside the real primary. If it is left over later, nobody has chosen it.
+    old = replicas.primaries(table).at(began.time - 1)
+    was_chosen = table.run.replication.holds_lock or began.time in replicas.promotions(table, host)
+    if old not in ("", host) and not was_chosen:
+        return None  # It restarted as primary during a failover, which the Sentinels may still complete.
     since = table.when("primary", of=host).recorded.first_from(began.time)
     return Tenure(host, since, None, began, ended) if since < (ended.time if ended else FOREVER) else None
 

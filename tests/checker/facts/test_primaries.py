@@ -359,6 +359,15 @@ def test_an_old_primary_that_restarts_as_primary_does_not_depose_its_successor(t
     assert [(loss.tenure.host, loss.report.time // 10**9) for loss in losses] == [("n1", 10), ("n2", 33)]
 
 
+def test_sentinels_may_complete_a_failover_although_an_old_primary_has_just_restarted(tmp_path: Path) -> None:
+    builder = failed_over(3)
+    builder.streams("n3", "n2", 16)
+    builder.hit(partition("n2", "n1 n3 d1 d2 d3"), 29)
+    builder.promote("n1", 31)
+    builder.promote("n3", 32, "n1")
+    assert builder.finish().check(tmp_path).warnings == []
+
+
 def test_a_majority_that_exists_for_an_instant_does_not_have_to_accept_a_write(tmp_path: Path) -> None:
     builder = PrimaryHistoryBuilder(**LOCK)
     builder.writes("n1", 1, 1, 10)

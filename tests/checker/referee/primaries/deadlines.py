@@ -96,7 +96,9 @@ def _tenures(run: Run) -> Iterator[tuple[str, list[Moment], Moment]]:
     """Yields each chosen primary that lost its role, with its time in that role and the moment after it."""
     for tenure in periods(run, lambda moment: moment.primary if moment.primary in moment.leading else ""):
         host = tenure[0].primary
-        was_left_over = host in run.at(tenure[0].since - 1e-6).leading
+        before = run.at(tenure[0].since - 1e-6)
+        has_only_restarted = before.primary not in ("", host) and not (run.holds_lock or tenure[0].promoted)
+        was_left_over = host in before.leading or has_only_restarted
         if tenure[-1] is not run.moments[-1] and not was_left_over:
             yield host, tenure, run.at(tenure[-1].until)
 
