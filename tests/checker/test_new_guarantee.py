@@ -76,7 +76,7 @@ def test_a_run_that_violates_it_is_shrunk(copy: Path) -> None:
     assert re.search(r"(FAILED:|Also ).* led in .*epoch", summary)
     command = "shrink results/latest --guarantee few-epochs --runs 3 --jobs 1 --out small --json"
     assert json.loads(output_of(copy, command))["guarantee"] == "few-epochs"
-    assert re.search(r" led in .*epoch.* few-epochs was violated", (copy / "small/explanation.txt").read_text())
+    assert re.search(r" led in .*epoch.* too many elections", (copy / "small/explanation.txt").read_text())
 
 
 def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last() -> None:
