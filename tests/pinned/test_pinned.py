@@ -151,8 +151,8 @@ def verdicts() -> Digests:
         else:
             digests |= prefixed(path.stem, of_verdict(verdict, path.parent))
             orders.add(tuple(verdict["results"]))
-    (order,) = orders
-    return digests | {"order of the guarantees": digest_of_value(order)}
+    # There is more than one order, because only a primary has a result for `settings`.
+    return digests | {"order of the guarantees": digest_of_value(sorted(orders))}
 
 
 def odd_verdicts() -> Digests:

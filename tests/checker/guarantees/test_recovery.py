@@ -121,7 +121,7 @@ def test_an_election_may_wait_only_for_servers_that_are_visibly_still_booting(
 def test_the_run_waits_for_a_restarted_follower(follows_at: int | None, ending: str, end_s: float) -> None:
     builder = cluster()
     restart(builder, "n1", 10, follows_at)
-    assert wait_ends(finish(builder), 10.5) == (ending, pytest.approx(end_s, abs=0.6))
+    assert list(wait_ends(finish(builder), 10.5)) == [ending, pytest.approx(end_s, abs=0.6)]
 
 
 # ---- forwarding writes ----
@@ -171,7 +171,7 @@ def test_full_recovery_waits_for_a_write_through_each_member(accepts_at: int | N
     builder = refusing(range(11, accepts_at or 120), "n2", accepts_at=accepts_at)
     builder.create(3001, at=12.7, server="n2")
     builder.phase("everyone", at=12)
-    assert wait_ends(finish(builder, at=120), 12) == (CONVERGED, pytest.approx(end_s, abs=0.6))
+    assert list(wait_ends(finish(builder, at=120), 12)) == [CONVERGED, pytest.approx(end_s, abs=0.6)]
 
 
 # ---- catching up between faults ----

@@ -282,7 +282,7 @@ def _rejections(case: Case, *, surely: bool) -> list[Span]:
         return []
     failures = _counted(case, ("fail", "info"), surely=surely)
     successes = [] if case.groups else _counted(case, ("ok",), surely=not surely)
-    seconds, found = sorted(set(failures)), []
+    seconds, found = sorted(set(failures)), list[tuple[float, float]]()
     for n, first in enumerate(seconds):
         for last in seconds[n + 9 :]:
             failed, succeeded = ([one for one in some if first <= one <= last] for some in (failures, successes))

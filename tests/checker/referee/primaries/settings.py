@@ -59,7 +59,7 @@ def required_replicas(run: Run) -> Iterator[Finding]:
             faults = moment.faults
             running = run.members - {host} - (faults.stopped - faults.frozen_agents)
             if is_synchronous:
-                return len(duties.reached(faults, host, running)) < required
+                return bool(len(duties.reached(faults, host, running)) < required)
             return host not in moment.offline and sum((host, other) not in faults.drops for other in running) < required
 
         for period in periods(run, lacks_replicas):

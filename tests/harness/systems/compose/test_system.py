@@ -168,7 +168,7 @@ def test_one_deadline_is_replaced_and_the_rest_stays(compose: Path, tmp_path: Pa
 
 def test_without_timeouts_nothing_about_time_is_checked(compose: Path, tmp_path: Path) -> None:
     path = system_file(compose, tmp_path, 'system = "kraft"\nassumed = { no_deadlines = "why", no_clients = "none" }\n')
-    assert checked(path).keys() == {"unique-leader", "no-crash"}
+    assert checked(path).keys() == {"unique-leader", "no-crash", "stability"}
     assert "writes are not tested: none" in profile(path).assumptions
 
 
