@@ -186,8 +186,13 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def noted(self) -> list[ViolationRecord]:
-        """The findings that are only listed, by time: accepted warnings, statistics and unproven warnings."""
-        return sorted((finding for result in self.results for finding in result.noted), key=lambda one: one.time)
+        """The findings that are only listed, by time: accepted warnings, statistics and unproven warnings.
+
+        The statistics of `evidence` are left out. They only show that a system does not log all of its votes.
+        """
+        noted = [finding for result in self.results for finding in result.noted]
+        shown = [finding for finding in noted if (finding.guarantee, finding.level) != ("evidence", "statistic")]
+        return sorted(shown, key=lambda finding: finding.time)
 
     @property
     def settings(self) -> list[SettingResult]:

@@ -297,8 +297,6 @@ def noted_groups(verdict: Verdict) -> list[NotedGroup]:
     """Groups the findings that do not affect the verdict by level and code, with accepted warnings first."""
     groups: dict[tuple[str, str], NotedGroup] = {}
     for finding in sorted(verdict.noted, key=lambda finding: finding.level):
-        if (finding.level, finding.code) == ("statistic", "no-evidence"):
-            continue  # Most systems never log their votes, which the list of guarantees already says.
         is_fenced = (finding.level, finding.code) == ("statistic", "overlap")
         why = _FENCED if is_fenced else _WHY_ONLY_NOTED[finding.level]
         group = groups.setdefault((finding.level, finding.code), NotedGroup(visible(finding.code), why, []))
