@@ -328,7 +328,7 @@ def test_a_guarantee_that_is_not_checked_is_not_violated(tmp_path: Path) -> None
     view = view_of(builder, tmp_path, verdict)
     assert (view["violated"], view["violation_count"]) == ([], 0)
     assert view["guarantees"][0]["status"] == "not enforced"
-    assert [group.findings for group in view["noted"]] == [[finding]]
+    assert view["noted"] == []
 
 
 def test_where_servers_are_of_several_systems_each_lane_says_which(tmp_path: Path) -> None:
