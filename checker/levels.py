@@ -44,7 +44,7 @@ ALWAYS_WARNING: Final = Levels("warning", "warning")
 HARMLESS_UNLESS_RULED_OUT: Final = Levels("failure", "statistic")
 
 LEVELS: Final[Mapping[str, Levels]] = {
-    # No system promises that these never happen, but an operator wants to know about them.
+    # No system guarantees that these never happen, but an operator wants to know about them.
     "did-not-rejoin": ALWAYS_WARNING,
     "restart-loop": ALWAYS_WARNING,
     "slow-reconnect": ALWAYS_WARNING,

@@ -44,7 +44,7 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     rewind_setting: str = ""
     """The setting that enables rewinding, such as "use_pg_rewind". It is only checked if it is named here."""
     lossless_setting: str = ""
-    """The setting that promises that a failover loses no write, such as "synchronous_mode", if it is in force."""
+    """The setting that guarantees that a failover loses no write, such as "synchronous_mode", if it is in force."""
     ineligible_setting: str = ""
     """The setting behind `ineligible`, such as "nofailover". Only used in messages."""
     replicas_setting: str = ""

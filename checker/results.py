@@ -93,7 +93,7 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
 
 
 class SettingResult(msgspec.Struct, frozen=True):
-    """Whether one of the system's settings, such as `failsafe_mode`, did what it promises."""
+    """Whether one of the system's settings, such as `failsafe_mode`, worked as documented."""
 
     name: str
     status: Literal["worked", "did not work", "not tested"]

@@ -284,4 +284,4 @@ class ConnectionRefused(HostError):
 
 
 class RunWarning(UserWarning):
-    """A run had a warning: something harmful happened that the system does not promise to prevent."""
+    """A run had a warning: something harmful happened that the system never ruled out."""

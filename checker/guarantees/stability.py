@@ -1,7 +1,7 @@
 """Guarantee `stability`: while nothing is wrong, the leader keeps its role and most writes succeed.
 
 The guarantees with a deadline only limit the longest outage. They pass a cluster whose leader resigns every few
-seconds, or that acknowledges one write in fifty. No system promises that this never happens, so both findings are
+seconds, or that acknowledges one write in fifty. No system rules these out, so both findings are
 warnings (docs/checking.md, "stability"):
 
     unprovoked-failover   a leader lost its role without a reason (`checker.facts.lost_leaders`)

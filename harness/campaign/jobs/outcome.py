@@ -178,7 +178,7 @@ class Tally(msgspec.Struct, omit_defaults=True):
     accepted: dict[str, RunsOfJob] = {}
     """Number of runs with a warning that the user accepts, by its code."""
     lost_writes_counted: RunsOfJob = 0
-    """Number of runs that counted lost writes, whether or not the system promises to lose none."""
+    """Number of runs that counted lost writes, whether or not the system rules such losses out."""
     fault_impact: FaultImpactCounts = FaultImpactCounts()
     unconfirmed: RunsOfJob = 0
     misses: Misses = Misses()
