@@ -31,6 +31,7 @@ MODULES = (
     "guarantees.stored",
     "guarantees.leader_history",
     "guarantees.durability",
+    "guarantees.application_writes",
     "guarantees.linearizable_reads",
     "guarantees.linearizable",
     "guarantees.evidence",

@@ -90,6 +90,8 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     """What the user can change to avoid it, as a sentence without a period, or "" if we do not know."""
     setting: str = ""
     """For a finding of the `settings` guarantee, the name of the setting that did not work."""
+    application: str = ""
+    """For a finding about one of the user's applications or services, its name."""
 
 
 class SettingResult(msgspec.Struct, frozen=True):

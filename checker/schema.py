@@ -243,6 +243,26 @@ class KnownLimit(
     """The affected port, or None for a fault that affects all ports."""
 
 
+RuledOut = Literal["lost-writes", "duplicate-writes"]
+
+
+class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One of the user's applications, whose requests are in the history (`checker.facts.applications`)."""
+
+    kind: Literal["http", "program"]
+    """An HTTP service gets requests at an even rate. A program gets its next request once it has answered."""
+    host: str
+    """The host that the application runs on."""
+    lists: bool = False
+    """Whether it can list its values, so that lost and duplicate writes are counted."""
+    timeout_s: Seconds | None = None
+    """How long a request may take. None if Onethrone waits as long as it takes."""
+    max_downtime_s: Seconds | None = None
+    """The longest downtime that the user accepts for one failover."""
+    rules_out: tuple[RuledOut, ...] = ()
+    """The findings that fail the run instead of being warnings."""
+
+
 class RunOp(msgspec.Struct):
     """The value of `run`, the first op: the cluster, its settings and its deadlines (docs/history.md, "run")."""
 
@@ -340,6 +360,8 @@ class RunOp(msgspec.Struct):
     """The location of the user's client class, if it replaced the built-in clients."""
     writes: list[str] | None = None
     """The names of that workload's write operations. None means the usual names (`checker.facts.clients`)."""
+    applications: dict[str, ApplicationEntry] = {}
+    """The user's applications, by name."""
     simulated: bool = False
     """Whether the simulator wrote the history. Its background noise, such as connection resets, is not recorded."""
     faults_known: bool = True

@@ -20,6 +20,7 @@ from onethrone.checker import (
     catalog,
     custom,
     dns_outages,
+    downtime,
     failovers,
     fault_impact,
     group_results,
@@ -102,6 +103,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The system's thresholds that the run lowered, with their values."""
     policy_options: list[str] = []
     """The `--fail-on` and `--accept` options that this verdict needs, if they differ from those of the run."""
+    applications: list[downtime.ApplicationSummary] = []
+    """The downtime, lost writes and duplicate writes of each of the user's applications."""
 
     @property
     def outcome(self) -> Outcome:
@@ -394,6 +397,7 @@ def check_table(
         kept_unsynced=summary.kept_unsynced(table),
         snapshots=len(table.ops("snapshot")),
         low_thresholds=run.low_thresholds,
+        applications=downtime.summaries(table),
     )
     _add_sentences(verdict, table, results)
     return verdict

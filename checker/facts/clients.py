@@ -42,6 +42,11 @@ BUILT_IN: Final[Mapping[str, OpClass]] = {
 }
 FINAL_READ: Final = "read-all"
 """The op with which a run reads all values back. Writers pause in the meantime."""
+APPLICATION_WRITE: Final = "app-write"
+APPLICATION_READ: Final = "app-read"
+APPLICATION_LIST: Final = "app-list"
+OF_APPLICATIONS: Final = (APPLICATION_WRITE, APPLICATION_READ, APPLICATION_LIST)
+"""The requests to the user's applications (`checker.facts.applications`). They have no class."""
 
 WRITE_VERBS: Final = frozenset({"put", "write", "set", "add", "append", "increment", "publish", "enqueue", "upsert"})
 """The usual first words in the names of unconditional writes."""
@@ -99,7 +104,8 @@ def merged(parts: Iterable[list[Op]]) -> list[Op]:
 
 def unknown_names(table: Table) -> dict[str, int]:
     """Counts the client ops whose name is neither built in nor custom, by that name."""
-    return {f: len(ops) for f, ops in by_name(table).items() if f not in BUILT_IN and not f.startswith(PREFIX)}
+    known = {*BUILT_IN, *OF_APPLICATIONS}
+    return {f: len(ops) for f, ops in by_name(table).items() if f not in known and not f.startswith(PREFIX)}
 
 
 def final_invokes(table: Table) -> list[Op]:

@@ -48,7 +48,7 @@ class BeforeFaults(NamedTuple):
     """The members through which writes failed after they had joined, and none succeeded."""
 
 
-def _paired(ops: Iterable[Op], last_index: int = FOREVER) -> Iterator[Attempt]:
+def paired(ops: Iterable[Op], last_index: int = FOREVER) -> Iterator[Attempt]:
     """Yields each `invoke` paired with its answer, and stops once all invokes up to `last_index` are answered.
 
     If a process has several open requests, an answer is matched by its value.
@@ -74,7 +74,7 @@ def _writes(table: Table) -> list[Op]:
     if table is not table.written:
         return []
     conditional = clients.of_class(table, "conditional")
-    refused = {op.index for one in _paired(conditional) if one.answer and one.answer.type == "fail" for op in one if op}
+    refused = {op.index for one in paired(conditional) if one.answer and one.answer.type == "fail" for op in one if op}
     return clients.merged([clients.of_class(table, "write"), [op for op in conditional if op.index not in refused]])
 
 
@@ -141,13 +141,13 @@ def attempts(table: Table, since: int, until: int) -> list[Attempt]:
     first, end = (bisect_left(_invokes(table), time, key=_time) for time in (since, until))
     if not (indexes := {op.index for op in _invokes(table)[first:end]}):
         return []
-    paired = _paired(_from(_ops(table), min(indexes)), max(indexes))
-    return sorted((one for one in paired if one.invoke.index in indexes), key=attrgetter("invoke.time"))
+    later = paired(_from(_ops(table), min(indexes)), max(indexes))
+    return sorted((one for one in later if one.invoke.index in indexes), key=attrgetter("invoke.time"))
 
 
 def failed_connections(table: Table) -> list[Attempt]:
     """Returns the writers' failed attempts to connect."""
-    return list(_paired(op for op in _ops(table) if op.f == "connect"))
+    return list(paired(op for op in _ops(table) if op.f == "connect"))
 
 
 def longest_wait(table: Table, since: int, until: int) -> Span | None:

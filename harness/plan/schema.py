@@ -36,6 +36,7 @@ import msgspec
 
 from onethrone.checker.schema import KnownLimit
 from onethrone.harness.plan import toml_document
+from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.generated_schedule import primary_of
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
@@ -86,6 +87,8 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The codes of the warnings that are expected, or "all". They are listed, but do not change the verdict."""
     images: tuple[str, ...] | None = None
     """Pinned container images, as `NAME:TAG@sha256:HASH`. A run records them, so that a rerun uses the same images."""
+    applications: tuple[ApplicationPlan, ...] | None = None
+    """The user's applications, which get requests throughout the run (`harness.plan.application`)."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
     ensemble: EnsemblePlan = EnsemblePlan()
@@ -187,6 +190,12 @@ def hosts_of_services(plan: Plan) -> dict[str, str]:
     hosts = {alias: host for alias, host in aliases if uses[alias] == 1}
     hosts |= zip(names_of(plan.hosts), members, strict=False)
     return hosts | {host: host for host in members} | service_hosts(plan, system)
+
+
+def hosts_of_applications(plan: Plan) -> dict[str, str]:
+    """Maps the name of each application to the host that it runs on."""
+    hosts = hosts_of_services(plan) if plan.applications else {}
+    return {one.title: hosts.get(one.service, one.service) for one in plan.applications or ()}
 
 
 def service_hosts(plan: Plan, system: System) -> dict[str, str]:

@@ -21,7 +21,7 @@ class Endpoints:
         self._profile = system.profile()
         self._addresses = cluster.current_addresses
         self._remotes = {name: Remote(name, own.ssh_config, ssh=own.ssh) for name, own in cluster.remotes.items()}
-        self._forwarder = Forwarder(self._connect)
+        self._forwarder = Forwarder(self.connect)
 
     def __enter__(self) -> Endpoints:
         return self
@@ -50,7 +50,7 @@ class Endpoints:
             raise UsageError(f"{self._profile.name} does not declare a client port", remedy="Pass port=.")
         return port
 
-    def _connect(self, host: str, port: int) -> SocketLike:
+    def connect(self, host: str, port: int) -> SocketLike:
         """Connects to a port on the host through SSH, trying loopback first and then the host's own address."""
         try:
             return self._remotes[host].forward(LOOPBACK, port)

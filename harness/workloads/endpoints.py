@@ -129,7 +129,7 @@ class Forwarder:
             self._connections |= both
         try:
             if not self._closed.is_set():
-                _Relay(client, server).run()
+                Relay(client, server).run()
         finally:
             with self._lock:
                 self._connections -= both
@@ -137,7 +137,7 @@ class Forwarder:
                 disconnect(connection)
 
 
-class _Relay:
+class Relay:
     """Copies both ways between two connections."""
 
     def __init__(self, client: SocketLike, server: SocketLike) -> None:

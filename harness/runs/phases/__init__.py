@@ -10,4 +10,5 @@
     failed_start    finds out why no first leader was elected
     network_check   checks whether the hosts can still reach each other
     clients         creates the workload
+    applications    starts and stops the traffic to the user's applications
 """

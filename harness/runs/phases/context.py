@@ -20,6 +20,7 @@ from onethrone.harness.runs.member_changes import MemberChanges
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.interface import System
 from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.workloads.traffic import Traffic
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.scheduler import UndoFailure
 
@@ -47,6 +48,8 @@ class RunContext:
     """The faults that could not be undone."""
     test_workload_errors: list[str] = field(default_factory=list)
     """The errors of a workload that runs in the test's own process. Only a live cluster has such a workload."""
+    applications: list[Traffic] = field(default_factory=list)
+    """The traffic to each of the user's applications."""
 
     def __post_init__(self) -> None:
         """Creates `member_changes`, which depends on the other fields."""
@@ -70,6 +73,7 @@ class RunContext:
         if workload:
             errors.extend(workload.errors)
         errors.extend(self.test_workload_errors)
+        errors.extend(error for traffic in self.applications for error in traffic.errors)
         return summarize_errors(errors)
 
     def record_shutdown(self) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 from onethrone.checker import recovery
 from onethrone.checker.watch import PAST_DEADLINE
 from onethrone.harness.runs.error_text import describe_error, summarize_errors
+from onethrone.harness.runs.phases.applications import finish_applications, stop_traffic
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.network_check import find_network_problems
 from onethrone.harness.systems.logs.log_parsing import by_hosts
@@ -26,9 +27,11 @@ def finish_run(context: RunContext, workload: Workload | None, why_incomplete: s
             skips the final reads and the network check.
     """
     deployment = context.deployment
+    stop_traffic(context)
     if workload:
         stop_clients(context, workload, with_final_reads=not why_incomplete)
         why_incomplete = why_incomplete or summarize_errors(workload.errors)
+    finish_applications(context, with_final_reads=not why_incomplete)
     deadline = time.monotonic() + context.plan.time.collect_s
     _stop_servers(context, deadline)
     latency = deployment.faults.stop_latency(_time_left_s(deadline))

@@ -8,6 +8,7 @@ from onethrone.harness import HarnessError
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error, first_line
 from onethrone.harness.runs.faults.loads import Loads
+from onethrone.harness.runs.phases.applications import start_applications
 from onethrone.harness.runs.phases.clients import create_built_in_workload, create_custom_workload
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.faults import LiveHandler, inject_live_faults, inject_schedule
@@ -47,6 +48,7 @@ def run_phases(
             context.deployment.faults.loads = Loads(workload)
             workload.start()
         context.deployment.intake.has_formed = True
+        start_applications(context, resources)
         schedule_data_copies(context, faults)
         if isinstance(faults, Schedule):
             driver = inject_schedule(context, faults, watch)

@@ -42,6 +42,7 @@ from onethrone.harness.plan.schema import (
     Plan,
     ensemble_of,
     host_names,
+    hosts_of_applications,
     hosts_of_services,
     low_thresholds,
     roles_of,
@@ -671,6 +672,9 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
         value["warning_policy"] = policy
     if lowered := low_thresholds(plan):
         value["low_thresholds"] = lowered
+    if plan.applications:
+        hosts = hosts_of_applications(plan)
+        value["applications"] = {one.title: one.entry(hosts[one.title]) for one in plan.applications}
     if plan.guarantees:
         value["promises"] = {custom.name_of(reference): reference for reference in plan.guarantees}
     if plan.workload.custom_client:

@@ -1,0 +1,92 @@
+"""Describes an application: the user's own code, which a run tests through the failovers (docs/applications.md).
+
+An HTTP service needs a request that writes a value, and one that lists the values:
+
+    write = "POST http://api:8080/orders/{value}"
+    list = "GET http://api:8080/orders"
+
+A service with only `read = "GET http://api:8080/products"` is checked for downtime alone. An application with only
+`command = "node client.js"` is a client program, which gets its requests on stdin. With both `command` and requests,
+Onethrone starts the HTTP service itself.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta
+
+from onethrone.checker.schema import ApplicationEntry, RuledOut
+from onethrone.harness.workloads.http_client import HttpRequest
+
+DEFAULT_NAME = "app"
+
+
+class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """One application. These are the keys of an application file, and of an `[[applications]]` table in a plan."""
+
+    name: str = ""
+    """The application's name in the results. Default: the host in its URLs, or "app"."""
+    write: str = ""
+    """The request that writes a value, as "METHOD URL". The URL or the body must contain `{value}`."""
+    body: str = ""
+    """The body of the `write` request."""
+    list: str = ""
+    """The request that lists all values."""
+    values: str = ""
+    """A JMESPath expression that selects the values in the response to `list`. Default: search the whole response."""
+    next_page: str = ""
+    """A JMESPath expression for the URL of the next page of `list`. Default: the `Link` header, if there is one."""
+    read: str = ""
+    """A request that changes nothing, to use instead of `write` and `list`. Only downtime is measured."""
+    headers: dict[str, str] = {}
+    """Headers for every request. `${NAME}` is replaced with an environment variable, and kept out of the results."""
+    command: str = ""
+    """The shell command that starts the application on a host of its own."""
+    upload: tuple[str, ...] = ()
+    """Files and folders that `command` needs."""
+    pypi: tuple[str, ...] = ()
+    """Python packages that `command` needs."""
+    env: dict[str, str] = {}
+    """Environment variables for `command`."""
+    restart: str = "no"
+    """The restart policy of `command`, as in Compose: no, always, on-failure or on-failure:COUNT."""
+    rate_per_s: Annotated[float, Meta(ge=0.5, le=100)] = 10.0
+    """Requests per second."""
+    timeout_s: Annotated[float, Meta(ge=0.1, le=120)] = 10.0
+    """How long to wait for an HTTP response. A client program gets as long as it takes."""
+    max_downtime_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None
+    """The longest downtime that is acceptable for one failover. A longer one fails the run."""
+    rules_out: tuple[RuledOut, ...] = ()
+    """What fails the run instead of being a warning: "lost-writes", "duplicate-writes" or both."""
+
+    @property
+    def kind(self) -> Literal["http", "program"]:
+        """Whether the application gets HTTP requests, or requests on its stdin."""
+        return "http" if self.write or self.read else "program"
+
+    @property
+    def service(self) -> str:
+        """The name of the service or server that the application's requests go to."""
+        if self.command:
+            return self.name or DEFAULT_NAME
+        return HttpRequest.parse(self.write or self.read).host
+
+    @property
+    def title(self) -> str:
+        """The name that identifies the application in the history and the results."""
+        return self.name or self.service
+
+    def entry(self, host: str) -> dict[str, Any]:
+        """Returns the application's entry in the `run` op, given the host that it runs on."""
+        entry = ApplicationEntry(
+            kind=self.kind,
+            host=host,
+            lists=self.kind == "program" or bool(self.list),
+            timeout_s=self.timeout_s if self.kind == "http" else None,
+            max_downtime_s=self.max_downtime_s,
+            rules_out=self.rules_out,
+        )
+        fields: dict[str, Any] = msgspec.to_builtins(entry)
+        return fields
