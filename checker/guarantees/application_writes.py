@@ -214,9 +214,7 @@ def _check_refused(table: Table, findings: Findings, name: str, listed: FinalLis
     error = next(write.answer.error for write in writes if write.answer)
     text = f"has {plural(len(writes), 'value')} whose write was refused with {str(error)[:200]!r}"
     finding = _new_finding(table, findings, REFUSED_WRITE_APPLIED, name, listed, writes, text)
-    finding.advice = (
-        "After a timeout or a lost connection, report the outcome as unknown, and not as a failure"
-    )
+    finding.advice = "After a timeout or a lost connection, report the outcome as unknown, and not as a failure"
     findings.append(finding, ["presence"])
 
 

@@ -11,7 +11,16 @@ Headings = Mapping[str, Sequence[str]]
 """The long names of the options under each heading, in the order in which `--help` lists them."""
 
 SHARED: Headings = {
-    "System under test": ["--system", "--set", "--plan", "--start-timeout", "--speedup", "--low-thresholds", "--bug"],
+    "System under test": [
+        "--system",
+        "--application",
+        "--set",
+        "--plan",
+        "--start-timeout",
+        "--speedup",
+        "--low-thresholds",
+        "--bug",
+    ],
     "Hosts": ["--hosts", "--spares", "--ssh-config", "--ssh", "--scheduler", "--keep"],
     "Faults": ["--faults", "--time-limit", "--seed", "--schedule", "--repeat", "--latency"],
     "Clients and checks": [

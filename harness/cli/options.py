@@ -229,6 +229,7 @@ _ONLY_IN_A_SHELL: dict[str, dict[str, Any]] = {
     "plan": {"type": NamedPath(path_type=Path)},
     "ssh_config": {"type": NamedPath(resolve_path=True, path_type=Path)},
     "results": {"type": NamedPath(path_type=Path), "default": Path("results"), "is_eager": True},
+    "application": {"multiple": True, "type": click.Path(readable=False)},  # the type makes a shell complete files
     "fail_on": {"multiple": True, "shell_complete": complete_warning},
     "accept": {"multiple": True, "shell_complete": complete_warning},
     "trust": {"allow_from_autoenv": False},
@@ -323,7 +324,7 @@ def with_system(options: Options, *, boots: bool = True) -> Options:
         for notice in notices:
             click.echo(f"onethrone: {notice}", err=True)
     system = prepare_system(system, options, boots=boots)
-    used = set(candidate_options.KEYWORDS) - ({"upload"} if candidate_options.supplies_a_pack(options) else set())
+    used = candidate_options.keywords_in(options)
     others = {keyword: value for keyword, value in options.items() if keyword not in used}
     return typing.cast(Options, others | ({"system": system} if system else {}))
 

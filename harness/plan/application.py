@@ -45,7 +45,10 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
     command: str = ""
     """The shell command that starts the application on a host of its own."""
     upload: tuple[str, ...] = ()
-    """Files and folders that `command` needs."""
+    """More files and folders that `command` needs. Loading an application moves them to `files`."""
+    files: dict[str, str] = {}
+    """Everything to send to the host: maps a path in the command's working directory (which may be ".") to the absolute
+    path of a file or folder on this machine. Onethrone fills it in from `command` and `upload`."""
     pypi: tuple[str, ...] = ()
     """Python packages that `command` needs."""
     env: dict[str, str] = {}

@@ -23,20 +23,32 @@ KEYWORDS = ("store", "candidate", "lease_time_s", "stores", "pypi", "upload", "p
 
 def candidates_of(options: Options) -> CandidateOptions:
     """Extracts the options that describe a lock test, such as --store and --candidate."""
+    own = keywords_in(options)
     return CandidateOptions(
         os.fspath(options.get("store") or ""),
         options.get("candidate") or "",
         options.get("lease_time_s"),
         options.get("stores"),
-        tuple(options.get("pypi") or ()),
-        tuple(os.fspath(path) for path in options.get("upload") or ()),
+        tuple(options["pypi"]) if "pypi" in own else (),
+        tuple(map(os.fspath, options["upload"])) if "upload" in own else (),
         options.get("probe") or "",
     )
 
 
-def supplies_a_pack(options: Options) -> bool:
-    """Returns True if --upload supplies files that a pack left out, and not the files of a candidate."""
-    return bool(options.get("schedule") or options.get("plan")) and not options.get("candidate")
+def keywords_in(options: Options) -> set[str]:
+    """Returns the given options that describe a lock test.
+
+    Without --candidate, --upload and --pypi may belong to an application, and --upload may supply the files that a
+    pack left out.
+    """
+    keywords = {keyword for keyword in KEYWORDS if options.get(keyword)}
+    if "candidate" in keywords:
+        return keywords
+    if options.get("application"):
+        return keywords - {"pypi", "upload"}
+    if options.get("schedule") or options.get("plan"):
+        return keywords - {"upload"}
+    return keywords
 
 
 def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
@@ -45,8 +57,6 @@ def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
     For --candidate, this writes a temporary system file, which exists until `resources` is closed. Raises UsageError.
     """
     options, named = candidates_of(given), os.fspath(given.get("system") or "")
-    if supplies_a_pack(given):
-        options = dataclasses.replace(options, uploads=())
     if options == CandidateOptions():
         return named, []
     if named:

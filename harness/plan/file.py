@@ -10,7 +10,7 @@ import msgspec
 
 from onethrone.harness.formats import toml
 from onethrone.harness.formats.toml import KeyPath, Problem
-from onethrone.harness.plan import checks, original_system, supplies, toml_document, trust
+from onethrone.harness.plan import application_files, checks, original_system, supplies, toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
@@ -53,6 +53,12 @@ def load(
     admitted = trust.admit(path, parsed, trusted, of_run=of_run, also=also, resumed=resumed)
     admitted = supplies.completed_plan(admitted, path.parent, supplied)
     plan = toml_document.decode(admitted, Plan, problems)
+    if plan.applications:
+        applications = (
+            application_files.with_files(application, path.parent, problems, f"applications {number}")
+            for number, application in enumerate(plan.applications, 1)
+        )
+        plan = plan.replace(applications=tuple(applications))
     if problems:
         others = independent_problems(problems, checks.problems(plan))
         toml.raise_problems(

@@ -416,6 +416,15 @@ class RunOptions(TypedDict, total=False):
             data=_INSTALLED_NAME,
         ),
     ]
+    application: Annotated[
+        StrPath | Sequence[StrPath],
+        Flag(
+            "Also test your own application through the failovers: a URL to request, a TOML file that describes its "
+            "requests, or the command of a client program. `none` removes the applications of a plan or a saved run.",
+            "URL|FILE|COMMAND",
+            key="applications",
+        ),
+    ]
     rate: Annotated[
         float,
         Meta(ge=0.001, le=MAX_RATE_PER_S),

@@ -56,10 +56,10 @@ class Supplies(NamedTuple):
 
     @classmethod
     def of(cls, options: Mapping[str, Any], settings: Sequence[str] | None = None) -> Supplies:
-        """Extracts the supplies from a run's options. With --candidate, uploads belong to the candidate and are
+        """Extracts the supplies from a run's options. Uploads that belong to --candidate or --application are
         ignored.
         """
-        paths = () if options.get("candidate") else options.get("upload") or ()
+        paths = () if options.get("candidate") or options.get("application") else options.get("upload") or ()
         return cls([os.fspath(path) for path in paths], options.get("settings", ()) if settings is None else settings)
 
 

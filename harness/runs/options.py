@@ -30,6 +30,7 @@ from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan import (
+    application_options,
     candidate_options,
     checks,
     custom,
@@ -247,7 +248,9 @@ def _with_service_names(plan: plans.Plan) -> plans.Plan:
 def overridden(plan: plans.Plan, options: Options) -> plans.Plan:
     """Returns the plan with the options applied to its keys, and their limits added to its own. Raises UsageError."""
     for keyword, value in _plan_overrides(options).items():
-        if keyword not in warning_policy.KEYWORDS:
+        if keyword == "application":
+            plan = plan.replace(applications=application_options.applications_of(options))
+        elif keyword not in warning_policy.KEYWORDS:
             plan = plan.with_key(OPTIONS[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
     plan = warning_policy.with_options(plan, options)
     if options.get("faults"):

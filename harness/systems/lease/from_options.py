@@ -72,7 +72,7 @@ def document(options: CandidateOptions, folder: Path) -> Document:
     probe = _add_for_option(Option("probe"), needs.add_command, options.probe)
     for path in options.uploads:
         _add_for_option(Option("upload"), needs.add_path, path)
-    scripts, builds = _split_scripts_and_uploads(needs.paths)
+    scripts, builds = split_scripts_and_uploads(needs.paths)
     uploads = {_upload_key(name, number): (name, path) for number, (name, path) in enumerate(builds.items(), 1)}
     links = [_link_command(label, name) for label, (name, _) in uploads.items()]
     packages, version = _packages(options.pypi)
@@ -179,7 +179,7 @@ def _add_for_option(option: Option, add: Callable[[str], Result], text: str) -> 
         raise UsageError(error.texts["message"], where=option, remedy=error.texts["remedy"]) from None
 
 
-def _split_scripts_and_uploads(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
+def split_scripts_and_uploads(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
     """Splits the required paths into (scripts for `[files]`, uploads), each keyed by its path on the hosts.
 
     Possible secrets always become uploads. A path inside an uploaded folder is left out.
