@@ -1,0 +1,38 @@
+# An orders API on top of three Redis servers and three Sentinels. See docs/application-tutorial.md.
+# Each container keeps its configuration in a file, so that it remembers a failover after a restart.
+x-redis: &redis
+  image: ${REDIS_IMAGE:-redis:7}
+  command:
+    - sh
+    - -c
+    - |
+      [ -f redis.conf ] || printf '%s\n' "$$ROLE" "appendonly yes" "repl-diskless-sync-delay 0" \
+        "min-replicas-to-write ${MIN_REPLICAS:-0}" "min-replicas-max-lag 2" > redis.conf
+      exec redis-server redis.conf
+x-sentinel: &sentinel
+  image: ${REDIS_IMAGE:-redis:7}
+  depends_on: [redis1, redis2, redis3]
+  command:
+    - sh
+    - -c
+    - |
+      [ -f sentinel.conf ] || printf 'sentinel %s\n' "resolve-hostnames yes" "monitor main redis1 6379 2" \
+        "down-after-milliseconds main 2000" "failover-timeout main 3000" > sentinel.conf
+      exec redis-sentinel sentinel.conf
+
+services:
+  redis1: {<<: *redis, environment: {ROLE: ""}}
+  redis2: {<<: *redis, environment: {ROLE: replicaof redis1 6379}, depends_on: [redis1]}
+  redis3: {<<: *redis, environment: {ROLE: replicaof redis1 6379}, depends_on: [redis1]}
+  sentinel1: *sentinel
+  sentinel2: *sentinel
+  sentinel3: *sentinel
+  api:
+    build: .
+    image: ${API_IMAGE:-localhost/orders-api}
+    command: python3 /app/api.py
+    environment:
+      SENTINELS: sentinel1:26379,sentinel2:26379,sentinel3:26379
+    volumes: ["./api.py:/app/api.py:ro"]
+    ports: ["8080:8080"]
+    depends_on: [sentinel1, sentinel2, sentinel3]

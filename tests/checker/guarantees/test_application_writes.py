@@ -1,0 +1,128 @@
+"""The guarantee `application-writes`: lost, duplicate and refused writes of the user's application."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import HistoryError
+from onethrone.checker.results import Result
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.workloads.operations import ranges
+from tests.checker.primary_builder import PrimaryHistoryBuilder
+
+SECONDS = range(1, 60)
+OUTAGE = range(20, 25)
+ACKNOWLEDGED = frozenset(SECONDS).difference(OUTAGE)
+
+
+def failover(
+    listed: Iterable[int] | None,
+    *,
+    repeats: Collection[int] = (),
+    in_outage: Any = "info",
+    cluster_loses: Collection[int] = (),
+    **entry: Any,
+) -> PrimaryHistoryBuilder:
+    """n1 is killed at 20 s, and n2 replaces it at 24 s. The application writes the number of each second."""
+    service = {"api": {"sid": 20, "role": "service", "name": "api", "used_by": []}}
+    application = {"kind": "http", "host": "api", "lists": True, "timeout_s": 10} | entry
+    builder = PrimaryHistoryBuilder(run={"ensemble": service, "applications": {"api": application}})
+    builder.writes("n1", 1, 1, 20)
+    builder.kill("n1", 20, 30)
+    builder.promote("n2", 24)
+    builder.writes("n2", 25, 25, 62)
+    builder.streams("n1", "n2", 31)
+    for second in SECONDS:
+        outcome, error = (in_outage, "HTTP 409") if second in OUTAGE else ("ok", None)
+        builder.add(2_000_000 + second, "invoke", "app-write", second, at=second + 0.5, via="api")
+        builder.add(2_000_000 + second, outcome, "app-write", second, at=second + 0.6, via="api", error=error)
+    builder.add(2_000_000, "invoke", "app-list", at=61.5, via="api")
+    if listed is None:
+        builder.add(2_000_000, "info", "app-list", at=61.6, via="api", error="HTTP 503")
+    else:
+        builder.add(2_000_000, "ok", "app-list", {"values": ranges(listed), "repeats": [*repeats]}, at=61.6, via="api")
+    kept = ranges({*range(1, 62)}.difference(OUTAGE, cluster_loses))
+    return builder.finish(n1=kept, n2=kept)
+
+
+def result_of(verdict: Verdict) -> Result:
+    return next(result for result in verdict.results if result.name == "application-writes")
+
+
+def levels(verdict: Verdict) -> dict[str, str]:
+    return {finding.code: finding.level for finding in result_of(verdict).findings}
+
+
+@pytest.mark.parametrize("unknown_listed", [(), OUTAGE])
+def test_a_write_with_an_unknown_outcome_may_be_listed_or_not(unknown_listed: range, tmp_path: Path) -> None:
+    verdict = failover([*ACKNOWLEDGED, *unknown_listed]).check(tmp_path)
+    assert result_of(verdict).valid is True
+    assert not levels(verdict)
+    assert [(one.lost, one.duplicated) for one in verdict.applications] == [(0, 0)]
+
+
+@pytest.mark.parametrize(
+    ("rules_out", "lost", "duplicate"),
+    [([], "warning", "warning"), (["lost-writes"], "failure", "warning"), (["duplicate-writes"], "warning", "failure")],
+)
+def test_only_what_the_user_rules_out_fails(rules_out: list[str], lost: str, duplicate: str, tmp_path: Path) -> None:
+    verdict = failover(ACKNOWLEDGED - {10}, repeats=[21], rules_out=rules_out).check(tmp_path)
+    assert levels(verdict) == {"application-lost-write": lost, "application-duplicate-write": duplicate}
+
+
+def test_the_application_is_responsible_if_the_primary_kept_a_later_write(tmp_path: Path) -> None:
+    (finding,) = result_of(failover(ACKNOWLEDGED - {10}).check(tmp_path)).findings
+    assert finding.numbers["application_responsible"]
+
+
+def test_the_application_is_responsible_for_what_it_acknowledged_without_a_primary(tmp_path: Path) -> None:
+    builder = failover(ACKNOWLEDGED | {20, 23, 24}, in_outage="ok")
+    (finding,) = result_of(builder.check(tmp_path)).findings
+    assert (finding.numbers["writes"], finding.numbers["application_responsible"]) == (2, 1)
+
+
+def test_nobody_is_blamed_for_the_last_write_before_the_primary_died(tmp_path: Path) -> None:
+    (finding,) = result_of(failover(ACKNOWLEDGED - {19}).check(tmp_path)).findings
+    assert finding.code == "application-lost-write"
+    assert "application_responsible" not in finding.numbers
+
+
+def test_the_cluster_is_responsible_if_it_lost_other_writes_at_that_time(tmp_path: Path) -> None:
+    verdict = failover(ACKNOWLEDGED - {18, 19}, cluster_loses=[18, 19]).check(tmp_path)
+    assert levels(verdict) == {"application-write-lost-by-cluster": "warning"}
+
+
+@pytest.mark.parametrize("listed", [range(1, 12), range(40, 60)], ids=["oldest", "newest"])
+def test_one_page_of_the_list_proves_no_loss(listed: range, tmp_path: Path) -> None:
+    verdict = failover(listed, rules_out=["lost-writes"]).check(tmp_path)
+    assert not levels(verdict)
+    assert [reason.code for reason in result_of(verdict).inconclusive] == ["incomplete-list"]
+    assert verdict.valid == "unknown"
+
+
+def test_a_list_that_ends_at_a_fault_has_lost_writes(tmp_path: Path) -> None:
+    (finding,) = result_of(failover(range(1, 20)).check(tmp_path)).findings
+    assert finding.numbers["writes"] == 35
+
+
+def test_without_a_final_list_the_run_is_inconclusive(tmp_path: Path) -> None:
+    verdict = failover(None).check(tmp_path)
+    assert verdict.valid == "unknown"
+    assert "HTTP 503" in result_of(verdict).reasons[0]
+    assert verdict.applications[0].lost is None
+
+
+@pytest.mark.parametrize(("applied", "expected"), [([], {}), ([21], {"application-refused-write-applied": "warning"})])
+def test_a_refused_write_must_not_be_listed(applied: list[int], expected: dict[str, str], tmp_path: Path) -> None:
+    assert levels(failover([*ACKNOWLEDGED, *applied], in_outage="fail").check(tmp_path)) == expected
+
+
+def test_a_malformed_list_is_refused(tmp_path: Path) -> None:
+    builder = failover(ACKNOWLEDGED)
+    builder.add(2_000_000, "ok", "app-list", [1, 2], at=61.7, via="api")
+    with pytest.raises(HistoryError, match="the value of 'app-list' is invalid"):
+        builder.check(tmp_path)
