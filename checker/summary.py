@@ -8,7 +8,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker import catalog, dns_outages, failovers, tcp_backoff
+from onethrone.checker import catalog, dns_outages, downtime_text, failovers, tcp_backoff
+from onethrone.checker.downtime import ApplicationSummary
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.facts import starvation
 from onethrone.checker.facts.table import Table
@@ -41,7 +42,7 @@ class LongestTimes(msgspec.Struct, frozen=True):
     boot_s: Seconds | None = None
     """The time from the first start until the first leader."""
     application_wait_s: Seconds | None = None
-    """The longest time in which the application's client could not write, through the proxy or the Sentinels."""
+    """The longest time in which Onethrone's own client could not write through the proxy or the Sentinels."""
 
     @classmethod
     def of(cls, results: Collection[Result]) -> LongestTimes:
@@ -67,7 +68,7 @@ class LongestTimes(msgspec.Struct, frozen=True):
         times_s = {
             "Longest time without a leader": self.leaderless_s,
             "Longest time without an acknowledged write": self.without_write_s,
-            "Longest write outage for the application": self.application_wait_s,
+            "Longest write outage through the proxy or Sentinels": self.application_wait_s,
             "Time from startup to the first leader": self.boot_s,
         }
         return " ".join(f"{name}: {format_duration(time_s)}." for name, time_s in times_s.items() if time_s is not None)
@@ -173,7 +174,12 @@ class Summary(NamedTuple):
 
 
 def summarize(
-    valid: Valid, results: Mapping[str, Result], untestable: Untestable, reasons: Sequence[Reason], table: Table
+    valid: Valid,
+    results: Mapping[str, Result],
+    untestable: Untestable,
+    reasons: Sequence[Reason],
+    table: Table,
+    applications: Sequence[ApplicationSummary] = (),
 ) -> Summary:
     """Returns the headline, details and full text that describe a verdict.
 
@@ -183,12 +189,13 @@ def summarize(
         untestable: The faults and guarantees that the run could not test.
         reasons: Why the run is inconclusive. Must not be empty for an inconclusive run.
         table: The run's table of facts.
+        applications: What happened to the user's applications.
     """
     run, words, listed = table.run, table.run.words, list(results.values())
     summaries = _summaries(valid, results, words)
     warnings = impact_of((warning for result in listed for warning in result.warnings), listed, words)
     if valid is True:
-        head = _summarize_passed(table, results, _describe_held(summaries), warnings)
+        head = _summarize_passed(table, results, _describe_held(summaries), warnings, applications)
     else:
         if valid is False:
             head = _summarize_failed(listed, words)
@@ -196,6 +203,7 @@ def summarize(
             head = _one_part(_describe_inconclusive(reasons, results, words))
         system = f"System under test: {run.cluster_under_test}." if run.faults_known else ""
         head = _extend_text(head, _describe_warnings("Warnings", warnings), system)
+    head = _extend_text(head, downtime_text.sentences(applications, run.cluster_under_test))
     accepted = impact_of((warning for result in listed for warning in result.accepted), listed, words)
     longest = LongestTimes.of(listed).sentence
     remarks = [guarantee.remark(summary) for guarantee, summary in summaries]
@@ -304,7 +312,11 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
 
 
 def _summarize_passed(
-    table: Table, results: Mapping[str, Result], held: Sequence[str], warnings: Sequence[ImpactSentence]
+    table: Table,
+    results: Mapping[str, Result],
+    held: Sequence[str],
+    warnings: Sequence[ImpactSentence],
+    applications: Sequence[ApplicationSummary],
 ) -> Summary:
     """Returns the summary of a passed run. `held` has a clause for each guarantee that held.
 
@@ -315,7 +327,7 @@ def _summarize_passed(
     faults = f"{plural(len(fault_types), 'verified fault')} of {plural(len(set(fault_types)), 'type')}"
     details = f"Under {faults}, {join_with_and(held, last_comma=True) or 'no enforced guarantee was violated'}."
     if not warnings:
-        headline = passed_headline(run.cluster_under_test, count)
+        headline = passed_headline(run.cluster_under_test, count, applications)
         return Summary(f"{headline}. {details}", headline, details)
     details = (
         f"Otherwise, {describe_cluster(run.cluster_under_test)} had no violations{_in_failovers(count)}. {details}"
@@ -326,8 +338,13 @@ def _summarize_passed(
     return Summary(" ".join(filter(None, text)), f"PASSED WITH WARNINGS: {worst.brief}", details)
 
 
-def passed_headline(cluster: str, failover_count: int) -> str:
-    """Returns the headline of a run that passed without warnings, without a period."""
+def passed_headline(cluster: str, failover_count: int, applications: Sequence[ApplicationSummary] = ()) -> str:
+    """Returns the headline of a run that passed without warnings, without a period.
+
+    If the user's applications went through a failover, the headline is about them.
+    """
+    if applications and failover_count:
+        return downtime_text.passed_headline(applications, failover_count)
     return f"PASSED: {describe_cluster(cluster)} had no violations{_in_failovers(failover_count)}"
 
 

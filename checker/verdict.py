@@ -493,7 +493,9 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
             errors.add(op)
     for violation in verdict.findings:
         violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
-    head = summary.summarize(verdict.valid, results, verdict.untestable, verdict.inconclusive, table)
+    head = summary.summarize(
+        verdict.valid, results, verdict.untestable, verdict.inconclusive, table, verdict.applications
+    )
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         head,
         shortened_timeouts.describe(verdict.speedup, verdict.results, verdict.fast_misses),

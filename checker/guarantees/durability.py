@@ -336,13 +336,22 @@ def _aborted_reads(of: Phrases) -> str:
 def _held(summary: GuaranteeSummary) -> str:
     """Returns the summary's clause for a run in which durability held, with the number of writes that faults tested."""
     stats = summary.result.stats
-    values = plural(stats["acknowledged"], "acknowledged write")
+    values = plural(stats["acknowledged"], "direct write" if _has_application_writes(summary) else "acknowledged write")
     return f"none of {values} was lost ({stats['exposed_to_fault']:,} during or just before a fault)"
 
 
 def _unharmed(summary: GuaranteeSummary) -> str:
     """Returns "No acknowledged write was lost." for a run that failed otherwise, or "" if that could be misleading."""
-    return "" if summary.is_violated("linearizable") else "No acknowledged write was lost."
+    if summary.is_violated("linearizable"):
+        return ""
+    if _has_application_writes(summary):
+        return "The cluster lost none of the writes that Onethrone sent to it directly."
+    return "No acknowledged write was lost."
+
+
+def _has_application_writes(summary: GuaranteeSummary) -> bool:
+    """Returns True if an application wrote too. This guarantee says nothing about those writes."""
+    return "application-writes" in summary.results
 
 
 def _dirty_reads(summary: GuaranteeSummary) -> str:
@@ -408,7 +417,7 @@ GUARANTEE = Guarantee(
         "dirty_reads": "unacknowledged values that were read and later disappeared",
         "longest_without_write_s": "longest time without an acknowledged write",
         "without_write_from_s": "longest write outage began at",
-        "application_wait_s": "longest write outage for the application",
+        "application_wait_s": "longest write outage through the proxy or Sentinels",
     },
     held=_held,
     unharmed=_unharmed,

@@ -13,6 +13,7 @@ is harmless even if a template forgets to escape it.
     server_logs           the server logs, aligned with the run's clock
     members               membership changes, and who was a member when
     clients               latency and throughput
+    applications          the downtime and the requests of the user's applications
     next_steps            the commands to run next
     inconclusive          why a run is inconclusive, and what to do about it
     chart                 the data that the page's script draws

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.checker import run_stats, scenarios
+from onethrone.checker.facts.clients import OF_APPLICATIONS
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
@@ -26,6 +27,7 @@ from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report import list_picture
+from onethrone.harness.report.applications import ApplicationLanes, application_views
 from onethrone.harness.report.causes.record import RunEvidence
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.chart.connectivity import connectivity, table_of
@@ -37,7 +39,7 @@ from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.elections.election_view import ElectionView, election_view, outages_after_startup
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.elections.lease_view import lease_view
-from onethrone.harness.report.explanation import explain_violation
+from onethrone.harness.report.explanation import explain_downtime, explain_violation
 from onethrone.harness.report.faults import describe_latency, fault_row, fault_type_descriptions
 from onethrone.harness.report.figures import key_figures
 from onethrone.harness.report.formatting import (
@@ -108,6 +110,7 @@ class _Run:
         self.routes: set[str] = set()
         """The proxies or Sentinels that clients sent requests through."""
         self.clients = ClientRequests()
+        self.applications = ApplicationLanes()
         self.lines = HistoryLines(proof_indexes)
         self.logs = ServerLogs()
         reader = read(history)
@@ -132,13 +135,16 @@ class _Run:
                 self.proofs[op.index] = op
             if (op.process, op.f) == ("controller", "run"):
                 self.header = as_dict(op.value)
-            if isinstance(op.process, int):
-                if op.via:
-                    self.routes.add(op.via)
-                self.clients.feed(op)
-                self.record.feed(op)
-            else:
+            if not isinstance(op.process, int):
                 yield op
+                continue
+            self.record.feed(op)
+            if op.f in OF_APPLICATIONS:
+                self.applications.feed(op)
+                continue
+            self.clients.feed(op)
+            if op.via:
+                self.routes.add(op.via)
 
     def _host(self, host: str) -> dict[str, str]:
         """Returns the display fields of a server or service: its name, server ID, role, address and system.
@@ -202,7 +208,8 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
     who_led = imported or lease or election_view(timeline, table, run.logs, violations)
     # The page of imported logs is about their incident, unless they prove a violation.
     has_finding = bool(verdict.violations if imported else rows)
-    opening = rows[0].explanation if has_finding else who_led.explanation
+    downtime = None if has_finding else explain_downtime(run.record, verdict.applications)
+    opening = rows[0].explanation if has_finding else downtime or who_led.explanation
     leaders = _leader_metrics(timeline, table, verdict)
     view: dict[str, Any] = {
         "run": facts,
@@ -210,6 +217,8 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "rerun": rerun_command(folders.resolve(history), options=verdict.policy_options),
         "reason_groups": group_reasons(verdict),
         "opening": opening,
+        "opens_with_downtime": downtime is not None,
+        "applications": application_views(verdict, timeline),
         "on_timeline": on_timeline,
         "finding": known_finding(verdict, timeline),
         "next_steps": next_steps(folders.resolve(history), verdict, timeline),
@@ -249,6 +258,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         | group_data(timeline, list(run.lanes), lanes, links, outages)
         | {"hosts": list(run.lanes.values()), "ops": run.lines.columns()}
         | {"clients": run.clients.columns(verdict.without_write)}
+        | ({"applications": run.applications.data(verdict, timeline.now)} if verdict.applications else {})
         | {"messages": messages.columns, "groups": [data for data, _ in other_groups.values()]},
         "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
     }

@@ -10,7 +10,8 @@
 
 A run with warnings is about its worst warning, and has a row for each type of warning, with its code. A passing run
 also shows its longest outage, and an inconclusive run its first reason. "Not tested" names only the most
-important gap. `Verdict.summary`, the report and `--json` have the rest.
+important gap. Each of the user's applications has lines for its downtime and its requests, whatever the verdict.
+`Verdict.summary`, the report and `--json` have the rest.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.checker import dns_outages, summary
+from onethrone.checker import dns_outages, downtime_text, summary
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.impact import ImpactSentence, impact_of, name_cluster
 from onethrone.checker.insufficient_testing import NO_FAULT, NO_LEADER_EVER
@@ -77,7 +78,9 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
         "Warning": _describe_warnings(verdict),
         "Accepted": [_with_code(accepted, verdict) for accepted in verdict.accepted_impact],
         **_advice_row(verdict),
-        "Outage": _outage(verdict) if verdict.valid is True else "",
+        "Downtime": _downtime(verdict),
+        "Requests": [downtime_text.describe_requests(application) for application in verdict.applications],
+        "Outage": _outage(verdict),
         "Settings": _describe_settings(verdict),
         "Tested": tested,
         "Not tested": next(_untested(verdict), other_faults),
@@ -102,7 +105,7 @@ def _headline(verdict: Verdict) -> str:
     if verdict.valid == "unknown":
         return f"INCONCLUSIVE: {_lowercase_opening(group_reasons(verdict)[0].title, verdict)}"
     if verdict.outcome == "passed":
-        return summary.passed_headline(verdict.cluster_under_test, verdict.failovers or 0)
+        return summary.passed_headline(verdict.cluster_under_test, verdict.failovers or 0, verdict.applications)
     word, worst = "PASSED WITH WARNINGS" if verdict.valid is True else "FAILED", _main_impact(verdict)[0]
     sentence = name_cluster(worst.brief, worst.code, verdict.cluster_under_test)
     return f"{word}: {_lowercase_opening(sentence, verdict)}"
@@ -116,7 +119,8 @@ def _main_impact(verdict: Verdict) -> list[ImpactSentence]:
 def _lowercase_opening(sentence: str, verdict: Verdict) -> str:
     """Returns the sentence with its first letter in lowercase, unless it starts with a name."""
     hosts = [host for result in verdict.results for finding in result.findings for host in finding.servers]
-    names = {"Onethrone", *verdict.cluster_under_test.split(), *hosts}
+    applications = [finding.application for result in verdict.results for finding in result.findings]
+    names = {"Onethrone", *verdict.cluster_under_test.split(), *hosts, *applications}
     word = _CAPITALIZED_WORD.match(sentence)
     return sentence[0].lower() + sentence[1:] if word and word[0] not in names else sentence
 
@@ -187,14 +191,27 @@ def _further_impact(verdict: Verdict) -> Iterator[str]:
     yield dns_outages.describe(verdict.dns_outages)
 
 
+def _downtime(verdict: Verdict) -> list[str]:
+    """Returns a line for each notable outage of each application, with the cluster's share of it."""
+    return [
+        clause
+        for application in verdict.applications
+        for clause in downtime_text.describe_downtime(application, verdict.cluster_under_test)
+    ]
+
+
 def _outage(verdict: Verdict) -> str:
-    """Describes the longest times without a leader and without a write, or returns "" if neither was measured."""
+    """Describes the cluster's longest outages, or returns "" if none was measured.
+
+    A run that did not pass only shows the outage through the proxy or the Sentinels.
+    """
     longest, leader = verdict.longest, "leader" if verdict.election == THROUGH_LEASE else verdict.words.leader
-    times_s = {f"without a {leader}": longest.leaderless_s, "without a successful write": longest.without_write_s}
+    times_s: dict[str, float | None] = {}
+    if verdict.valid is True:
+        times_s = {f"without a {leader}": longest.leaderless_s, "without a successful write": longest.without_write_s}
+    # An isolated primary may keep acknowledging writes while a client that looks for the primary reaches none.
+    times_s["without a write through the proxy or Sentinels"] = longest.application_wait_s
     parts = [f"{format_duration(time_s)} {what}" for what, time_s in times_s.items() if time_s is not None]
-    # An isolated primary may keep acknowledging writes while the application cannot reach any primary.
-    if longest.application_wait_s and longest.application_wait_s > (longest.without_write_s or 0):
-        parts.append(f"{format_duration(longest.application_wait_s)} in which the application could not write")
     return f"at most {', '.join(parts)}" if parts else ""
 
 
@@ -213,7 +230,8 @@ def _tested(verdict: Verdict) -> Iterator[str]:
     if changes := verdict.counts.get("changes", {}).get("decided"):
         yield plural(changes, "membership change")
     if writes := _acknowledged(verdict):
-        yield plural(writes, "write") + (" (none lost)" if kept_all_writes(verdict) else "")
+        noun = "direct write" if verdict.applications else "write"
+        yield plural(writes, noun) + (" (none lost)" if kept_all_writes(verdict) else "")
     if verdict.speedup > 1:
         yield f"timeouts shortened {verdict.speedup:g}x"
 

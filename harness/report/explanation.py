@@ -17,13 +17,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
+from onethrone.checker import downtime_text
+from onethrone.checker.downtime import ApplicationSummary
 from onethrone.checker.history import Op
 from onethrone.checker.results import DNS_FAULT, ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.causes import circumstances, failovers, leases, servers, waits, writes
+from onethrone.harness.report.causes import applications, circumstances, failovers, leases, servers, waits, writes
 from onethrone.harness.report.causes.lines import LINES_MAX, Diagnosis, ExplanationLine
 from onethrone.harness.report.causes.record import Group, RunEvidence
 from onethrone.harness.report.formatting import sentence, timestamp, visible
@@ -64,6 +66,9 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     "unreplicated-write": failovers.unreplicated_write,
     "two-promotions": failovers.two_promotions,
     "not-caught-up": waits.not_caught_up,
+    **dict.fromkeys(["application-lost-write", "application-write-lost-by-cluster"], applications.lost_write),
+    "application-duplicate-write": applications.duplicate_write,
+    "application-refused-write-applied": applications.refused_write,
     "overlap": leases.overlap,
     "failover-timeout": leases.failover_timeout,
     "token-reused": leases.bad_token,
@@ -136,13 +141,27 @@ def explain_violation(record: RunEvidence, violation: ViolationRecord) -> Explan
     return explanation_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)
 
 
+def explain_downtime(record: RunEvidence, summaries: Sequence[ApplicationSummary]) -> Explanation | None:
+    """Returns the explanation of the worst failover of any application, or else of its longest outage, or None."""
+    owners = {outage: application.name for application in summaries for outage in application.outages}
+    if not owners:
+        return None
+    worst = downtime_text.notable_outages(list(owners))[0]
+    # The faults are picked as they would be if this outage were a finding.
+    finding = ViolationRecord("", "", [], [], [], worst.until, worst.since, worst.until, application=owners[worst])
+    group = record.group_of(finding)
+    cause = applications.outage(group, owners[worst], worst)
+    assert cause.scope is not None
+    return explanation_from(circumstances.add_circumstances(cause, cause.scope, group, finding), record)
+
+
 def explanation_from(cause: Diagnosis, record: RunEvidence) -> Explanation:
     """Turns a diagnosis into an explanation: keeps its most important lines, and sorts and escapes them."""
     lines = _most_important(cause.lines)
     faults = list(dict.fromkeys([*cause.faults, *(line.fault for line in lines if line.fault is not None)]))
     lines.sort(key=lambda line: (line.time, line.fault is None))
     return Explanation(
-        cause.why and sentence(cause.why, record.timeline.transitions),
+        cause.why and sentence(cause.why, _names(record)),
         [_printable(line, record) for line in lines],
         faults,
         list(cause.servers),
@@ -180,9 +199,13 @@ def _focus(moment: tuple[int, int], lines: list[ExplanationLine], end: int) -> t
 
 def _printable(line: ExplanationLine, record: RunEvidence) -> ExplanationLine:
     """Returns the line with its text as a full sentence, and with control characters escaped."""
-    return line._replace(
-        text=sentence(line.text, record.timeline.transitions), fault=line.fault and visible(line.fault)
-    )
+    return line._replace(text=sentence(line.text, _names(record)), fault=line.fault and visible(line.fault))
+
+
+def _names(record: RunEvidence) -> list[str]:
+    """Returns the names that keep their case at the start of a sentence: those of hosts and applications."""
+    timeline = record.timeline
+    return [*timeline.lanes, *(timeline.run.applications if timeline.run else ())]
 
 
 def _plain(line: ExplanationLine) -> str:

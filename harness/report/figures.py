@@ -10,16 +10,19 @@ the page has a second number for nearly the same thing, the figure's note says h
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
+from onethrone.checker import downtime_text
+from onethrone.checker.downtime import ApplicationSummary
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.guarantees.durability import count_lost
 from onethrone.checker.impact import by_badness
 from onethrone.checker.results import ViolationRecord, format_duration
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.conclusion import kept_all_writes
-from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, noun_of, span_of
+from onethrone.harness.report.formatting import duration, visible
+from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, mark_of, noun_of, span_of
 
 
 class KeyFigure(NamedTuple):
@@ -37,25 +40,66 @@ class KeyFigure(NamedTuple):
 
 
 def key_figures(verdict: Verdict, *, is_outage_on_timeline: bool = True) -> list[KeyFigure]:
-    """Returns the figures that apply to a run, with lost writes and split brain first.
+    """Returns the figures that apply to a run, with the user's applications, lost writes and split brain first.
 
     `is_outage_on_timeline` is False if the longest outage was in a group other than the one that the page opens with.
     """
     proven = [*verdict.findings, *by_badness(one for one in verdict.noted if one.level != "unproven")]
     figures = [
+        *_downtime(verdict, proven),
+        *_application_writes(verdict, proven),
         _lost_writes(verdict, proven),
         _two_leaders(verdict, proven),
         _without_leader(verdict, is_outage_on_timeline),
-        _without_write(verdict),
-        _application_outage(verdict),
+        None if verdict.applications else _without_write(verdict),  # The downtime's note has the cluster's share.
+        _routed_outage(verdict),
         _failovers(verdict),
     ]
     return [figure for figure in figures if figure is not None]
 
 
+def _downtime(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[KeyFigure]:
+    """Yields the worst failover of any application, and the longest outage if that was no failover."""
+    owners = {outage: application.name for application in verdict.applications for outage in application.outages}
+    for outage in downtime_text.notable_outages(list(owners)):
+        name, span = visible(owners[outage]), (outage.since, outage.until)
+        label = f"downtime of {name} {'in the worst failover' if outage.is_failover else 'without a failover'}"
+        cluster_ns, _ = downtime_text.shares_ns(outage)
+        note = f"the cluster: {duration(cluster_ns)}" if cluster_ns else "the cluster kept serving"
+        waits = (one for one in findings if one.application == owners[outage] and one.since is not None)
+        level = next((one.level for one in waits if span[0] <= one.time <= span[1]), "")
+        yield KeyFigure(downtime_text.length(outage), label, note, span=span, level=level)
+    if not owners and any(application.succeeded for application in verdict.applications):
+        yield KeyFigure(downtime_text.NO_OUTAGE, f"downtime of {_name(verdict.applications)}", link="applications")
+
+
+def _application_writes(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[KeyFigure]:
+    """Yields how many writes to the applications were lost, and how many were duplicated, if they were counted."""
+    if not (counted := _counted(verdict)):
+        return
+    lost = sum(application.lost or 0 for application in counted)
+    acknowledged = sum(application.succeeded for application in counted)
+    duplicated = sum(application.duplicated or 0 for application in counted)
+    for mark, value in (("lost", f"{lost:,} of {acknowledged:,}"), ("duplicated", f"{duplicated:,}")):
+        figure = KeyFigure(value, f"writes to {_name(counted)} {mark}", link="applications")
+        if worst := next((finding for finding in findings if mark_of(finding) == mark and finding.spans), None):
+            figure = figure._replace(span=worst.spans[0], level=worst.level)
+        yield figure
+
+
+def _counted(verdict: Verdict) -> list[ApplicationSummary]:
+    """Returns the applications whose lost and duplicate writes were counted."""
+    return [application for application in verdict.applications if application.lost is not None]
+
+
+def _name(applications: Sequence[ApplicationSummary]) -> str:
+    """Returns the name of a single application, or a phrase such as "3 applications"."""
+    return visible(applications[0].name) if len(applications) == 1 else f"{len(applications)} applications"
+
+
 def _lost_writes(verdict: Verdict, findings: list[ViolationRecord]) -> KeyFigure | None:
     """Returns how many acknowledged writes were lost, or None if the run does not show that."""
-    label = "acknowledged writes lost"
+    label = "direct writes to the servers lost" if verdict.applications else "acknowledged writes lost"
     if worst := next((finding for finding in findings if harm_of(finding) == "lost"), None):
         lost, _ = count_lost(worst.numbers)
         if not lost:  # Only values that were read, but never acknowledged, are missing.
@@ -64,7 +108,7 @@ def _lost_writes(verdict: Verdict, findings: list[ViolationRecord]) -> KeyFigure
         value = f"{lost:,} of {int(worst.numbers.get('acknowledged', 0)):,}"
         return KeyFigure(value, label, "accepted" if worst.level == "accepted" else "", span=span, level=worst.level)
     stats = next((result.stats for result in verdict.results if result.name == "durability"), {})
-    if stats.get("acknowledged") and kept_all_writes(verdict):
+    if stats.get("acknowledged") and kept_all_writes(verdict) and not _counted(verdict):
         return KeyFigure(f"0 of {stats['acknowledged']:,}", label, link="clients")
     return None
 
@@ -128,11 +172,11 @@ def _describe_part(verdict: Verdict, outage: tuple[int, int], length: str, guara
     return ""
 
 
-def _application_outage(verdict: Verdict) -> KeyFigure | None:
+def _routed_outage(verdict: Verdict) -> KeyFigure | None:
     """Returns the longest time in which writes through the proxy or the Sentinels failed, or None if none were sent."""
     if (wait_s := verdict.longest.application_wait_s) is None:
         return None
-    return KeyFigure(format_duration(wait_s), "longest write outage for the application", link="clients")
+    return KeyFigure(format_duration(wait_s), "longest write outage through the proxy or Sentinels", link="clients")
 
 
 def _failovers(verdict: Verdict) -> KeyFigure | None:

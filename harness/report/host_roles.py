@@ -13,12 +13,14 @@ from onethrone.checker.schema import RunOp, ServerEntry
 def role_label(run: RunOp, host: str, routes: Collection[str]) -> str:
     """Returns the role of a server or service, such as "DCS", or "" for an ordinary server.
 
-    `routes` are the `via` values of the history's client ops, such as "haproxy:5000".
+    `routes` are the `via` values of Onethrone's own clients, such as "haproxy:5000".
     """
     if host in run.coordinators:
         return f"with {_coordinator(run)}" if host in run.ensemble else _coordinator(run)
     if service := run.services.get(host):
         is_proxy = any(route.partition(":")[0] == (service.name or host) for route in routes)
+        if any(application.host == host for application in run.applications.values()):
+            return "application"
         return "proxy" if is_proxy else "service"
     if (server := run.ensemble.get(host)) is None:
         return ""

@@ -108,6 +108,10 @@ EXPLANATIONS = {
         "Increase the write rate.",
     ),
     "no-final-read": ("The final read is missing.", _WORKLOAD),
+    "incomplete-list": (
+        "The application listed only some of its values, so lost writes were not counted.",
+        "Raise the limit in the `list` request, or set `next_page`.",
+    ),
     "catching-up": ("A member may still have been catching up.", "Give it more time with [time] collect_s."),
     "repeated-values": (
         "A final read returned some values twice.",

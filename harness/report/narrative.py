@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from onethrone.checker.facts.clients import APPLICATION_LIST, APPLICATION_READ, APPLICATION_WRITE
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX, is_custom, note_text
 from onethrone.checker.vocabulary import ZAB, Vocabulary
@@ -18,6 +19,7 @@ QUOTE_MAX = 90
 """Maximum length of a quoted value, error or note."""
 
 _REQUEST_OUTCOMES = {"invoke": "is sent", "fail": "fails", "info": "has an unknown outcome"}
+_APPLICATION_REQUESTS = {APPLICATION_WRITE: "write", APPLICATION_READ: "request", APPLICATION_LIST: "list request"}
 _STEP_OUTCOMES = {"invoke": "requested", "ok": "done", "fail": "rejected", "info": "unconfirmed"}
 
 
@@ -42,9 +44,9 @@ def _describe_request(op: Op) -> str:
     if op.server:
         where = f" on {op.server}"
     elif op.via:
-        where = f" through {truncate(op.via, QUOTE_MAX)}"
+        where = f" {'to' if op.f in _APPLICATION_REQUESTS else 'through'} {truncate(op.via, QUOTE_MAX)}"
     error = f" ({truncate(op.error, QUOTE_MAX)})" if op.error else ""
-    name = f"your {op.f.removeprefix(PREFIX)}" if is_custom(op) else f"the {op.f}"
+    name = f"your {op.f.removeprefix(PREFIX)}" if is_custom(op) else f"the {_APPLICATION_REQUESTS.get(op.f, op.f)}"
     if op.type == "ok":
         result = f":{value}" if value else ""
         return f"{name}{where} succeeds{result}"

@@ -29,6 +29,12 @@ NOTED_MAX = 10
 """Maximum number of findings of one type that the page lists under "Also noted"."""
 
 _HARMS = {"lost-write": "lost", "overlap": "split", "two-primaries": "split", "two-leaders": "split"}
+_MARKS = {
+    "application-lost-write": "lost",
+    "application-write-lost-by-cluster": "lost",
+    "application-duplicate-write": "duplicated",
+    "application-refused-write-applied": "refused but stored",
+}
 _NOUNS = {
     "failure": "violation",
     "warning": "warning",
@@ -130,6 +136,11 @@ def is_missed_deadline(finding: ViolationRecord) -> bool:
 def harm_of(finding: ViolationRecord) -> str:
     """Returns "lost" for lost writes, "split" for two leaders or primaries, and "" for any other finding."""
     return _HARMS.get(finding.code, "")
+
+
+def mark_of(finding: ViolationRecord) -> str:
+    """Returns what happened to the writes of an application, such as "duplicated", or "" for any other finding."""
+    return _MARKS.get(finding.code, "")
 
 
 def noun_of(finding: ViolationRecord) -> str:
@@ -249,6 +260,7 @@ def violation_data(finding: ViolationRecord, words: Vocabulary, row: ViolationRo
         "guarantee": in_own_words(finding.guarantee, words),
         "message": visible(finding.message),
         "op": finding.ops[0] if finding.ops else 0,
+        **({"application": visible(finding.application), "mark": mark_of(finding)} if finding.application else {}),
         **({"quorumless": list(map(visible, finding.servers))} if finding.guarantee == "stepping-down" else {}),
     }
 
@@ -267,7 +279,7 @@ def _condition(finding: ViolationRecord, words: Vocabulary) -> str:
 
 def _bars(finding: ViolationRecord) -> list[tuple[int, int, str]]:
     """Returns the start and end in nanoseconds of each bar that shows a finding, and the length to write on it."""
-    if harm_of(finding) == "lost":
+    if harm_of(finding) == "lost" or mark_of(finding):
         return [(since, until, "") for since, until in finding.spans]
     if finding.spans:
         return [(since, until, duration(until - since)) for since, until in finding.spans]

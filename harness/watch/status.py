@@ -25,6 +25,7 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import NamedTuple
 
+from onethrone.checker.facts.clients import OF_APPLICATIONS
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.vocabulary import Vocabulary
@@ -113,7 +114,7 @@ class RunStatus:
         self.fault_types: Counter[str] = Counter()
         """The number of verified faults of each fault type."""
         self.clients: dict[str, Counter[str]] = {}
-        """For each operation, the number of its ops of each type."""
+        """For each operation, and for each of the user's applications, the number of its ops of each type."""
         self.epochs: set[int] = set()
         self._overlaps = 0
         self._overlapped: dict[str, int] = {}
@@ -270,7 +271,8 @@ class RunStatus:
     def feed(self, op: Op) -> None:
         """Updates the status, the counts and the event log with the next op of the history."""
         if isinstance(op.process, int):
-            self.clients.setdefault(op.f, Counter())[op.type] += 1
+            name = f"{op.via} requests" if op.f in OF_APPLICATIONS else op.f
+            self.clients.setdefault(name, Counter())[op.type] += 1
         had_run = self.timeline.run is not None
         for event in self.timeline.feed(op):
             self._record(op, event)

@@ -227,7 +227,8 @@ class SystemResult(NamedTuple):
     @property
     def facts(self) -> list[str]:
         """Sentences that apply whatever the verdict is: findings that are not failures, and the longest times."""
-        return [text for text in (self.counts.remarks, self.counts.longest.sentence) if text]
+        applications = [f"Downtime: {line}." for line in self.counts.application_lines]
+        return [text for text in (self.counts.remarks, *applications, self.counts.longest.sentence) if text]
 
     @property
     def checked_lease(self) -> bool:

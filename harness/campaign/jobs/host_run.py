@@ -28,6 +28,7 @@ from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
 from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem, failure_of
 from onethrone.harness.campaign.journal import Job, read_spec
@@ -144,6 +145,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     outcome.summary, outcome.words = verdict.summary, verdict.words
     if has_statistics:
         outcome.longest = verdict.longest
+        outcome.applications = {one.name: ApplicationTotals.of(one) for one in verdict.applications}
     with warn_on_error(f"{run}: cannot compute the run's coverage"):
         outcome.system = system_and_version(run)
         if has_statistics:

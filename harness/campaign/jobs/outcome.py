@@ -33,6 +33,7 @@ from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.campaign.jobs import warning_counts
+from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.coverage import Coverage, add_counts
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
@@ -171,6 +172,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
     """For each guarantee, the number of runs in which it applied, but was never exercised."""
     longest: LongestTimes = LongestTimes()
     """The longest times in the runs without a planted bug."""
+    applications: dict[str, ApplicationTotals] = {}
+    """What happened to each of the user's applications in those runs, by name."""
     warnings: dict[str, WarningCount] = {}
     """The runs that had a warning, by its code. They may have any verdict."""
     with_warnings: RunsOfJob = 0
@@ -230,6 +233,11 @@ class Tally(msgspec.Struct, omit_defaults=True):
             kept = f"In {runs}, unsynced data may have survived a power cut, so losing it was not tested."
         return " ".join(filter(None, [accepted, names, kept, *(each.sentence for each in listed)]))
 
+    @property
+    def application_lines(self) -> list[str]:
+        """A clause for each of the user's applications, with its worst downtime and its lost and duplicated writes."""
+        return [totals.describe(name) for name, totals in self.applications.items()]
+
     def add(self, other: Self) -> None:
         """Merges the counts of other runs into this tally."""
         for name in (
@@ -254,6 +262,8 @@ class Tally(msgspec.Struct, omit_defaults=True):
         self.why_no_failover = self.why_no_failover or other.why_no_failover
         self.suspected += other.suspected
         self.longest |= other.longest
+        for name, totals in other.applications.items():
+            self.applications[name] = self.applications.get(name, ApplicationTotals()) + totals
         warning_counts.add(self.warnings, other.warnings)
         add_counts(self.groups, other.groups)
         add_counts(self.checked, other.checked)

@@ -57,6 +57,7 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
     rows += [
         ("", f"See the report for {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
         *_warning_rows(results),
+        ("Downtime", [] if verbose else list(_downtime(results))),
         ("Outage", "" if shown else _outage(results)),
         ("Errors", "" if shown else _reported_errors(results)),
         ("Changes", str(results.changes or "")),
@@ -116,6 +117,13 @@ def _warning_rows(results: CampaignResults) -> Iterator[Row]:
         yield "", f"See the report for {quantity(len(warnings) - SHOWN_MAX, 'more warning')}."
     accepted = results.totals.overall.accepted
     yield "Accepted", ", ".join(f"{code} in {quantity(runs, 'run')}" for code, runs in accepted.items())
+
+
+def _downtime(results: CampaignResults) -> Iterator[str]:
+    """Yields a line for each of the user's applications on each system. With `-v`, the systems' rows have them."""
+    for system in results.verdict.systems:
+        subject = f" ({system.label})" if _has_several_systems(results) or system.speedup != 1 else ""
+        yield from (f"{line}{subject}" for line in system.counts.application_lines)
 
 
 def _outage(results: CampaignResults) -> str:

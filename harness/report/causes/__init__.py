@@ -11,6 +11,7 @@ and `circumstances` picks the faults.
     servers         two leaders, forgotten votes and epochs, and crashes
     waits           missed deadlines
     failovers       failovers without a reason, and settings that did not work
+    applications    downtime, and lost and duplicated writes, of the user's applications
     own_words       what a leader logged before it stepped down
     circumstances   adds the faults, the new leaders and the most frequent error to any of these
     leases          overlapping leaders, work after a lease expired, late failovers, and bad fencing tokens

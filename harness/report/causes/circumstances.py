@@ -97,11 +97,13 @@ def add_circumstances(proof: Diagnosis, scope: Scope, group: Group, violation: V
     ]
     forgotten = "" if violation.guarantee in ("epochs", "stored", "votes") else _describe_lost_state(group, regressions)
     sentences = [proof.why, forgotten, _describe_reused_epoch(group, violation, scope)]
-    if violation.code != "cannot-start":  # Its lines already quote the error.
+    # The lines of a failed start already quote the error, and an application has errors of its own.
+    if violation.code != "cannot-start" and not violation.application:
         sentences.append(_repeated_error(group, violation, scope, faults, proof.servers))
     sentences.append(_describe_unlisted([*(fault for each in hidden for fault in each), *minor]))
     if is_calm:
         hosts = "these servers" if len(scope.hosts) > 1 else scope.hosts[0]
+        hosts = "any host" if violation.application else hosts
         sentences.append(f"No fault affected {hosts} at the time{'; the faults listed came earlier' if faults else ''}")
     names = [fault.id for each in shown for fault in each]
     return proof._replace(why=". ".join(filter(None, sentences)), lines=lines[:LINES_MAX], faults=names)
@@ -118,9 +120,9 @@ def _rank_faults(
     `moment` is when the harm began and ended, in nanoseconds.
     """
     until, ended_leadership = group.timeline.until, set(_faults_that_ended_leaderships(group, scope))
-    earlier = [
-        fault for fault in group.timeline.faults.values() if fault.happened and fault.took_effect <= violation.time
-    ]
+    # An application's lost write is dated when it was acknowledged, which may be before the fault that lost it.
+    latest = scope.until if violation.application else violation.time
+    earlier = [fault for fault in group.timeline.faults.values() if fault.happened and fault.took_effect <= latest]
     restarts = (
         [fault for fault in earlier if _is_restart_behind(group, fault, regression)] for regression in regressions
     )

@@ -99,11 +99,11 @@ def own_replica_orders(group: Group) -> list[tuple[Leadership, LogLine]]:
     return orders
 
 
-def quote(group: Group, line: LogLine) -> ExplanationLine:
-    """Returns the explanation line that quotes a line of a server's log."""
+def quote(group: Group, line: LogLine, author: str = "") -> ExplanationLine:
+    """Returns the explanation line that quotes a line of a log. `author` replaces the name of the log's host."""
     group.record.cite(line)
     message = masking.masked(line.message).lstrip("*# ")  # Redis marks the level with one of these.
-    return ExplanationLine(line.time, f"{line.host} logs {in_quotes(message, QUOTE_MAX)}", host=line.host)
+    return ExplanationLine(line.time, f"{author or line.host} logs {in_quotes(message, QUOTE_MAX)}", host=line.host)
 
 
 def quote_error(error: Error) -> ExplanationLine:

@@ -15,6 +15,7 @@ from itertools import islice, pairwise
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from onethrone.checker.facts.clients import OF_APPLICATIONS
 from onethrone.checker.history import FILE_NAMES, History, Op, ordered
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import EnsembleSettings, Granted, RunOp
@@ -118,10 +119,12 @@ class RunEvidence:
         """When each server acknowledged a write."""
         self.served_via: defaultdict[str | None, list[int]] = defaultdict(list)
         """When a client got `ok` through each proxy or discovery address."""
+        self.application_errors: defaultdict[str | None, list[Op]] = defaultdict(list)
+        """The answers to the failed requests of each of the user's applications."""
         self._sent: dict[int, int] = {}
         """When each client sent its last request."""
         self._indexes = {index for violation in violations for index in violation.ops}
-        self._has_values = any("first" in violation.numbers for violation in violations)
+        self._has_values = any("first" in violation.numbers and not violation.application for violation in violations)
         self._transitions: dict[str | None, list[ServerTransition]] = {violation.group: [] for violation in violations}
         """The state changes in each group that has a violation, including server starts and stops."""
         self._written: str | None = None
@@ -155,7 +158,12 @@ class RunEvidence:
         """Processes the next op. Ops must arrive in time order, except for client ops."""
         if op.index in self._indexes:
             self.ops[op.index] = op
-        if self.violations:
+        if op.f == "run" and as_dict(op.value).get("applications"):
+            self._transitions.setdefault(None, [])  # Their downtime is explained even if it is no finding.
+        if op.f in OF_APPLICATIONS:
+            if op.error:
+                self.application_errors[op.via].append(op)
+        elif self.violations:
             self._note(op)
         events = self.timeline.feed(op)
         if op.f == "group" and None in self._transitions and self.timeline.members and not self.timeline.phases:

@@ -21,6 +21,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Result
 from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.applications import ApplicationView, OutageRow
 from onethrone.harness.report.build import build
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
@@ -51,6 +52,7 @@ def run_markdown(path: Path, verdict: Verdict, *, incidents: IncidentHooks = NO_
     parts = [
         *_headline(system, verdict, view),
         *_explanation(explanation),
+        *_applications(view["applications"]),
         *_comparison(view),
         *_lease_setup(view),
         *_finding(view),
@@ -92,6 +94,7 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "", *, incidents: I
         _policy_hint(verdict),
         "\n".join(["| guarantee | result |", "|---|---|", *rows]),
         *explanation,
+        *_applications(view["applications"]),
         *_comparison(view),
         *_finding(view),
         "### What could not be verified" if verdict.reasons else "",
@@ -155,6 +158,33 @@ def _explanation(explanation: Explanation) -> Iterator[str]:
             f"{number}. **{timestamp(line.time)}** {text(line.text)}{' *(inferred)*' if line.inferred else ''}"
             for number, line in enumerate(explanation.lines, 1)
         )
+
+
+def _applications(applications: Sequence[ApplicationView]) -> Iterator[str]:
+    """Yields a section for each of the user's applications, with its downtime, its requests and its outages."""
+    for application in applications:
+        yield f"### Downtime of {text(application.name)}"
+        yield "\n".join(f"- {text(clause)}" for clause in [*application.downtime, application.requests])
+        if application.rows:
+            own = f"{text(application.name)} needed another"
+            heading = f"| at | fault | downtime | cluster recovered in | {own} | most common error |"
+            rows = (f"| {' | '.join(map(text, _outage_cells(row)))} |" for row in application.rows)
+            yield "\n".join([heading, "|---|---|---|---|---|---|", *rows])
+        if application.unlisted:
+            yield f"Not listed: {plural(application.unlisted, 'shorter outage')}."
+
+
+def _outage_cells(row: OutageRow) -> list[str]:
+    """Returns the cells of an application's outage, unescaped."""
+    faults = "; ".join(description for _, description in row.faults) or "none"
+    return [
+        timestamp(row.outage.since),
+        faults if row.outage.is_failover else f"{faults} (no failover)",
+        row.length,
+        duration(row.cluster_ns) if row.cluster_ns else "kept serving",
+        duration(row.own_ns or None) if row.outage.is_over else "never recovered",
+        row.error or "none; requests hung",
+    ]
 
 
 def _comparison(view: Mapping[str, Any]) -> Iterator[str]:

@@ -134,6 +134,26 @@ const serviceCard = (lane, k) => {
   return card(`${withRole(lane.host)}: ${doing}`, rows, run.rest ? lookUp(run.rest.texts, lane.w[k]) : '');
 };
 
+const requestsCard = ({ name, bin, numbers, succeeded, failed, successTook, failureTook, error, errors }, k) => {
+  const count = (n, us) => (n ? `${n}, after ${n > 1 ? 'up to ' : ''}${duration(us)}` : '');
+  const rows = [
+    ['sent', `${timestamp(numbers[k] * bin)} to ${timestamp((numbers[k] + 1) * bin)}`],
+    ['succeeded', count(succeeded[k], successTook[k])],
+    ['failed', count(failed[k], failureTook[k])],
+  ];
+  return card(`Requests to ${name}`, rows, lookUp(errors, error[k]));
+};
+const applicationCard = ({ application, outage, bin, hanging }) => {
+  if (hanging) return card(`A request to ${application.name} is waiting for its answer`, spanRows(...hanging));
+  if (!outage) return requestsCard(application, bin);
+  const rows = [
+    ['from', timestamp(outage.a)],
+    ['to', timestamp(outage.b)],
+    ['most common error', outage.error],
+  ];
+  return card(`${application.name} is down for ${outage.length}`, rows, outage.shares);
+};
+
 const findingCard = (finding) => {
   const { guarantee, code, t, a, b, length, hasDeadline, message } = finding;
   const period = [
@@ -150,6 +170,7 @@ const findingCard = (finding) => {
 /* Builds the card for a hit from `findAt` in pointer.js. If `whole` is true, long evidence is not truncated. */
 const cardOf = (hit, whole) => {
   if (hit.violation) return findingCard(hit.violation);
+  if (hit.application) return applicationCard(hit);
   if (hit.line) return card(hit.line.text, [['at', timestamp(hit.line.t)]]);
   if (hit.message !== undefined) return messageCard(hit.message);
   if (hit.blocked) return blockedCard(hit.lane, hit.blocked);
@@ -179,7 +200,8 @@ export const showTip = (hit, x, y) => {
 };
 
 /* Returns [element ID, link text] for the section that has the details of a hit, or null. */
-const targetOf = ({ fault, violation }) => {
+const targetOf = ({ fault, violation, application }) => {
+  if (application) return ['applications', 'show all outages'];
   if (fault && byId(`fault-${fault.id}`)) return [`fault-${fault.id}`, 'show in the fault table'];
   if (!violation) return null;
   return [violation.n === null ? 'noted' : `violation-${violation.n}`, 'show details'];

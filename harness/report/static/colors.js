@@ -21,6 +21,7 @@ const NAMES = [
   'leaderless',
   'fault',
   'fault-faint',
+  'e3',
 ];
 /* The colors by name. `stripes` is the pattern that is drawn over a server that cannot work. */
 export const colors = { stripes: null };

@@ -1,5 +1,6 @@
 /* The search box. It finds a server by name or role, a fault, an epoch, a time, an op, or text in findings,
-   reasons, faults and messages. */
+   reasons, faults, messages and the errors of applications. */
+import { applicationLanes } from './applications.js';
 import { canvas } from './canvas.js';
 import { byId, element } from './elements.js';
 import { HARMS, nameOf, signOf } from './findings.js';
@@ -7,7 +8,7 @@ import { timestamp, withRole } from './formatting.js';
 import { showOp } from './history.js';
 import { onKeys } from './keys.js';
 import { describeMessage, messages } from './messages.js';
-import { choose, chooseAt, goToBar, goToFault, goToLeadership } from './navigation.js';
+import { choose, chooseAt, goToApplication, goToBar, goToFault, goToLeadership } from './navigation.js';
 import { goToMessage, goToTime, goToViolation } from './navigation.js';
 import { run } from './run.js';
 import { selection, view } from './view.js';
@@ -58,8 +59,8 @@ const findEpochs = (text, epoch, add) => {
 const findFindings = (text, add) => {
   const periods = new Set();
   for (const finding of [...run.allViolations, ...run.noted]) {
-    const { n, t, code, harm, bars, guarantee, condition, message } = finding;
-    const terms = [nameOf(finding), code, guarantee, condition, HARMS[harm]?.words, message];
+    const { n, t, code, harm, mark, bars, guarantee, condition, message } = finding;
+    const terms = [nameOf(finding), code, guarantee, condition, HARMS[harm]?.words, mark, message];
     if (!terms.join(', ').toLowerCase().includes(text)) continue;
     const name = `${signOf(finding)} ${nameOf(finding)}:`;
     if (harm === 'lost' && bars.length) {
@@ -67,7 +68,25 @@ const findFindings = (text, add) => {
         periods.add(bar.a);
         add(`${name} lost writes, acknowledged until ${timestamp(bar.b)}`, bar.a, () => goToBar(finding, bar));
       }
+    } else if (mark) {
+      for (const bar of bars) add(`${name} ${finding.application}: write ${mark}`, bar.a, () => goToBar(finding, bar));
     } else add(`${name} ${message}`, t, () => (n === null ? goToBar(finding, bars[0]) : goToViolation(n)));
+  }
+};
+/* Searches the outages of the applications, and the first request that got each error. */
+const findApplications = (text, add) => {
+  for (const application of applicationLanes()) {
+    const { name, bin, numbers, error, errors } = application;
+    for (const outage of application.outages) {
+      if (!`${name} is down, application, downtime, outage`.toLowerCase().includes(text)) break;
+      const go = () => goToApplication({ application, outage }, outage.a, outage.b);
+      add(`${name} is down for ${outage.length}`, outage.a, go);
+    }
+    errors.forEach((message, index) => {
+      const k = message.toLowerCase().includes(text) ? error.indexOf(index) : -1;
+      const t = numbers[k] * bin;
+      if (k >= 0) add(`${name}: ${message}`, t, () => goToApplication({ application, bin: k }, t, t));
+    });
   }
 };
 /* Searches faults, reasons and messages. */
@@ -116,6 +135,7 @@ const search = (query) => {
   findNames(text, add);
   findEpochs(text, epoch, add);
   if (!epoch) findFindings(text, add);
+  if (!epoch) findApplications(text, add);
   if (!epoch) findText(text, add, isFull);
   return results;
 };

@@ -68,6 +68,12 @@ export const goToFault = (f) => {
   pin({ fault: f });
 };
 
+/* Goes to a period in an application's lane, and pins the card for `hit`. */
+export const goToApplication = (hit, a, b) => {
+  goToTime(a, b);
+  pin(hit);
+};
+
 export const goToMessage = (m) => {
   const t = messages.sent[m];
   selection.marker = t;

@@ -1,4 +1,5 @@
 /* Handles the pointer on the timeline: hit testing, panning, zooming, and dragging to select a range. */
+import { applicationAt } from './applications.js';
 import { arrowAt } from './arrows.js';
 import { SPAN_WIDTH_MIN } from './axis.js';
 import { AXIS, BAR, PHASE, canvas, size } from './canvas.js';
@@ -29,7 +30,7 @@ const inLane = (lane, y, t) => {
   return k < 0 ? null : { lane, k };
 };
 /* Returns the *hit* at a point, or null. A hit is an object whose keys say what is there: violation, line,
-   message, blocked, member, phase, gap, leadership, fault or lane. */
+   message, blocked, member, phase, gap, leadership, fault, application or lane. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);
@@ -48,6 +49,8 @@ const findAt = (x, y) => {
   const fault = faultAt(x, y);
   if (fault) return { fault };
   if (isOnLeaders(y)) return leadershipOrOutage(y, t);
+  const inApplication = applicationAt(x, y);
+  if (inApplication) return inApplication;
   const lane = run.lanes.find((l) => y >= l.y - 3 && y <= l.y + l.height);
   if (lane) return inLane(lane, y, t);
   const phase = y >= AXIS && y < AXIS + PHASE && run.phases.findLast((p) => p.t <= t);

@@ -54,6 +54,7 @@ export const run = {
   membership: null, // membership.js
   incident: null, // incident.js
   clients: null,
+  applications: [], // applications.js
   transitions: 0,
   rest: null, // what cards and the history's lines need, once it is read
 };
@@ -186,7 +187,8 @@ const isInGroup = ({ g }) => g === null || g === run.group;
 const readSpans = () => {
   const noted = run.noted.filter((finding) => isInGroup(finding) && finding.harm && finding.level !== 'unproven');
   const bars = new Map(); // Several servers may have lost the same writes. The worst finding keeps the bar.
-  for (const finding of [...run.violations, ...noted]) {
+  // The lane of an application marks its lost and duplicated writes.
+  for (const finding of [...run.violations, ...noted].filter(({ mark }) => !mark)) {
     for (const bar of finding.bars) {
       const key = `${finding.code} ${bar.a} ${bar.b}`;
       if (!bars.has(key)) bars.set(key, { ...bar, finding });

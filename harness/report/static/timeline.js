@@ -1,4 +1,5 @@
 /* Lays out and draws the timeline, with all lanes on one canvas. */
+import { drawApplications, drawApplicationsGutter, layoutApplications } from './applications.js';
 import { drawArrows } from './arrows.js';
 import { SPAN, drawAxis, drawMarker, drawSpans, flagViolations } from './axis.js';
 import { BAR_ROWS } from './bars.js';
@@ -42,7 +43,7 @@ export const layoutTimeline = () => {
   size.gutter = size.width < 640 ? 58 : 92;
   shortened.clear();
   leadersTop = layoutFaults(layoutNotes(layoutExplanation(SPANS_TOP + run.spanRows * SPAN + 3)));
-  let y = leadersTop + BAR + 2 * GAP + 2;
+  let y = layoutApplications(leadersTop + BAR + 2 * GAP + 2);
   const firstStore = run.lanes.find(isBeside);
   for (const lane of run.lanes) y = layoutLane(lane, lane === firstStore ? y + GAP : y) + GAP;
   size.height = layoutClients(y + 4) + 4;
@@ -90,6 +91,7 @@ const drawGutter = () => {
   const firstStore = run.lanes.find(isBeside);
   ctx.fillStyle = colors.line;
   if (firstStore) ctx.fillRect(0, firstStore.y - GAP - 1, size.width, 1);
+  drawApplicationsGutter(drawName);
   drawClientsGutter();
 };
 
@@ -138,6 +140,7 @@ export const drawTimeline = () => {
   drawFaults();
   drawLeaderships(leadersTop);
   drawOverlaps(leadersTop);
+  drawApplications();
   drawClients();
   const leftOut = drawArrows();
   drawSelection();

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 from onethrone.checker.verdict import Verdict
@@ -188,8 +187,7 @@ def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) 
     verdict = builder.finish().check(tmp_path)
     longest = verdict.longest
     assert (longest.application_wait_s, (longest.without_write_s or 0) < 2) == (2.5, True)
-    passed = msgspec.structs.replace(verdict, valid=True)  # only a passing run has the Outage row
-    assert "2.5 s in which the application could not write" in conclusion(tmp_path, passed)
+    assert "2.5 s without a write through the proxy or Sentinels" in conclusion(tmp_path, verdict)
 
 
 def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path: Path) -> None:

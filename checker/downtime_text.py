@@ -1,0 +1,126 @@
+"""Puts an application's downtime and its counts into words, so that every output says the same.
+
+    api was down for 1 min 55 s in the worst failover: patroni recovered in 21.0 s; api needed another 1 min 34 s
+    api got 1,200 requests, of which 230 failed; 0 acknowledged writes lost, 2 duplicated
+
+`checker.downtime` measures the outages. Nothing here changes a verdict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from onethrone.checker.downtime import OUTAGE_MIN_NS, ApplicationOutage, ApplicationSummary
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import format_duration, seconds
+from onethrone.checker.wording import describe_cluster
+
+NAMED_MAX: Final = 2
+"""A headline counts the applications instead of naming them if there are more than this."""
+NO_OUTAGE: Final = f"under {seconds(OUTAGE_MIN_NS):g} s"
+"""The downtime of an application without any listed outage."""
+
+
+def longest(outages: Iterable[ApplicationOutage]) -> ApplicationOutage | None:
+    """Returns the longest outage, or None if there is none."""
+    return max(outages, key=lambda outage: outage.until - outage.since, default=None)
+
+
+def notable_outages(outages: Sequence[ApplicationOutage]) -> list[ApplicationOutage]:
+    """Returns the worst failover, followed by the longest outage of all if that was no failover."""
+    worst_failover, worst = longest(outage for outage in outages if outage.is_failover), longest(outages)
+    return [outage for outage in dict.fromkeys([worst_failover, worst]) if outage]
+
+
+def length(outage: ApplicationOutage) -> str:
+    """Formats an outage's length, such as "21.0 s", or "at least 21.0 s" if the run ended first."""
+    text = _format(outage.until - outage.since)
+    return text if outage.is_over else f"at least {text}"
+
+
+def shares_ns(outage: ApplicationOutage) -> tuple[int, int]:
+    """Returns how long the cluster took to recover, and how much longer the application took.
+
+    Both are rounded to tenths of a second, in such a way that they add up to the length that a reader sees.
+    """
+    cluster_ns, total_ns = _rounded(outage.cluster_recovered_at - outage.since), _rounded(outage.until - outage.since)
+    return cluster_ns, total_ns - cluster_ns
+
+
+def _rounded(time_ns: int) -> int:
+    """Rounds a duration to tenths of a second, as `format_duration` does."""
+    return (round(time_ns / 1e6) + 50) // 100 * 100_000_000
+
+
+def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
+    """Says how much of an outage was the cluster's, as in "etcd recovered in 2.0 s; api needed another 9.0 s"."""
+    cluster = describe_cluster(cluster) or "the cluster"
+    cluster_ns, own_ns = shares_ns(outage)
+    if not cluster_ns:
+        start = f"{cluster} kept serving"
+        return start if outage.is_over else f"{start}; {name} never recovered"
+    start = f"{cluster} recovered in {_format(cluster_ns)}"
+    if outage.is_over:
+        return f"{start}; {name} needed another {_format(own_ns)}" if own_ns else f"{start}, and so did {name}"
+    if own_ns:
+        return f"{start}; {name} was still down {_format(own_ns)} later, when the run ended"
+    return f"{cluster} had not recovered either when the run ended"
+
+
+def describe_downtime(application: ApplicationSummary, cluster: str) -> list[str]:
+    """Returns a clause on each of an application's notable outages, or one clause that says that it had none."""
+    name, clauses = application.name, []
+    for outage in notable_outages(application.outages):
+        when = "in the worst failover" if outage.is_failover else "without a failover"
+        clauses.append(f"{name} was down for {length(outage)} {when}: {describe_shares(outage, name, cluster)}")
+    if not application.succeeded:
+        return [f"no request to {name} succeeded"]
+    return clauses or [f"{name} was never down for {seconds(OUTAGE_MIN_NS):g} s or longer"]
+
+
+def describe_requests(application: ApplicationSummary) -> str:
+    """Returns a clause that counts an application's requests, and its lost and duplicated writes."""
+    sent = plural(application.succeeded + application.failed, "request")
+    start = f"{application.name} got {sent}, of which {application.failed:,} failed"
+    return f"{start}; {describe_writes(application.lost, application.duplicated)}"
+
+
+def describe_writes(lost: int | None, duplicated: int | None) -> str:
+    """Counts lost and duplicated writes in words. None means that they were not counted."""
+    if duplicated is None:
+        return "lost and duplicate writes were not counted"
+    if lost is None:
+        return f"{plural(duplicated, 'write')} duplicated; lost writes were not counted"
+    return f"{plural(lost, 'acknowledged write')} lost, {duplicated:,} duplicated"
+
+
+def sentences(applications: Sequence[ApplicationSummary], cluster: str) -> str:
+    """Returns sentences on the downtime and the requests of each application, or "" if the run has none."""
+    parts = []
+    for application in applications:
+        parts += [f"Downtime: {clause}." for clause in describe_downtime(application, cluster)]
+        parts.append(f"Requests: {describe_requests(application)}.")
+    return " ".join(parts)
+
+
+def passed_headline(applications: Sequence[ApplicationSummary], failover_count: int) -> str:
+    """Returns the headline of a run with applications that passed without warnings, without a period.
+
+    For example: "PASSED: api was down for at most 3.1 s in 4 failovers, and no write was lost or duplicated".
+    """
+    names = [application.name for application in applications]
+    subject = join_with_and(names) if len(names) <= NAMED_MAX else plural(len(names), "application")
+    notable = notable_outages([outage for application in applications for outage in application.outages])
+    in_failovers = next((f"at most {length(outage)}" for outage in notable if outage.is_failover), NO_OUTAGE)
+    times = [f"{in_failovers} in {plural(failover_count, 'failover')}"]
+    times += [f"{length(outage)} without a failover" for outage in notable if not outage.is_failover]
+    headline = f"PASSED: {subject} {'was' if len(names) == 1 else 'were'} down for {' and '.join(times)}"
+    if all(application.lost == application.duplicated == 0 for application in applications):
+        return f"{headline}, and no write was lost or duplicated"
+    return headline
+
+
+def _format(time_ns: int) -> str:
+    """Formats a duration in nanoseconds for people."""
+    return format_duration(seconds(time_ns))

@@ -1,0 +1,152 @@
+/* Draws a lane for each of the user's applications, with three rows. report/applications.py describes the columns.
+
+   outages    a bar that is gray while the cluster is down too, and the marks for lost and duplicated writes
+   requests   a bar for each bin of requests, at the time they were sent, as high as the slowest one took
+   hanging    a line while a request is waiting for an answer that takes a second or more */
+import { GAP, ctx, drawLabel, size, widthOf } from './canvas.js';
+import { colors } from './colors.js';
+import { lastAtMost, sum } from './columns.js';
+import { colorsOf } from './findings.js';
+import { used } from './legend.js';
+import { run } from './run.js';
+import { timeAt, view, xOf } from './view.js';
+
+/* The heights of the three rows. */
+const OUTAGES = 16;
+const REQUESTS = 30;
+const HANGING = 4;
+const HEIGHT = OUTAGES + REQUESTS + HANGING + 3;
+/* The range of the latency axis, as base-10 logarithms of microseconds: from 1 ms to 10 s. */
+const LOW = 3;
+const HIGH = 7;
+/* How far the pointer may be from a bin or a mark, in pixels. */
+const REACH = 4;
+const COLUMNS = ['numbers', 'succeeded', 'failed', 'successTook', 'failureTook', 'error'];
+
+let lanes = null;
+/* Returns the lanes, with their columns decoded. A mark is a period of writes that a finding is about. */
+export const applicationLanes = () => {
+  lanes ||= run.applications.map((application) => {
+    const findings = [...run.allViolations, ...run.noted].filter((f) => f.application === application.name && f.mark);
+    const marks = findings.flatMap((finding) => finding.bars.map((bar) => ({ ...bar, finding })));
+    marks.sort((one, other) => one.a - other.a);
+    return { ...application, ...Object.fromEntries(COLUMNS.map((key) => [key, sum(application[key])])), marks };
+  });
+  return lanes;
+};
+
+/* Places the lanes at `y`, and returns their bottom edge. */
+export const layoutApplications = (y) => {
+  applicationLanes().forEach((lane, n) => {
+    lane.y = y + n * (HEIGHT + GAP);
+  });
+  return y + lanes.length * (HEIGHT + GAP);
+};
+
+const baselineOf = (lane) => lane.y + OUTAGES + 2 + REQUESTS;
+const heightOf = (us) => Math.max(3, Math.min(1, (Math.log10(us || 1) - LOW) / (HIGH - LOW)) * REQUESTS);
+/* Fills the visible part of a period, and returns its left edge and its width. */
+const fillPeriod = (a, b, y, height, color) => {
+  const x = Math.max(xOf(a), size.gutter);
+  const width = Math.min(xOf(b), size.width) - x;
+  ctx.fillStyle = color;
+  if (width > 0) ctx.fillRect(x, y, Math.max(1, width), height);
+  return [x, width];
+};
+
+const drawOutage = (lane, { a, b, c, length, parts: [cluster, own] }) => {
+  const middle = lane.y + OUTAGES / 2;
+  const [clusterX, clusterWidth] = fillPeriod(a, c, lane.y, OUTAGES, colors.leaderless);
+  const [ownX, ownWidth] = fillPeriod(c, b, lane.y, OUTAGES, colors.e3);
+  if (clusterWidth > 0) used.add('cluster-down');
+  if (ownWidth > 0) used.add('application-down');
+  drawLabel([`cluster recovers in ${cluster}`, cluster], clusterX + 4, middle, clusterWidth - 8, colors.ink);
+  const texts = c > a ? [`${lane.name} is down for another ${own}`, `+ ${own}`] : [`down for ${length}`, length];
+  drawLabel(texts, ownX + 4, middle, ownWidth - 8, colors.sheet, true);
+};
+
+const drawRequests = (lane, counts, took, color, entry) => {
+  const { bin, numbers } = lane;
+  const width = Math.max(1, xOf(bin) - xOf(0));
+  ctx.fillStyle = color;
+  for (let k = Math.max(0, lastAtMost(numbers, view.from / bin)); numbers[k] * bin <= view.until; k++) {
+    if (!counts[k]) continue;
+    used.add(entry);
+    const height = heightOf(took[k]);
+    ctx.fillRect(xOf(numbers[k] * bin), baselineOf(lane) - height, width, height);
+  }
+};
+
+/* Draws a tick at each mark, with a label unless the previous label is in the way. */
+const drawMarks = (lane) => {
+  let free = size.gutter;
+  for (const mark of lane.marks) {
+    mark.box = null;
+    if (mark.b < view.from || mark.a > view.until) continue;
+    const { fill, text } = colorsOf(mark.finding);
+    const x = Math.max(xOf(mark.a), size.gutter);
+    const width = Math.max(2, Math.min(xOf(mark.b), size.width) - x);
+    ctx.fillStyle = fill;
+    ctx.fillRect(x, lane.y + OUTAGES, 2, REQUESTS + 2);
+    ctx.fillRect(x, lane.y + OUTAGES, width, 3);
+    mark.box = [x, x + width];
+    // The label is on the left, because an outage usually begins at the mark.
+    const room = widthOf(mark.finding.mark, true) + 10;
+    const left = Math.max(size.gutter, x + 2 - room);
+    if (left < free) continue;
+    ctx.fillRect(left, lane.y, room, OUTAGES);
+    drawLabel([mark.finding.mark], left + 5, lane.y + OUTAGES / 2, Infinity, text, true);
+    mark.box[0] = left;
+    free = left + room;
+  }
+};
+
+export const drawApplications = () => {
+  for (const lane of applicationLanes()) {
+    ctx.fillStyle = colors.line;
+    ctx.fillRect(size.gutter, baselineOf(lane), size.width - size.gutter, 1);
+    for (const outage of lane.outages) drawOutage(lane, outage);
+    drawRequests(lane, lane.succeeded, lane.successTook, colors.good, 'succeeded');
+    drawRequests(lane, lane.failed, lane.failureTook, colors.bad, 'failed');
+    for (const [a, b] of lane.hanging) {
+      const [, width] = fillPeriod(a, b, baselineOf(lane) + 2, HANGING - 1, colors.ink);
+      if (width > 0) used.add('hanging');
+    }
+    drawMarks(lane);
+  }
+};
+
+/* Draws the lanes' names, with `drawName` from timeline.js, and the ends of their latency axes. */
+export const drawApplicationsGutter = (drawName) => {
+  for (const lane of applicationLanes()) {
+    drawName(lane.name, lane.y + 8, colors.ink, 13, true);
+    drawName('latency', baselineOf(lane) - REQUESTS / 2, colors.dim, 10);
+    ctx.textAlign = 'right';
+    ctx.fillText('10 s', size.gutter - 4, baselineOf(lane) - REQUESTS + 4);
+    ctx.fillText('1 ms', size.gutter - 4, baselineOf(lane) - 3);
+    ctx.textAlign = 'left';
+  }
+};
+
+/* Returns the index of the bin that is closest to `x`, or -1 if none is within reach. */
+const binAt = ({ bin, numbers }, x) => {
+  const before = lastAtMost(numbers, timeAt(x) / bin);
+  if (before >= 0 && x - xOf((numbers[before] + 1) * bin) <= REACH) return before;
+  return xOf(numbers[before + 1] * bin) - x <= REACH ? before + 1 : -1;
+};
+/* Returns the hit at a point in an application's lane, for `findAt` in pointer.js, or null. */
+export const applicationAt = (x, y) => {
+  const application = applicationLanes().find((lane) => y >= lane.y && y < lane.y + HEIGHT);
+  if (!application) return null;
+  const t = timeAt(x);
+  if (y < application.y + OUTAGES + 3) {
+    const mark = application.marks.find(({ box }) => box && box[0] <= x && x <= box[1] + REACH);
+    if (mark) return { violation: mark.finding };
+    const outage = application.outages.find(({ a, b }) => a <= t && t <= b);
+    if (outage) return { application, outage };
+  }
+  const bin = y > baselineOf(application) ? -1 : binAt(application, x);
+  if (bin >= 0) return { application, bin };
+  const hanging = application.hanging.find(([a, b]) => a <= t && t <= b);
+  return hanging ? { application, hanging } : null;
+};
