@@ -451,8 +451,9 @@ def resolve(fault: FaultSpec, view: ClusterView, seed: int) -> ResolvedFault:
     if fault.targets and not hosts and (fault.targets not in targets.TARGETS or fault.targets in targets.NO_MEMBERS):
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
-    if not (view.coordinators or set(hosts).intersection(view.services)):  # services then stay connected to everybody
-        view = msgspec.structs.replace(view, services=())
+    if not (view.coordinators or set(hosts).intersection(view.services)):
+        # The other services stay connected to everybody.
+        view = msgspec.structs.replace(view, services=view.applications)
     if fault.shape == "halves" and view.hosts != view.servers:
         links = grudges.links("split", view.hosts, _one_half(view, rng), rng)
     else:

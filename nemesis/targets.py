@@ -61,6 +61,7 @@ class ClusterView(msgspec.Struct, frozen=True):
         spares: The hosts that have never been members.
         removed: The former members, the most recently removed first.
         services: The hosts of supporting services, except those that have finished their job.
+        applications: The services that are applications under test. A server that is isolated loses them, too.
         coordinators: The services or members that decide the failover of a primary.
         leading_coordinator: The leader of the coordinators, if they are a DCS.
     """
@@ -84,6 +85,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     spares: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
+    applications: tuple[str, ...] = ()
     coordinators: tuple[str, ...] = ()
     leading_coordinator: str | None = None
 

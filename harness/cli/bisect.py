@@ -52,6 +52,7 @@ from onethrone.harness.runs.options import (
 from onethrone.harness.series import goals
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Profile, System, Versioned
+from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.terminal.printing import colored, with_rows
 from onethrone.harness.terminal.progress import Progress
 
@@ -311,8 +312,8 @@ def _versions(text: str, system: System, install: str | None) -> list[str]:
     try:
         if install:
             return parse_versions(text)
-        if isinstance(system, Versioned):
-            return select_releases(text, system.releases())
+        if isinstance(own := unwrapped(system), Versioned):
+            return select_releases(text, own.releases())
     except UsageError as error:
         raise UsageError(error.message, where="--versions") from None
     remedy = 'Name its library with --pypi, or set version = "{version}" under [programs] in its system file.'

@@ -10,6 +10,7 @@ from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Versioned
 from onethrone.harness.systems.packages.program_cache import version_key
+from onethrone.harness.systems.services import unwrapped
 
 
 def with_available_release(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[Text]]:
@@ -21,7 +22,7 @@ def with_available_release(plan: Plan, plan_file: Path | None) -> tuple[Plan, li
     folder = plan_file.parent if plan_file else None
     if not (wanted and folder and (folder / GUESS_NAME).is_file() and (folder / "incident.json").is_file()):
         return plan, []
-    system = system_of(plan)
+    system = unwrapped(system_of(plan))
     try:
         releases = system.releases() if isinstance(system, Versioned) else ()
     except UsageError:  # offline: the cache may still have it

@@ -30,6 +30,7 @@ from onethrone.harness.plan.options import WEEK_S
 from onethrone.harness.plan.schema import Plan, own_settings, system_of, time_limit_s
 from onethrone.harness.systems import timeouts
 from onethrone.harness.systems.interface import Profile, System
+from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import HasOtherSettings, NumericSetting
 from onethrone.nemesis.formatting import join_names
 
@@ -135,8 +136,8 @@ def _slow_settings(plan: Plan, system: System) -> list[str]:
 
 def _numeric_settings(plan: Plan, system: System) -> Iterator[NumericSetting]:
     """Yields each numeric setting of the system, with a function that creates the system with another value for it."""
-    if isinstance(system, HasOtherSettings):
-        yield from system.other_settings()
+    if isinstance(own := unwrapped(system), HasOtherSettings):
+        yield from own.other_settings()
     if plan.attach.enabled:  # the servers' own settings have replaced the plan's
         return
     settings = own_settings(plan)

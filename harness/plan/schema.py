@@ -37,6 +37,7 @@ import msgspec
 from onethrone.checker.schema import KnownLimit
 from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.application import ApplicationPlan
+from onethrone.harness.plan.application_hosts import with_applications
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.generated_schedule import primary_of
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
@@ -150,6 +151,7 @@ def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble
         ensemble.bug,
         spares=spares,
         start_timeout_s=plan.time.boot_limit_s or 0.0,
+        has_remote_clients=any(application.command for application in plan.applications or ()),
     )
 
 
@@ -169,8 +171,13 @@ def settings_of(plan: Plan) -> SystemSettings:
 
 
 def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
-    """Creates the system under test for this cluster, by default the plan's. Raises UsageError if that fails."""
-    return mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble or ensemble_of(plan))
+    """Creates the system under test for this cluster, by default the plan's. Raises UsageError if that fails.
+
+    Its services include the applications that have a command.
+    """
+    ensemble = ensemble or ensemble_of(plan)
+    system = mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble)
+    return with_applications(system, plan.applications or (), ensemble)
 
 
 def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
@@ -209,10 +216,12 @@ def roles_of(plan: Plan, system: System) -> ClusterView:
     profile, servers, services = system.profile(), all_hosts(plan), service_hosts(plan, system)
     names = profile.replication.coordinators if profile.replication else ()
     hosts = {server: server for server in servers} | services
+    applications = {application.service for application in plan.applications or ()}
     return ClusterView(
         servers,
         candidates=tuple(profile.candidates),
         services=tuple(services.values()),
+        applications=tuple(host for name, host in services.items() if name in applications),
         coordinators=tuple(host for name, host in hosts.items() if name in names),
     )
 

@@ -75,6 +75,8 @@ class ClusterMonitor:
         self._lost: set[str] = set()
         self.faults_in_force = False
         """Whether any fault is active. The nemesis sets this."""
+        self.applications: tuple[str, ...] = ()
+        """The hosts to which the applications' requests go."""
         self.services: tuple[str, ...] = ()
         self.coordinators: tuple[str, ...] = ()
         self.leading_coordinator: str | None = None
@@ -261,6 +263,7 @@ class ClusterMonitor:
                 spares=self.members.spares,
                 removed=self.members.removed(),
                 services=self.services,
+                applications=tuple(host for host in self.services if host in self.applications),
                 coordinators=self.coordinators,
                 leading_coordinator=self.leading_coordinator,
             )

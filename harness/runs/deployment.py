@@ -91,6 +91,8 @@ class Deployment:
         )
         self.installation = installation = Installation(cluster, system, directory, plan.seed, step_down_s)
         installation.unstarted.update(self._candidates)
+        self.application_hosts = [host for host, spec in installation.specs.items() if spec.is_application]
+        """The hosts of the applications that have a command."""
         self._resting = set(monitor.view().spares)
         """The spare hosts, and the hosts whose servers have left. Not even a reboot starts their servers."""
         self.still_broken: list[str] = []
@@ -194,21 +196,27 @@ class Deployment:
             self._injectors.expect_all(requests, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
-        """Uploads all files, and starts the servers and services in dependency order, but no candidates or spares.
+        """Uploads all files, and starts the servers and services in dependency order.
 
-        `deadline_s` is the timeout for each request to a host. Raises HostError and SetupFailed.
+        Candidates, spares and applications start later. `deadline_s` is the timeout for each request to a host.
+        Raises HostError and SetupFailed.
         """
         self.installation.unstarted.update(self.installation.specs)
         self._cluster.on_each_host(self.installation.upload_files)
         self._stream_logs()
         self._define(self._resting, deadline_s)
-        hosts = [host for host in self.installation.specs if host not in (*self._candidates, *self._resting)]
+        later = (*self._candidates, *self._resting, *self.application_hosts)
+        hosts = [host for host in self.installation.specs if host not in later]
         self.order.start(hosts, lambda ready: self._start(ready, deadline_s))
         self._status_poller.start()
 
     def start_candidates(self, deadline_s: float) -> None:
         """Starts all lease candidates at once. Raises HostError."""
         self._start(self._candidates, deadline_s)
+
+    def start_applications(self, deadline_s: float) -> None:
+        """Starts the commands of all applications at once. Raises HostError."""
+        self.order.start(self.application_hosts, lambda ready: self._start(ready, deadline_s))
 
     def _start_definition(self, host: str) -> dict[str, Any]:
         """Returns the description from which the injector starts the host's server in its current release."""

@@ -526,6 +526,7 @@ class _Run:
             setup.ensemble.spares,
         )
         monitor.services, monitor.coordinators = tuple(run_op.services), tuple(run_op.coordinators)
+        monitor.applications = tuple(application.host for application in run_op.applications.values())
         return monitor
 
     def _create_deployment(self, setup: _Setup, run_op: RunOp, monitor: ClusterMonitor) -> Deployment:

@@ -122,6 +122,8 @@ class Ensemble:
         joined: For each host whose server joins during the run, the membership after it has joined. The harness fills
             this in before it requests that server's `ServerSpec` again.
         changes_members: Whether the run may make membership changes. Some systems need a setting to allow them.
+        has_remote_clients: Whether the user's application connects from another host. If so, the servers must also
+            accept client connections on `Node.address`.
         start_timeout_s: The start timeout that the user has set for each server, or 0 if there is none.
     """
 
@@ -137,6 +139,7 @@ class Ensemble:
     joined: dict[str, Members] = field(default_factory=dict, compare=False, repr=False)
     changes_members: bool = False
     start_timeout_s: float = 0.0
+    has_remote_clients: bool = False
 
     @property
     def initial_nodes(self) -> dict[str, Node]:
@@ -428,6 +431,8 @@ class Profile:
             reach them.
         clients: How to write and read values. With None, there is no workload and `durability` is not checked.
         client_port: The port for client endpoints. Default: the first TCP port in `ports` that peers do not use.
+        url: The connection string that an application gets in ONETHRONE_URL. `{servers}` stands for the `HOST:PORT`
+            of all members, separated by commas.
         complete_reports: Whether servers report every state change. Logs and polls can miss changes, so a missing
             report proves nothing there.
         binding_reports: Whether every reported vote and `accepted_epoch` has already been persisted or sent. If a
@@ -462,6 +467,7 @@ class Profile:
     ports: Sequence[ServerPort] = ()
     clients: ClientSpec | None = None
     client_port: int | None = None
+    url: str = ""
     complete_reports: bool = False
     binding_reports: bool = True
     reports_from: str = ""
@@ -749,6 +755,8 @@ class ServerSpec:
         startup: What the server waits for before it starts, and its restart policy.
         version_checks: The `OldestRelease` entries whose `command` must run on the host, because the installed version
             is not known in advance. If it is too old, the run is refused before any server starts.
+        is_application: Whether this service is the user's application. It starts after the first leader was elected,
+            and no server depends on it. Only the harness sets this.
     """
 
     identity: str
@@ -783,6 +791,7 @@ class ServerSpec:
     aliases: Sequence[str] = ()
     startup: Startup = field(default_factory=Startup)
     version_checks: Sequence[OldestRelease] = ()
+    is_application: bool = False
 
     @property
     def argv(self) -> list[str]:

@@ -35,6 +35,7 @@ from onethrone.harness.systems.interface import (
     SystemSettings,
     longest_lookups,
 )
+from onethrone.harness.systems.services import unwrapped
 
 _STRENGTH = ("always", "within", "reported")
 
@@ -169,6 +170,7 @@ def weakest_of(profiles: Sequence[Profile]) -> Profile:
 
 def why_no_upgrade(system: System, host: str) -> str | None:
     """Returns why the host's server cannot be restarted with another release, or None if it can."""
+    system = unwrapped(system)
     own = system.on(host) if isinstance(system, MixedSystem) else system
     if own.profile().lease:
         return "a lease-based election cannot be mixed with another release"

@@ -181,6 +181,8 @@ def uses(user: ServerSpec, used: ServerSpec) -> bool:
 
     The configuration is searched because a refused connection or a datagram would leave no trace at run time.
     """
+    if used.is_application:  # its name may well be that of a database or a user, too
+        return False
     texts = [*user.command.argv, *user.command.env.values()]
     if container := user.container:
         texts = [*(container.entrypoint or ()), *(container.command or ()), *container.environment.values()]
@@ -208,3 +210,27 @@ class WithServices:
     def server(self, host: str) -> ServerSpec:
         """Returns the spec of the service or server on this host."""
         return self._services.get(host) or self._system.server(host)
+
+
+class WithMoreServices:
+    """Wraps a system so that its profile lists more services, after the system's own."""
+
+    Settings: Any = None
+
+    def __init__(self, system: System, services: Sequence[ServerSpec]) -> None:
+        self.system = system
+        self._services = services
+
+    def profile(self) -> Profile:
+        """Returns the wrapped system's profile, with all services."""
+        profile = self.system.profile()
+        return replace(profile, services=(*profile.services, *self._services))
+
+    def server(self, host: str) -> ServerSpec:
+        """Returns the wrapped system's spec for this host."""
+        return self.system.server(host)
+
+
+def unwrapped(system: System) -> System:
+    """Returns the system without `WithMoreServices`, so that its class and its optional protocols can be tested."""
+    return system.system if isinstance(system, WithMoreServices) else system

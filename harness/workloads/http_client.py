@@ -127,7 +127,7 @@ class HttpClient:
         if response.status != http.client.SEE_OTHER:  # the usual answer to a form that was accepted
             _check_status(response)
 
-    def list_values(self, timeout_s: float) -> list[int]:
+    def list_values(self, timeout_s: float, *, is_final: bool = False) -> list[int]:
         """Sends the `list` request, follows it through all pages, and returns the values. Raises `ClientError`."""
         deadline = time.monotonic() + timeout_s
         request, values, seen = HttpRequest.parse(self._requests.list), [], set[str]()

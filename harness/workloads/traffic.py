@@ -61,8 +61,11 @@ class ApplicationClient(Protocol):
         Raises ClientNotStarted if the application can never answer, and HarnessError if its host cannot be reached.
         """
 
-    def list_values(self, timeout_s: float) -> Iterable[int]:
-        """Returns all values that the application has stored. A value that is stored twice is returned twice."""
+    def list_values(self, timeout_s: float, *, is_final: bool = False) -> Iterable[int]:
+        """Returns all values that the application has stored. A value that is stored twice is returned twice.
+
+        `is_final` says that the traffic is over, so that the list may also come from a second copy of the application.
+        """
 
     def abandon(self) -> None:
         """Ends the calls of `send` that are in progress with `OutcomeUnknown`, and leaves the application running."""
@@ -279,7 +282,7 @@ class Traffic:
         while (left_s := deadline - time.monotonic()) > 0:
             asked_at = time.monotonic()
             try:
-                listed = self._list(min(LIST_S, left_s))
+                listed = self._list(min(LIST_S, left_s), is_final=True)
             except ClientError as error:
                 problem = error
             else:
@@ -291,10 +294,10 @@ class Traffic:
             time.sleep(STABLE_S / 2)
         raise problem
 
-    def _list(self, timeout_s: float) -> Counter[int]:
+    def _list(self, timeout_s: float, *, is_final: bool = False) -> Counter[int]:
         """Returns how often the application lists each value of this run. Raises `ClientError`."""
         try:
-            listed = self._client.list_values(timeout_s)
+            listed = self._client.list_values(timeout_s, is_final=is_final)
         except (HarnessError, UsageError) as error:
             raise OperationFailed(f"{NOT_SENT}{error}") from None
         return Counter(value for value in listed if self._first <= value < self._next)

@@ -3,35 +3,44 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import re
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 from onethrone.checker.facts.applications import FIRST_PROCESS
-from onethrone.harness import UsageError, masking
 from onethrone.harness.plan.application import ApplicationPlan
+from onethrone.harness.plan.application_hosts import with_variables
 from onethrone.harness.plan.schema import hosts_of_applications
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.phases.context import RunContext
+from onethrone.harness.runs.programs import HIDDEN
+from onethrone.harness.systems import application_on_host
 from onethrone.harness.workloads.http_client import HttpClient, HttpRequests
-from onethrone.harness.workloads.interface import SocketLike
+from onethrone.harness.workloads.interface import ClientNotStarted, SocketLike
 from onethrone.harness.workloads.operations import ClientOperations
+from onethrone.harness.workloads.program_client import ProgramClient
 from onethrone.harness.workloads.traffic import ApplicationClient, Traffic, first_value
+from onethrone.harness.workloads.workers import UnusableClients
 
-_VARIABLE = re.compile(r"\$\{(\w+)\}")
+COPY_MARGIN_S = 5.0
+"""Seconds that the command which runs a second copy of a client program gets for its own start and exit."""
+_EXIT_ADVICE = (
+    "No fault was injected. If something is missing, add a file or folder to `upload`, or a Python package to `pypi`."
+    f"\n  Interpreters such as node must be installed system-wide. {HIDDEN}"
+)
 
 
 def start_applications(context: RunContext, resources: contextlib.ExitStack) -> None:
-    """Checks that each application works, and starts its traffic. `context.applications` then lists them.
+    """Starts the applications, checks that they work, and starts the traffic in `context.applications`.
 
     The connections to the applications stay open until `resources` is closed.
 
     Raises:
-        UnusableClients: An application does not answer, or does not list the values that it has acknowledged.
+        UsageError: An application does not answer, or does not list the values that it has acknowledged.
     """
     if not context.plan.applications:
         return
+    context.deployment.start_applications(context.plan.time.request_s)
     endpoints = resources.enter_context(Endpoints(context.cluster, context.system))
     operations = ClientOperations(context.recorder.append_client, FIRST_PROCESS)
     for application in context.plan.applications:
@@ -48,7 +57,7 @@ def start_applications(context: RunContext, resources: contextlib.ExitStack) -> 
 
     def verify_and_start(traffic: Traffic) -> None:
         context.progress.log(f"checking that the application {traffic.name} works")
-        traffic.verify(context.deployment.order.timeout.step_s)
+        _verify(context, traffic)
         traffic.start()
 
     _for_each(context.applications, verify_and_start)
@@ -81,33 +90,49 @@ def _for_each(applications: Iterable[Traffic], action: Callable[[Traffic], None]
         pool.shutdown(wait=False)  # so that Ctrl-C does not wait for an application that hangs
 
 
+def _verify(context: RunContext, traffic: Traffic) -> None:
+    """Checks an application before the faults. Raises UsageError, with its last output if we have started it."""
+    order = context.deployment.order
+    try:
+        traffic.verify(order.timeout.step_s)
+    except UnusableClients as error:
+        host = context.run_op.applications[traffic.name].host
+        if host not in context.deployment.application_hosts:
+            raise
+        remedy = error.texts["remedy"]
+        if order.has_exited(host):
+            remedy = _EXIT_ADVICE
+        raise order.application_error(host, str(error.texts["message"]), remedy) from None
+
+
 def _client_of(context: RunContext, application: ApplicationPlan, endpoints: Endpoints) -> ApplicationClient:
     """Returns the client that sends an application's requests."""
-    host = hosts_of_applications(context.plan)[application.title]
+    host, order = hosts_of_applications(context.plan)[application.title], context.deployment.order
 
     def connect(_name: str, port: int) -> SocketLike:
+        if application.command and order.is_gone(host):
+            raise ClientNotStarted(f"it {order.outcome(host)}")
         return endpoints.connect(host, port)
 
+    if application.kind == "program":
+        return ProgramClient(partial(connect, host, application_on_host.PORT), partial(_ask_copy, context, host))
     requests = HttpRequests(
-        write=_with_variables(application.write),
-        body=_with_variables(application.body),
-        list=_with_variables(application.list),
+        write=with_variables(application.write),
+        body=with_variables(application.body),
+        list=with_variables(application.list),
         values=application.values,
         next_page=application.next_page,
-        read=_with_variables(application.read),
-        headers={name: _with_variables(value) for name, value in application.headers.items()},
+        read=with_variables(application.read),
+        headers={name: with_variables(value) for name, value in application.headers.items()},
         timeout_s=application.timeout_s,
     )
     return HttpClient(requests, connect)
 
 
-def _with_variables(text: str) -> str:
-    """Replaces each `${NAME}` with that environment variable, and masks its value in the results. Raises UsageError."""
-
-    def value_of(match: re.Match[str]) -> str:
-        if (value := os.environ.get(match[1])) is None:
-            raise UsageError(f"the application's requests use {match[0]}, which is not set", remedy="Export it.")
-        masking.hide([value])
-        return value
-
-    return _VARIABLE.sub(value_of, text)
+def _ask_copy(context: RunContext, host: str, timeout_s: float) -> bytes:
+    """Runs a second copy of the client program on `host` for one list, and returns the response. Raises HostError."""
+    installation, remote = context.deployment.installation, context.cluster.remotes[host]
+    argv = (*installation.specs[host].command.argv, application_on_host.LIST, f"{timeout_s:.1f}")
+    deadline_s = timeout_s + COPY_MARGIN_S
+    command = remote.limited(deadline_s, *installation.with_programs(host, argv))
+    return remote.run(context.cluster.privilege[host] + command, deadline_s=deadline_s).stdout

@@ -623,7 +623,8 @@ def _next_release(system: System, host: str, fault_type: str) -> str:
         raise UsageError(f"{fault_type}: {why}", remedy=Message("Remove this fault type from ", Option("faults"), "."))
     profile = system.profile()
     version = profile.settings.get("version", "")
-    versions = list(system.releases() if version and isinstance(system, Versioned) else ())
+    own = services.unwrapped(system)
+    versions = list(own.releases() if version and isinstance(own, Versioned) else ())
     if version in versions[:-1]:
         return versions[versions.index(version) + 1]
     raise UsageError(

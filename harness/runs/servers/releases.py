@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from onethrone.harness import UsageError
+from onethrone.harness.plan.application_hosts import with_applications
 from onethrone.harness.plan.schema import Plan, settings_of
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.cluster import ConnectedHosts
@@ -99,7 +100,8 @@ def system_at(plan: Plan, ensemble: Ensemble, version: str) -> System:
     by_host = {
         host: f"{notation.name_in(plan.hosts.systems.get(host, plan.system))}@{version}" for host in ensemble.nodes
     }
-    return mixed.create(plan.system, by_host, settings_of(plan), ensemble)
+    system = mixed.create(plan.system, by_host, settings_of(plan), ensemble)
+    return with_applications(system, plan.applications or (), ensemble)
 
 
 def check_same_guarantees(system: System, release: InstalledRelease) -> None:

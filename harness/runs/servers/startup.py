@@ -299,6 +299,10 @@ class StartOrder:
         problem = f"{self._label(host)} {self._last_exit(host).describe()} before a leader was elected"
         return self._error(host, problem, "Fix the problem that its log shows.")
 
+    def application_error(self, host: str, problem: str, remedy: Text) -> SetupFailed:
+        """Returns the error to raise for an application that never worked. It quotes the application's output."""
+        return SetupFailed(problem + self._quote_output(host), remedy=remedy)
+
     def has_exited(self, host: str) -> bool:
         """Returns True if the host's program has ever exited by itself, even if it was restarted."""
         return self._progress[host].exits > 0
@@ -369,10 +373,15 @@ class StartOrder:
 
     def _error(self, host: str, problem: str, remedy: Text) -> SetupFailed:
         """Builds a SetupFailed that quotes the host's last output, and errors from the hosts that are not up."""
-        lines = "".join(f"\n    {printable(line)[:300]}" for line in self._output(host)[-QUOTED_LINES:])
-        quoted = f"\n  Last lines of output from {self._progress[host].name}:{lines}" if lines else ""
         errors = "".join(f"\n  {line}" for line in self.quote_errors([host, *self._not_up()]))
-        return SetupFailed(problem + quoted + errors, remedy=joined(" ", ["No fault was injected.", remedy]))
+        return SetupFailed(
+            problem + self._quote_output(host) + errors, remedy=joined(" ", ["No fault was injected.", remedy])
+        )
+
+    def _quote_output(self, host: str) -> str:
+        """Returns the host's last output as indented lines to append to a message, or "" if it printed nothing."""
+        lines = "".join(f"\n    {printable(line)[:300]}" for line in self._output(host)[-QUOTED_LINES:])
+        return f"\n  Last lines of output from {self._progress[host].name}:{lines}" if lines else ""
 
     def _not_up(self) -> list[str]:
         """Returns the hosts whose programs have exited with an error, or have not passed their health checks."""
@@ -495,7 +504,12 @@ class StartOrder:
             self._monitor.log(f"{self._label(host)} {what}{restart}{sequel}")
 
     def _is_needed(self, service: str) -> bool:
-        """Returns True if some host has connected to the service, or a server depends on it being up."""
+        """Returns True if some host has connected to the service, or a server depends on it being up.
+
+        An application is always needed, because it gets requests until the end.
+        """
+        if self._specs[service].is_application:
+            return True
         name = self._progress[service].name
         servers = (startup for host, startup in self._startups.items() if host not in self._services)
         is_used = any(to == service for _, to in self._connections)

@@ -419,6 +419,8 @@ class ComposeSystem(TomlSystem):
             profile = replace(profile, timing=replace(profile.timing, run_s=run_s))
         directory = next((node.directory for node in self._nodes.values()), "")
         others = guess.in_order(self._project.services.keys() - self._member_names)
+        specs = {name: services.from_compose(self._project.services[name], directory) for name in others}
+        ports = self._assumed.client_ports
         return replace(
             profile,
             features=replace(profile.features, must_recover="convergence" not in file.guarantees),
@@ -427,7 +429,7 @@ class ComposeSystem(TomlSystem):
             systems={host: service.name for host, service in self._members.items()},
             assumptions=list(self._assumptions(profile)),
             inferred=self._inferred(profile),
-            services=[services.from_compose(self._project.services[name], directory) for name in others],
+            services=[replace(spec, client_port=ports.get(name, 0)) for name, spec in specs.items()],
             fixed_hosts=len(self._member_names),
             provisional=needs_first_boot(file),
             replication=own.replication,

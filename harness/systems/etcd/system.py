@@ -109,7 +109,7 @@ class Etcd:
         self._settings = settings
         self._ensemble = ensemble
         self._nodes = ensemble.nodes
-        self._is_store = ensemble.is_store
+        self._has_remote_clients = ensemble.is_store or ensemble.has_remote_clients
         self._has_config = bool(settings.config or settings.snapshot_catchup_entries)
         self._members = settings.members if isinstance(settings, attach.RunningEtcdSettings) else {}
         urls = {host: self._peer_url(node) for host, node in self._nodes.items()}
@@ -245,11 +245,11 @@ class Etcd:
     def _options(self, host: str) -> dict[str, object]:
         """Returns the etcd options that Onethrone sets on a host, by name.
 
-        As a lock service, etcd accepts remote clients.
+        etcd accepts remote clients only as a lock service, or for the user's application.
         """
         node, settings = self._nodes[host], self._settings
         local_url = f"http://{self._client_address(node)}"
-        client_url = f"http://{node.peer_address}:{settings.client_port}" if self._is_store else local_url
+        client_url = f"http://{node.peer_address}:{settings.client_port}" if self._has_remote_clients else local_url
         return {
             "name": host,
             "data-dir": f"{node.directory}/data",

@@ -25,16 +25,17 @@ import msgspec
 
 from onethrone.harness.systems.toml_system.clients_on_host import QUOTED_MAX, READ_ALL_MAX
 from onethrone.harness.workloads.connections import ClientSession, describe_error
+from onethrone.harness.workloads.driver_protocol import NUMBER, excerpt, parse_answer
 from onethrone.harness.workloads.interface import (
     BurstLimits,
     ClientError,
     ClientNotStarted,
     Connect,
     OperationFailed,
+    OutcomeUnknown,
     SocketLike,
 )
 
-_NUMBER = re.compile(r"[0-9]{1,18}")
 _WORD = re.compile(r"""[^\s,;"'\[\]]+""")
 _KEY = re.compile(r"(?!-[0-9])[^0-9]*([0-9]{1,18})")
 """A value, or a key that ends with it, such as `k7`."""
@@ -156,7 +157,7 @@ class DriverRegisters(_HostSession):
         """
         response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S, burst=burst, via=via, start_s=start_s)
         if response.error:
-            raise ClientNotStarted(f"[clients] command: {_excerpt(response.error, 2 * QUOTED_MAX)}")
+            raise ClientNotStarted(f"[clients] command: {excerpt(response.error, 2 * QUOTED_MAX)}")
         if response.starting:
             raise TimeoutError("the client is still starting")
         return response
@@ -184,23 +185,11 @@ class DriverRegisters(_HostSession):
         """
         response = self._exchange(operation, value, deadline_s, key=key)
         if response.error:
-            raise self._fail(_excerpt(response.error, 2 * QUOTED_MAX))
-        outcome, *words = response.stdout.split() or [""]
-        if outcome in ("fail", "info"):
-            reason = _excerpt(" ".join(words)) or "no reason given"
-            raise OperationFailed(reason) if outcome == "fail" else self._fail(reason)
-        if operation in ("read_all", "append"):
-            fits = all(map(_NUMBER.fullmatch, words))
-            expected = "`ok` followed by the values"
-        else:
-            fits = words in ([], [str(value)])
-            expected = "`ok`" if operation == "write" else f"`ok {value}`, `ok`"
-        if outcome != "ok" or not fits:
-            raise self._fail(
-                f"the client answered `{operation}` with {_excerpt(response.stdout)!r}; expected {expected}, `fail "
-                "REASON` or `info REASON`"
-            )
-        return [int(word) for word in words]
+            raise self._fail(excerpt(response.error, 2 * QUOTED_MAX))
+        try:
+            return parse_answer(operation, value, response.stdout)
+        except OutcomeUnknown as error:
+            raise self._fail(str(error)) from None
 
 
 class CommandRegisters(_HostSession):
@@ -222,14 +211,14 @@ class CommandRegisters(_HostSession):
         """Runs the `write` command. Raises `OutcomeUnknown` if it prints an error, even with exit code 0."""
         stdout = self._call("write", value, self._deadline_s).stdout
         if _ERROR.match(stdout):
-            raise self._fail(f"`write` exited with 0, but printed {_excerpt(stdout)!r}")
+            raise self._fail(f"`write` exited with 0, but printed {excerpt(stdout)!r}")
 
     def read(self, value: int) -> int | None:
         """Runs the `read` command, and returns `value` if the server has it, or None if it does not."""
         response = self._call("read", value, self._deadline_s)
         if response.stdout.strip():
             if set(parse_values(response.stdout) or ()) != {value}:
-                raise self._fail(f"`read` printed {_excerpt(response.stdout)!r}, but must print {value} or nothing")
+                raise self._fail(f"`read` printed {excerpt(response.stdout)!r}, but must print {value} or nothing")
             if (warning := _stderr_signature(response)) not in self._warnings:
                 self._warnings.clear()
                 self._warnings.add(warning)
@@ -244,7 +233,7 @@ class CommandRegisters(_HostSession):
         # A command such as `push; print` exits with 0 even if the push has failed, so look for the value.
         if values is None or (value and value not in values):
             expected = "the list, including the appended value" if value else "the list"
-            raise self._fail(f"`append` printed {_excerpt(response.stdout)!r}, but must print {expected}")
+            raise self._fail(f"`append` printed {excerpt(response.stdout)!r}, but must print {expected}")
         if not values:
             self._check_stderr("append", response)
         return values
@@ -256,7 +245,7 @@ class CommandRegisters(_HostSession):
         pipeline also prints nothing and exits with 0.
         """
         if (warning := _stderr_signature(response)) and warning not in self._warnings:
-            raise self._fail(f"`{operation}` exited with 0, but wrote to stderr: {_excerpt(response.stderr)}")
+            raise self._fail(f"`{operation}` exited with 0, but wrote to stderr: {excerpt(response.stderr)}")
 
     def read_all(self, deadline_s: float) -> list[int]:
         """Runs the `read_all` command, and returns the values that it printed."""
@@ -264,7 +253,7 @@ class CommandRegisters(_HostSession):
         values = parse_values(stdout)
         if values is None:
             stray = next((line for line in stdout.splitlines() if parse_values(line) is None), stdout)
-            raise self._fail(f"`read_all` printed {_excerpt(stray)!r}, but must print only values")
+            raise self._fail(f"`read_all` printed {excerpt(stray)!r}, but must print only values")
         return values
 
     def _call(self, operation: str, value: int, deadline_s: float, key: int = 0) -> Response:
@@ -275,7 +264,7 @@ class CommandRegisters(_HostSession):
         response = self._exchange(operation, value, deadline_s, key=key)
         if response.code == 0:
             return response
-        reason = _excerpt(response.error or response.stderr or response.stdout) or f"exit code {response.code}"
+        reason = excerpt(response.error or response.stderr or response.stdout) or f"exit code {response.code}"
         # In a command such as `push; print`, the push may have succeeded although the print was refused.
         has_two_steps = operation == "append" and value
         if response.code in self._not_written and not response.error and not has_two_steps:
@@ -294,7 +283,7 @@ def parse_values(output: str) -> list[int] | None:
     for line in output.splitlines():
         keys = [_KEY.fullmatch(word) for word in _WORD.findall(line)]
         has_words = has_words or bool(keys)
-        if _ERROR.match(line) or (_NUMBER.search(line) and not all(keys)):
+        if _ERROR.match(line) or (NUMBER.search(line) and not all(keys)):
             return None
         values += [int(key[1]) for key in keys if key]
     if has_words and not values:
@@ -304,10 +293,4 @@ def parse_values(output: str) -> list[int] | None:
 
 def _stderr_signature(response: Response) -> str:
     """Returns the end of a response's stderr without its numbers, so that repeated warnings compare equal."""
-    return _NUMBER.sub("", response.stderr)[-QUOTED_MAX // 2 :]
-
-
-def _excerpt(text: str, length: int = 200) -> str:
-    """Returns at most `length` characters of a text from a host, on one line and without control characters."""
-    line = " ".join(text[: 4 * length].split())[:length]
-    return "".join(character if character.isprintable() else "?" for character in line)
+    return NUMBER.sub("", response.stderr)[-QUOTED_MAX // 2 :]

@@ -202,6 +202,8 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
         if path[0] == "membership":
             known.extend(OF_MEMBER)
         known.append("client_port")  # not in BUILT_IN, because some files have a setting of that name
+        if path == ("url",):
+            known.append("servers")
         if path == ("clients", "append"):
             known.append("key")
         for name in dict.fromkeys(match[1] for match in _PLACEHOLDER.finditer(text) if match[1] not in known):

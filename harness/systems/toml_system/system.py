@@ -288,6 +288,7 @@ class TomlSystem:
             settings=settings,
             ports=tuple(ports),
             client_port=file.as_store.port or next(iter(file.ports), 0),
+            url=file.url,
             title=f"{file.title or file.name} {settings.get('version', '')}".strip(),
             clients=self._clients(),
             features=Features(
@@ -327,7 +328,7 @@ class TomlSystem:
         for name, table in self._file.services.items():
             shared = next(iter(servers.values()), {}) | {"servers": table.servers.values_on("", servers)["peers"]}
             for own in services.instance_values(name, table).values():
-                yield self._service(table.start, shared | own)
+                yield replace(self._service(table.start, shared | own), client_port=table.port or 0)
 
     def _service(self, start: str, values: Mapping[str, str]) -> ServerSpec:
         """Returns the `ServerSpec` of one service instance, which runs `start` with these placeholder values."""

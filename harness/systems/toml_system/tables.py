@@ -338,6 +338,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """The user that runs all commands."""
     ports: tuple[Port, ...] = ()
     """The TCP ports that the servers use to talk to each other."""
+    url: str = ""
+    """The connection string that an application gets in ONETHRONE_URL. `{servers}` lists each member's HOST:PORT."""
     detect_s: Annotated[float, Meta(gt=0, le=86_400)] = 5.0
     """How many seconds the servers need to detect that their leader has failed."""
     detection_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None
