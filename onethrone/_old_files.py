@@ -50,7 +50,9 @@ class Rename(NamedTuple):
     is_key: bool = True
 
     def __str__(self) -> str:
-        return f"{dotted(self.old)} is now {dotted(self.new)}"
+        change = f"{dotted(self.old)} is now {dotted(self.new)}"
+        advice = _old_names.ADVICE.get(dotted(self.old))
+        return f"{change} ({advice})" if advice else change
 
 
 class BothNames(ValueError):

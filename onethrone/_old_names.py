@@ -111,10 +111,14 @@ SYSTEM_FILE_KEYS: dict[str, str] = {
     "assumed.deciders": "assumed.coordinators",
     "assumed.no_bounds": "assumed.no_deadlines",
     "claims": "guarantees",
+    "clients.via": "clients.proxy",
     "known_limits.kind": "known_limits.type",
     "replication.deciders": "replication.coordinators",
 }
 """Keys of a system file or a lease file."""
+
+ADVICE: dict[str, str] = {"clients.via": "to test your own client, use --application"}
+"""What the deprecation notice adds for an old key that has also been superseded in another way."""
 
 CASE_KEYS: dict[str, str] = {"parameters.kinds": "parameters.fault_types", "promise": "guarantee"}
 """Keys of the failing case in a test that `shrink` wrote."""

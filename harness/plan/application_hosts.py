@@ -77,6 +77,7 @@ def _configuration(application: ApplicationPlan, system: System, ensemble: Ensem
     configuration = {
         "start": application.command,
         "user": USER,
+        "port": application_on_host.PORT,
         "is_client": application.kind == "program",
         "env": {"PYTHONUNBUFFERED": "1", **ours, **theirs},  # a missing flush is the most common mistake
         "uploads": {name: program.name for name, program in _uploads(application).items()},

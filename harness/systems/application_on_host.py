@@ -116,9 +116,9 @@ def _has_hung_up(connection: socket.socket) -> bool:
     return bool(select.select([connection], [], [], 0)[0])
 
 
-def serve(program: ClientProgram) -> None:
+def serve(program: ClientProgram, port: int) -> None:
     """Accepts the controller's connections forever. Only lab hosts run this, so no other user can connect."""
-    with socket.create_server(("127.0.0.1", PORT)) as listener:
+    with socket.create_server(("127.0.0.1", port)) as listener:
         while True:
             threading.Thread(target=relay, args=(program, listener.accept()[0]), daemon=True).start()
 
@@ -155,7 +155,7 @@ def run(commands: commands_on_host.Commands, wrappers: tuple[str, ...]) -> int:
     program = ClientProgram(commands, argv) if commands.config["is_client"] else None
     process = program.process if program else commands.spawn(argv)
     if program:
-        threading.Thread(target=serve, args=(program,), daemon=True).start()
+        threading.Thread(target=serve, args=(program, commands.config["port"]), daemon=True).start()
     commands_on_host.supervise(process)
     commands_on_host.stop_others()
     if program:

@@ -449,7 +449,7 @@ class ComposeSystem(TomlSystem):
         return inferred
 
     def _describe_route(self, profile: Profile) -> Iterator[str]:
-        """Yields a sentence on how the application's client finds the primary, and on how to confirm or change that."""
+        """Yields a sentence on how an extra client finds the primary, and on how to confirm or change that."""
         if not (profile.clients and (application := profile.clients.application)):
             return
         via, leader = application.via, profile.words.leader
@@ -462,11 +462,11 @@ class ComposeSystem(TomlSystem):
             )
         elif setting and others:
             yield (
-                f"the application's client finds the {leader} through {via}; "
+                f"an extra client finds the {leader} through {via}; "
                 f'to test a proxy instead, add {setting} = "NAME:PORT" to [settings] in a system file'
             )
         else:
-            yield f"the application's client finds the {leader} through {via}"
+            yield f"an extra client finds the {leader} through {via}"
 
     def _default_reports_from(self) -> str:
         """Returns what to tell the user to check if the members report no state."""

@@ -121,13 +121,14 @@ def config_keys(text: str) -> Iterator[str]:
         expects_key = token in "{},;\n"
 
 
-def nats_conf(settings: NatsSettings, nodes: Mapping[str, Node], host: str) -> bytes:
-    """Returns the content of a server's configuration file.
+def nats_conf(settings: NatsSettings, nodes: Mapping[str, Node], host: str, has_remote_clients: bool = False) -> bytes:
+    """Returns the content of a server's configuration file. It accepts only local clients unless `has_remote_clients`.
 
     A key that is repeated replaces the first one, but only if its case is the same.  So we write our blocks in
     capitals, and NATS applies both them and the user's.
     """
     node = nodes[host]
+    client_address = "0.0.0.0" if has_remote_clients else node.client_address
     peers = [other.peer_name for other in nodes.values() if other is not node]
     routes = ", ".join(f'"nats://{peer}:{settings.peer_port}"' for peer in peers)
     pings = f'ping_interval: "{settings.ping_interval_s:g}s"\nping_max: {settings.ping_max}\n'
@@ -136,7 +137,7 @@ def nats_conf(settings: NatsSettings, nodes: Mapping[str, Node], host: str) -> b
     limited = any(key.startswith("jetstream.max_file") for key in config_keys(settings.config))
     return f"""\
 server_name: "{host}"
-listen: "{node.client_address}:{settings.client_port}"
+listen: "{client_address}:{settings.client_port}"
 {"" if (settings.ping_interval_s, settings.ping_max) == (PING_INTERVAL_S, PING_MAX) else pings}\
 JETSTREAM {{ store_dir: "{node.directory}/{DATA}"{"" if limited else ", max_file: 1GB"} }}
 CLUSTER {{

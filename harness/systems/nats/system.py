@@ -93,6 +93,7 @@ class Nats:
 
     def __init__(self, settings: NatsSettings, ensemble: Ensemble) -> None:
         self._settings = settings
+        self._has_remote_clients = ensemble.has_remote_clients
         self._nodes = ensemble.nodes
         self._members = settings.members if isinstance(settings, attach.RunningSettings) else {}
         if 0 < len(ensemble.nodes) < settings.replicas:
@@ -166,7 +167,7 @@ class Nats:
             parser=partial(NatsLog, sids, self._members[host].states if host in self._members else None),
             files={
                 "nats-server": partial(release.program, settings.version),
-                "nats.conf": partial(nats_conf, settings, self._nodes, host),
+                "nats.conf": partial(nats_conf, settings, self._nodes, host, self._has_remote_clients),
                 **host_modules(),
             },
             wrappers=[("sh", "-c", with_tap, "sh")],

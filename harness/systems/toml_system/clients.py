@@ -75,7 +75,7 @@ class CommandClients:
         port: The port on which `clients_on_host` listens.
         not_written: The exit codes that mean that the server rejected a request.
         driver: True if a long-running driver answers the requests, False if each request runs one command.
-        via: True if the drivers connect as the application does, through the address in `[clients] via`.
+        via: True if the drivers connect through the address in `[clients] proxy`, and not to their own server.
     """
 
     def __init__(

@@ -21,7 +21,7 @@ The rules:
 3.  What clients print on stderr goes to ours, up to STDERR_MAX bytes. It is never part of an answer.
 4.  This program kills its clients and exits when its stdin is closed, which happens when its parent exits.
 5.  Only root and the owner of this program's folder, the controller's SSH user, may open a session.
-6.  Bursts of load have their own pool of drivers, so they never delay other sessions. The application's client also
+6.  Bursts of load have their own pool of drivers, so they never delay other sessions. The client for a proxy also
     has its own pool, whose drivers get the variable ONETHRONE_VIA.
 """
 
@@ -305,7 +305,7 @@ class DriverPool:
 class ControllerSession:
     """Serves the requests on one connection from the controller.
 
-    `pools` has three pools of drivers: the default pool, the pool for bursts, and the application's pool. It is empty
+    `pools` has three pools of drivers: the default pool, the pool for bursts, and the proxy's pool. It is empty
     if the system runs one command for each operation.
     """
 
@@ -349,9 +349,9 @@ class ControllerSession:
         """
         if not self._pools or self._driver:
             return {"code": 0}
-        default_pool, burst_pool, application_pool = self._pools
+        default_pool, burst_pool, proxy_pool = self._pools
         if request.get("via"):
-            pool = application_pool
+            pool = proxy_pool
         elif request.get("burst"):
             pool = burst_pool
         else:
@@ -456,7 +456,7 @@ def listen(commands: Commands) -> None:
     folder.
     """
     config = commands.config["clients"]
-    # One prefix for each pool of drivers: the default pool, the pool for bursts, and the application's pool.
+    # One prefix for each pool of drivers: the default pool, the pool for bursts, and the proxy's pool.
     prefixes = ("", "", f"export ONETHRONE_VIA={shlex.quote(config.get('via', ''))}; ")
     pools = [DriverPool(commands, prefix + config["command"]) for prefix in prefixes if config.get("command")]
     sessions: list[threading.Thread] = []

@@ -201,7 +201,7 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
         known = [*settings, *services, *BUILT_IN]
         if path[0] == "membership":
             known.extend(OF_MEMBER)
-        known.append("client_port")  # not in BUILT_IN, because some files have a setting of that name
+        known += ["client_port", "listen_address"]  # not in BUILT_IN, because some files have settings of these names
         if path == ("url",):
             known.append("servers")
         if path == ("clients", "append"):

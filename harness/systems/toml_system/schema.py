@@ -434,9 +434,9 @@ def _client_problems(clients: ClientsTable) -> Iterator[Problem]:
                 "is missing; [clients] needs all of write, read and read_all, so add the missing command or remove "
                 "the table",
             )
-    if clients.via and not clients.command:
+    if clients.proxy and not clients.command:
         yield Problem(
-            "clients", "via", "requires `command`, the long-running client that receives this value in ONETHRONE_VIA"
+            "clients", "proxy", "requires `command`, the long-running client that receives this value in ONETHRONE_VIA"
         )
     if clients.append and not ("{key}" in clients.append and "{value}" in clients.append):
         yield Problem(

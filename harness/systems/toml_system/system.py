@@ -355,13 +355,13 @@ class TomlSystem:
         if clients is None:
             return None
         sessions = CommandClients(clients.port, clients.not_written, driver=bool(clients.command))
-        application = Application(clients.via, CommandClients(clients.port, driver=True, via=True))
+        application = Application(clients.proxy, CommandClients(clients.port, driver=True, via=True))
         return ClientSpec(
             sessions,
             read_mode=clients.read_mode,
             leader_reads=True,
             committed_reads=clients.committed_reads,
-            application=application if clients.via else None,
+            application=application if clients.proxy else None,
         )
 
     def server(self, host: str) -> ServerSpec:
@@ -557,7 +557,7 @@ class TomlSystem:
             and {
                 "address": address,
                 "port": file.clients.port,
-                "via": fill(file.clients.via, values),
+                "via": fill(file.clients.proxy, values),
                 **{
                     name: fill(getattr(file.clients, name), values) for name in ("command", *clients_on_host.OPERATIONS)
                 },
@@ -613,6 +613,7 @@ class TomlSystem:
         """
         members = members or self._ensemble.members_for(host)
         values = _placeholders(self._file, self._nodes, host, members, self._client_ports)
+        values["listen_address"] = "0.0.0.0" if self._ensemble.has_remote_clients else "127.0.0.1"
         if host in self._ensemble.joined:  # server 1 may have left, or be the one that joins
             others = (node for name, node in self._ensemble.members_for(host).items() if name != host)
             values["first"] = next(others, self._nodes[host]).address

@@ -168,8 +168,8 @@ class ClientsTable(msgspec.Struct, frozen=True):
 
     command: str = ""
     """A long-running client (a driver) that answers each request with one line. It replaces the commands below."""
-    via: str = ""
-    """The address that an application uses to reach the primary. An extra driver gets it in ONETHRONE_VIA."""
+    proxy: str = ""
+    """The NAME:PORT of a proxy in front of the primary. An extra driver gets it in ONETHRONE_VIA, to test the proxy."""
     read_mode: str = ""
     """The system's own name for the consistency level of these reads. The report shows it."""
     committed_reads: bool = False

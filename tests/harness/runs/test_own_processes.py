@@ -83,7 +83,7 @@ for line in sys.stdin:
 SERVICES = """
 [clients]
 command = "python3 client.py"
-via = "proxy:5000"
+proxy = "proxy:5000"
 
 [services.proxy]
 start = "exec python3 -c 'import socket, time; s = socket.create_server((str(), 5000), backlog=4000); time.sleep(999)'"

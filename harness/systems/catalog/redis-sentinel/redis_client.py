@@ -1,6 +1,6 @@
 """The clients and the poll of Redis and Valkey.  It needs redis-py, and runs on a server's host.
 
-    python3 redis_client.py serve     a driver (docs/system-files.md); with ONETHRONE_VIA, the application's
+    python3 redis_client.py serve     a driver (docs/system-files.md); with ONETHRONE_VIA, the extra client
     python3 redis_client.py poll      prints the server's role for each line that it reads
 
 All values are members of one set.  Redis overwrites its command line, and does not tell its configuration before a
