@@ -55,7 +55,10 @@ def _rounded(time_ns: int) -> int:
 
 def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
     """Says how much of an outage was the cluster's, as in "etcd recovered in 2.0 s; api needed another 9.0 s"."""
-    cluster = describe_cluster(cluster) or "the cluster"
+    if (
+        not cluster or describe_cluster(cluster) != cluster
+    ):  # A phrase such as "the cluster of pg1 and pg2" is too long.
+        cluster = "the cluster"
     cluster_ns, own_ns = shares_ns(outage)
     if not cluster_ns:
         start = f"{cluster} kept serving"
@@ -112,10 +115,14 @@ def passed_headline(applications: Sequence[ApplicationSummary], failover_count: 
     names = [application.name for application in applications]
     subject = join_with_and(names) if len(names) <= NAMED_MAX else plural(len(names), "application")
     notable = notable_outages([outage for application in applications for outage in application.outages])
+    headline = f"PASSED: {subject} {'was' if len(names) == 1 else 'were'} down for "
+    if not failover_count:
+        worst = longest(notable)
+        return f"{headline}{f'at most {length(worst)}' if worst else NO_OUTAGE}, but no failover was tested"
     in_failovers = next((f"at most {length(outage)}" for outage in notable if outage.is_failover), NO_OUTAGE)
     times = [f"{in_failovers} in {plural(failover_count, 'failover')}"]
     times += [f"{length(outage)} without a failover" for outage in notable if not outage.is_failover]
-    headline = f"PASSED: {subject} {'was' if len(names) == 1 else 'were'} down for {' and '.join(times)}"
+    headline += " and ".join(times)
     if all(application.lost == application.duplicated == 0 for application in applications):
         return f"{headline}, and no write was lost or duplicated"
     return headline

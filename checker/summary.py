@@ -341,9 +341,9 @@ def _summarize_passed(
 def passed_headline(cluster: str, failover_count: int, applications: Sequence[ApplicationSummary] = ()) -> str:
     """Returns the headline of a run that passed without warnings, without a period.
 
-    If the user's applications went through a failover, the headline is about them.
+    If the run has applications, the headline is about them.
     """
-    if applications and failover_count:
+    if applications:
         return downtime_text.passed_headline(applications, failover_count)
     return f"PASSED: {describe_cluster(cluster)} had no violations{_in_failovers(failover_count)}"
 

@@ -203,8 +203,10 @@ def _downtime(verdict: Verdict) -> list[str]:
 def _outage(verdict: Verdict) -> str:
     """Describes the cluster's longest outages, or returns "" if none was measured.
 
-    A run that did not pass only shows the outage through the proxy or the Sentinels.
+    A failed run only shows the outage through the proxy or the Sentinels, and an inconclusive run shows none.
     """
+    if verdict.valid == "unknown":
+        return ""
     longest, leader = verdict.longest, "leader" if verdict.election == THROUGH_LEASE else verdict.words.leader
     times_s: dict[str, float | None] = {}
     if verdict.valid is True:

@@ -205,7 +205,9 @@ def _printable(line: ExplanationLine, record: RunEvidence) -> ExplanationLine:
 def _names(record: RunEvidence) -> list[str]:
     """Returns the names that keep their case at the start of a sentence: those of hosts and applications."""
     timeline = record.timeline
-    return [*timeline.lanes, *(timeline.run.applications if timeline.run else ())]
+    if timeline.run is None:
+        return list(timeline.lanes)
+    return [*timeline.lanes, *timeline.run.applications]
 
 
 def _plain(line: ExplanationLine) -> str:

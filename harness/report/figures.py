@@ -65,11 +65,11 @@ def _downtime(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[Key
         name, span = visible(owners[outage]), (outage.since, outage.until)
         label = f"downtime of {name} {'in the worst failover' if outage.is_failover else 'without a failover'}"
         cluster_ns, _ = downtime_text.shares_ns(outage)
-        note = f"the cluster: {duration(cluster_ns)}" if cluster_ns else "the cluster kept serving"
+        note = f"the cluster took {duration(cluster_ns)}" if cluster_ns else "the cluster kept serving"
         waits = (one for one in findings if one.application == owners[outage] and one.since is not None)
         level = next((one.level for one in waits if span[0] <= one.time <= span[1]), "")
         yield KeyFigure(downtime_text.length(outage), label, note, span=span, level=level)
-    if not owners and any(application.succeeded for application in verdict.applications):
+    if verdict.applications and not owners and all(application.succeeded for application in verdict.applications):
         yield KeyFigure(downtime_text.NO_OUTAGE, f"downtime of {_name(verdict.applications)}", link="applications")
 
 

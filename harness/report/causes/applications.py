@@ -169,7 +169,7 @@ def outage(group: Group, name: str, measured: ApplicationOutage) -> Diagnosis:
     if not measured.is_over:
         ending = f"{name} is still down after {duration(until - since)}. The run ends here"
     lines: list[ExplanationLine | None] = [
-        ExplanationLine(since, f"From here on, no request to {name} succeeds"),
+        ExplanationLine(since, f"The outage of {name} begins"),
         ExplanationLine(until, ending),
     ]
     if since < recovered_at < until:

@@ -103,7 +103,7 @@ def add_circumstances(proof: Diagnosis, scope: Scope, group: Group, violation: V
     sentences.append(_describe_unlisted([*(fault for each in hidden for fault in each), *minor]))
     if is_calm:
         hosts = "these servers" if len(scope.hosts) > 1 else scope.hosts[0]
-        hosts = "any host" if violation.application else hosts
+        hosts = "any host" if violation.application in group.run.applications else hosts
         sentences.append(f"No fault affected {hosts} at the time{'; the faults listed came earlier' if faults else ''}")
     names = [fault.id for each in shown for fault in each]
     return proof._replace(why=". ".join(filter(None, sentences)), lines=lines[:LINES_MAX], faults=names)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from onethrone.checker.verdict import Verdict
@@ -187,7 +188,8 @@ def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) 
     verdict = builder.finish().check(tmp_path)
     longest = verdict.longest
     assert (longest.application_wait_s, (longest.without_write_s or 0) < 2) == (2.5, True)
-    assert "2.5 s without a write through the proxy or Sentinels" in conclusion(tmp_path, verdict)
+    passed = msgspec.structs.replace(verdict, valid=True)  # an inconclusive run has no Outage row
+    assert "2.5 s without a write through the proxy or Sentinels" in conclusion(tmp_path, passed)
 
 
 def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path: Path) -> None:
