@@ -21,6 +21,8 @@ from onethrone.checker.history import Op
 
 LONG_PARTITION_NS = 26_000_000_000
 """The minimum length of a long partition. By then, TCP waits about as long again before it retransmits."""
+LONG_OUTAGE_NS = 30_000_000_000
+"""The minimum length of an outage that is meant to exhaust an application's retries."""
 
 
 class ServerAbsence(NamedTuple):
@@ -314,6 +316,93 @@ def _lagging_replica(occurrence: Occurrence) -> bool:
         for old in occurrence.deposed
         for replica in occurrence.table.run.ensemble
         if old.how == "down" and replica != old.host
+    )
+
+
+# ---- the application's clients ----
+
+
+@_evidence("no reply to the application was lost")
+def _lost_reply(occurrence: Occurrence) -> bool:
+    """Returns True if a fault affected replies to an application. A fault that reset no connection has no effects."""
+    hosts = occurrence.table.run.application_services
+    return any(fact.kind == "degraded" and fact.host in hosts for fault in occurrence.faults for fact in fault.effects)
+
+
+@_evidence("no proxy was restarted")
+def _proxy_restart(occurrence: Occurrence) -> bool:
+    """Returns True if a fault took a proxy down, and started it again."""
+    return any(
+        fault.stopped and fact.kind == "down" and fact.host in occurrence.table.run.proxies
+        for fault in occurrence.faults
+        for fact in fault.effects
+    )
+
+
+@_evidence("the old leader did not come back as a follower")
+def _old_primary_back(occurrence: Occurrence) -> bool:
+    """Returns True if a leader that a fault had taken away later reported that it follows another server."""
+    return any(
+        op.value.role == "FOLLOWING" and op.time > old.since
+        for old in occurrence.deposed
+        for op in occurrence.during(occurrence.table.by_host("state")[old.host])
+    )
+
+
+@_evidence("no other server took over while the leader was silent toward the application")
+def _silent_primary(occurrence: Occurrence) -> bool:
+    """Returns True if a leader was replaced while its clients got neither an answer nor a refusal from it."""
+    clients = occurrence.table.run.application_services
+    for old in occurrence.deposed:
+        unheard_by = {fact.host for fact in old.fault.effects if fact.kind == "drops" and fact.peer == old.host}
+        is_silent = old.how != "isolated" or unheard_by.issuperset(clients)
+        if is_silent and any(win.process != old.host and old.since < win.time < old.until for win in occurrence.wins):
+            return True
+    return False
+
+
+@_evidence("no other server took over after the leader was asked to step down")
+def _switchover(occurrence: Occurrence) -> bool:
+    """Returns True if another server became the leader after a request to step down."""
+    return any(
+        win.process not in request.value.hosts and win.time > request.since
+        for request in occurrence.faults
+        if request.is_request
+        for win in occurrence.wins
+    )
+
+
+@_evidence("the leader did not change while the first server or Sentinel was down")
+def _dead_seed(occurrence: Occurrence) -> bool:
+    """Returns True if a leader was elected while the first member or the first coordinator was down."""
+    run = occurrence.table.run
+    seeds = {*list(run.voters)[:1], *run.coordinators[:1]}
+    return any(
+        fact.kind == "down" and fact.host in seeds and win.time in extent.recorded
+        for fact, extent in occurrence.faults[0].effects.items()
+        for win in occurrence.wins
+    )
+
+
+@_evidence("the application was not kept from the cluster for half a minute")
+def _long_outage(occurrence: Occurrence) -> bool:
+    """Returns True if a fault blocked an application's links for at least `LONG_OUTAGE_NS`."""
+    hosts = occurrence.table.run.application_services
+    return any(
+        fact.kind == "drops" and fact.host in hosts and extent.recorded.length_ns >= LONG_OUTAGE_NS
+        for fault in occurrence.faults
+        for fact, extent in fault.effects.items()
+    )
+
+
+@_evidence("no proxy changed its address, and no leader was elected after it or the Sentinels had changed theirs")
+def _changed_address(occurrence: Occurrence) -> bool:
+    """Returns True if a client had to look up a new address: that of a proxy, a Sentinel or the new leader."""
+    run = occurrence.table.run
+    moved = {host for fault in occurrence.faults for host in fault.value.moved}
+    have_coordinators_moved = bool(run.coordinators) and moved.issuperset(run.coordinators)
+    return not moved.isdisjoint(run.proxies) or any(
+        have_coordinators_moved or win.process in moved for win in occurrence.wins
     )
 
 

@@ -362,6 +362,8 @@ class RunOp(msgspec.Struct):
     """The names of that workload's write operations. None means the usual names (`checker.facts.clients`)."""
     applications: dict[str, ApplicationEntry] = {}
     """The user's applications, by name."""
+    proxies: list[str] = []
+    """The services between the applications and the members, by host. Empty in a run without applications."""
     simulated: bool = False
     """Whether the simulator wrote the history. Its background noise, such as connection resets, is not recorded."""
     faults_known: bool = True
@@ -481,6 +483,20 @@ class RunOp(msgspec.Struct):
         names = self.replication.coordinators if self.replication else ()
         services = [host for host, service in self.services.items() if service.name in names]
         return sorted([*services, *(host for host in self.ensemble if host in names)], key=self.sid)
+
+    @property
+    def application_services(self) -> list[str]:
+        """The hosts of the applications and of the services that they use, except for proxies and the cluster's own."""
+        found = {one.host for one in self.applications.values()}
+        users = {
+            host: set(service.used_by or ())
+            for host, service in self.services.items()
+            if host not in (*self.proxies, *self.coordinators)
+            and self.ensemble.keys().isdisjoint(service.used_by or ())
+        }
+        while more := {host for host in users if users[host] & found} - found:
+            found |= more
+        return [host for host in self.services if host in found]
 
     @property
     def coordinators_needed(self) -> int:

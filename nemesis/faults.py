@@ -448,12 +448,14 @@ def resolve(fault: FaultSpec, view: ClusterView, seed: int) -> ResolvedFault:
             return ResolvedFault(fault, hosts, hosts, reason, {host: list(others) for host in hosts})
         hosts, grudge = FAULT_TYPES[fault.type].aim(fault.params, hosts, view, rng)
         return ResolvedFault(fault, hosts, hosts, reason, grudge)
-    if fault.targets and not hosts and (fault.targets not in targets.TARGETS or fault.targets in targets.NO_MEMBERS):
+    is_about_members = fault.targets not in (*targets.NO_MEMBERS, *targets.APPLICATION_TARGETS)
+    if fault.targets and not hosts and not (fault.targets in targets.TARGETS and is_about_members):
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
     if not (view.coordinators or set(hosts).intersection(view.services)):
-        # The other services stay connected to everybody.
-        view = msgspec.structs.replace(view, services=view.applications)
+        # Other services stay connected to everybody.
+        clients = [host for host in view.services if host in (*view.applications, *view.proxies)]
+        view = msgspec.structs.replace(view, services=tuple(clients))
     if fault.shape == "halves" and view.hosts != view.servers:
         links = grudges.links("split", view.hosts, _one_half(view, rng), rng)
     else:

@@ -17,6 +17,8 @@ The rules:
     so that every run tests `stepping-down`.
 5.  With a primary and replicas, rounds are long, so few fit. The fault phase begins with `PRIMARY_BASIC`, and only the
     primary is out during majority recovery.
+6.  With an application, the fault phase begins with `CLIENT_BASIC`. A default run then ends after a few more scenarios.
+    Its time limit is only reached if the application is slow to recover.
 
 Example: `generate(7, Context(5, ("kill", "partition")), 60.0)` is a minute for five servers.
 """
@@ -62,6 +64,32 @@ PRIMARY_BASIC = (
 
 They also put each failover setting that is on into the situation that it exists for.
 """
+CLIENT_BASIC = (
+    scenarios.lost_reply,
+    scenarios.restarted_proxy,
+    scenarios.killed_primary,
+    scenarios.long_outage,
+    scenarios.switchover,
+    scenarios.demoted_primary,
+    scenarios.dead_first_seed,
+    scenarios.silent_primary,
+    scenarios.changed_address,
+)
+"""The scenarios that break clients. A client that is stuck tests nothing more, so they are ordered by that risk.
+
+Those without a failover come first. The first failover is the kill, because only a primary that refuses connections
+proves that a client never looks for another. After a silent primary, TCP may take minutes to retransmit. An old address
+never works again.
+"""
+AFTER_CLIENT_BASIC = (
+    scenarios.primary_loses_coordinators,
+    scenarios.primary_loses_replicas,
+    scenarios.only_ineligible_left,
+    scenarios.uncommitted_tail,
+)
+"""The cluster's own scenarios in a default run with an application. They test its settings, and its durability."""
+APPLICATION_TIMEOUTS, APPLICATION_EXTRA_S = 22, 600
+"""The default time limit with an application, in timeouts plus seconds. It allows for a few slow recoveries."""
 PRIMARY_TIMEOUTS, PRIMARY_EXTRA_S = 12, 90
 """About how long those scenarios and the recovery phases take: in timeouts, plus seconds for restarts."""
 SETTING_TIMEOUTS, SETTING_EXTRA_S = 2, 20
@@ -92,6 +120,7 @@ def generate(
     chosen_fault_types: Collection[str] = (),
     tolerated_failures: int | None = None,
     isolate_leader: bool | None = None,
+    only_opening: bool = False,
 ) -> Schedule:
     """Generates a random schedule.
 
@@ -103,6 +132,7 @@ def generate(
         chosen_fault_types: The fault types that the user asked for by name.
         tolerated_failures: How many arbitrary voters can fail without losing the quorum. Default: a minority.
         isolate_leader: Whether to isolate the leader during majority recovery. Default: if partitions are available.
+        only_opening: Whether to run only `CLIENT_BASIC` and `AFTER_CLIENT_BASIC`, even if time is left.
 
     Raises:
         ScheduleError: There are too few servers, the time is too short, or no chosen scenario is possible.
@@ -120,6 +150,8 @@ def generate(
 
     possible = _possible(context, chosen)
     order = _chosen_order(rng, possible) if chosen else _usual_order(rng, possible)
+    if only_opening and (opening := [each for each in CLIENT_BASIC + AFTER_CLIENT_BASIC if each in possible]):
+        order = iter(opening)
     if stressed := [each for each in possible if set(each.introduces).intersection(chosen_fault_types)]:
         order = _interleaved(order, templates.endless_shuffle(rng, stressed))
     rounds = _rounds(script, order, math.inf if chosen else LONG_SHARE * duration_s)
@@ -145,6 +177,11 @@ def default_primary_limit_s(detect_s: float, primary: Primary) -> float:
     return 30.0 * math.ceil((PRIMARY_TIMEOUTS * detect_s + PRIMARY_EXTRA_S + settings_s) / 30)
 
 
+def default_application_limit_s(detect_s: float) -> float:
+    """Returns the default time limit of a run with an application, in seconds, rounded up to a minute."""
+    return 60.0 * math.ceil((APPLICATION_TIMEOUTS * detect_s + APPLICATION_EXTRA_S) / 60)
+
+
 def _possible(context: Context, chosen: Sequence[str]) -> list[Scenario]:
     """Returns the chosen scenarios (default: all) that can run here. Raises ScheduleError if no chosen one can."""
     lacks = {name: SCENARIOS[name].why_not(context) for name in chosen or SCENARIOS}
@@ -161,7 +198,7 @@ def _usual_order(rng: random.Random, possible: Sequence[Scenario]) -> Iterator[S
     basic = [each for each in BASIC if each in possible]
     long = templates.endless_shuffle(rng, [each for each in possible if each.lasts_long])
     rest = [each for each in possible if not (each in basic or each.lasts_long or each is scenarios.random_faults)]
-    opening = [each for each in PRIMARY_BASIC if each in possible]
+    opening = [each for each in CLIENT_BASIC + PRIMARY_BASIC if each in possible]
     yield from opening
     while True:
         fresh, opening = [each for each in rest if each not in opening], []
@@ -193,9 +230,10 @@ def _rounds(script: ScenarioScript, order: Iterator[Scenario], longest_s: float)
     """
     gap_s, misses, is_open = GAP * script.context.detect_s, 0, False
     current: list[FaultSpec] = []
+    opening = OPENING + len(CLIENT_BASIC) if script.context.application else OPENING
     for number, scenario in enumerate(order, 1):
         faults = [replace(fault, scenario=f"{scenario.name}.{number}") for fault in _scenario_faults(script, scenario)]
-        may_overlap = not (scenario.lasts_long or scenario.introduces)
+        may_overlap = not (scenario.lasts_long or scenario.introduces or scenario.tests_clients)
         if not faults or (scenario.lasts_long and _end_s(faults) > longest_s):
             misses += 1
             if misses > 2 * len(SCENARIOS):
@@ -205,7 +243,7 @@ def _rounds(script: ScenarioScript, order: Iterator[Scenario], longest_s: float)
         else:
             if current:
                 yield FaultRound(current, gap_s)
-            current, misses, is_open = faults, 0, may_overlap and number > OPENING
+            current, misses, is_open = faults, 0, may_overlap and number > opening
     yield FaultRound(current, gap_s)
 
 

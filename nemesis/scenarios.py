@@ -10,6 +10,7 @@ The rules:
 2.  A correct system keeps its guarantees in every scenario.
 3.  A scenario may miss its target situation. It counts as a hit only if the history has the signs listed in `shows`.
 4.  A scenario is for servers that vote, for a primary that coordinators replace, or for both.
+5.  The scenarios that test clients only run with an application. `converge` then also waits for the application.
 
 Example: this is all that a new scenario takes.  Its name is `restart-of-all`.
 
@@ -46,9 +47,12 @@ from onethrone.nemesis.script import (
     GAP,
     LOAD,
     LOOKING,
+    LOSE_REPLIES,
+    NEW_ADDRESS,
     PARTITION,
     QUIET,
     VOTED,
+    ApplicationRoute,
     Context,
     Impossible,
     Primary,
@@ -56,8 +60,8 @@ from onethrone.nemesis.script import (
     all_but,
     several,
 )
-from onethrone.nemesis.target_lists import HOST_PREFIX
-from onethrone.nemesis.targets import REPORTER, SPARE
+from onethrone.nemesis.target_lists import HOST_PREFIX, name_of
+from onethrone.nemesis.targets import APPLICATION, PROXIES, REPORTER, SENTINELS, SPARE
 
 WRITERS = 15
 """Number of writers in a burst of load."""
@@ -78,6 +82,13 @@ ATTEMPTS_MAX = 5
 """How many times to generate a scenario before giving up on staying within `max_down`."""
 REJECTED_WRITES_S = 5.0
 """How long clients get to try writes that a primary must not acknowledge. One such write may hang for seconds."""
+LOST_REPLIES_S = 20.0
+"""How long replies are lost. That is enough to hit a commit of one client that pauses 0.5 s after each error."""
+PROXY_DOWN_S = 3.0
+LONG_OUTAGE_S = 40.0
+"""Longer than ten retries with the usual backoff, and than a timeout of 30 s for a connection from a pool."""
+HELLO_S = 5.0
+"""Time for the Sentinels to learn each other's addresses, which they announce every 2 s."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_PARTITION_S = (27.0, 33.0)
 """TCP retransmits 25 s into a partition, and then not for 26 s. These durations leave the longest silence."""
@@ -107,6 +118,14 @@ class Sign(enum.Enum):
     COORDINATORS_OUT = "most coordinators were down, paused or partitioned from the primary until they timed out"
     COORDINATOR_WITH_PRIMARY = "the primary was partitioned from most coordinators, but still reached at least one"
     LAGGING_REPLICA = "the primary died while replication to a replica was blocked"
+    LOST_REPLY = "a reply to the application was lost, and its connection was reset"
+    PROXY_RESTART = "a proxy went down and was restarted"
+    OLD_PRIMARY_BACK = "a leader that had been replaced came back as a follower"
+    SILENT_PRIMARY = "another server took over while the application's packets to the leader were dropped"
+    SWITCHOVER = "a leader was asked to step down, and another server took over"
+    DEAD_SEED = "another server took over while the first server or Sentinel was down"
+    LONG_OUTAGE = "the application could not reach the cluster for half a minute"
+    CHANGED_ADDRESS = "a proxy, the Sentinels or the leader changed their address"
 
     @property
     def key(self) -> str:
@@ -144,6 +163,7 @@ class Scenario(NamedTuple):
         is_race: Whether a fault must land within a small part of a timeout, which is rare with shortened timeouts.
         among: The types of cluster that it is for.
         has_setting: For a scenario that tests a setting of a primary, returns whether that setting is on.
+        tests_clients: Whether it aims at the user's application, and so needs one.
     """
 
     name: str
@@ -155,12 +175,16 @@ class Scenario(NamedTuple):
     is_race: bool
     among: Among
     has_setting: Callable[[Primary], bool] | None = None
+    tests_clients: bool = False
 
     def suits(self, context: Context) -> bool:
         """Returns True if the scenario is for this type of cluster (voting servers, or a primary with replicas).
 
-        A scenario that tests a setting is only for clusters that have that setting.
+        A scenario that tests a setting is only for clusters that have that setting, and one that tests clients is only
+        for runs with an application.
         """
+        if self.tests_clients:
+            return context.application is not None
         if self.has_setting:
             return context.primary is not None and self.has_setting(context.primary)
         return (Among.VOTERS if context.primary is None else Among.REPLICAS) in self.among
@@ -170,6 +194,8 @@ class Scenario(NamedTuple):
 
         A sequence is pointless with some steps missing, so the scenario must stay within `max_down` as a whole.
         """
+        if self.tests_clients and not self.suits(script.context):
+            raise Impossible(needs="an application (docs/applications.md)")
         if self.has_setting and script.context.primary and not self.suits(script.context):
             raise Impossible(needs="the setting that it tests (docs/scenarios.md)")
         if not self.suits(script.context):
@@ -221,12 +247,15 @@ def scenario(
     is_race: bool = False,
     among: Among = Among.VOTERS,
     has_setting: Callable[[Primary], bool] | None = None,
+    tests_clients: bool = False,
 ) -> Callable[[Callable[[ScenarioScript], None]], Scenario]:
     """Returns a decorator that registers a function as a `Scenario`, with its name and its docstring's first line."""
 
     def register(write: Callable[[ScenarioScript], None]) -> Scenario:
         name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
-        SCENARIOS[name] = Scenario(name, doc, write, shows, introduces, lasts_long, is_race, among, has_setting)
+        SCENARIOS[name] = Scenario(
+            name, doc, write, shows, introduces, lasts_long, is_race, among, has_setting, tests_clients
+        )
         return SCENARIOS[name]
 
     return register
@@ -546,6 +575,126 @@ def _outlast_failover(script: ScenarioScript) -> None:
     script.converge()
     script.maybe(LOAD, "all", writers=1, writes=30)
     script.sleep(GAP)
+
+
+# ---- the application's clients ---------------------------------------------------------------------------------------
+
+
+@scenario(Sign.LOST_REPLY, tests_clients=True)
+def lost_reply(script: ScenarioScript) -> None:
+    """For 20 s, some replies to the application are lost, including replies to commits. Their connections are reset."""
+    _require_own_host(script)
+    script.start(LOSE_REPLIES, APPLICATION)
+    script.sleep(seconds=LOST_REPLIES_S)
+
+
+@scenario(Sign.PROXY_RESTART, tests_clients=True)
+def restarted_proxy(script: ScenarioScript) -> None:
+    """The proxies between the application and the cluster are killed, and restart 3 s later."""
+    if not _route(script).proxies:
+        raise Impossible(needs="a proxy, such as HAProxy or PgBouncer")
+    script.start(("kill", "stop"), PROXIES)
+    script.sleep(seconds=PROXY_DOWN_S)
+
+
+@scenario(Sign.FAILOVER, Sign.OLD_PRIMARY_BACK, tests_clients=True)
+def killed_primary(script: ScenarioScript) -> None:
+    """The primary is killed, and refuses connections. Later it restarts at the same address, as a read-only replica."""
+    script.start(("kill", "stop"), "leader")
+    script.converge()
+
+
+@scenario(Sign.LONG_OUTAGE, tests_clients=True)
+def long_outage(script: ScenarioScript) -> None:
+    """All connections of the application are refused for 40 s, which exhausts a limited number of retries."""
+    _require_own_host(script)
+    script.start(PARTITION, APPLICATION, "split")
+    script.sleep(seconds=LONG_OUTAGE_S)
+
+
+@scenario(Sign.SWITCHOVER, tests_clients=True)
+def switchover(script: ScenarioScript) -> None:
+    """The primary is asked to step down, as for planned maintenance, and stays up as a read-only replica."""
+    _hand_over(script, 1)
+
+
+@scenario(Sign.FAILOVER, Sign.OLD_PRIMARY_BACK, tests_clients=True)
+def demoted_primary(script: ScenarioScript) -> None:
+    """The primary is partitioned from the cluster but not from the application, and is demoted while still in use."""
+    old = script.start(SILENT_PARTITION, "leader", FROM_PEERS)
+    if _coordinators(script.context):
+        script.start(SILENT_PARTITION, old, FROM_STORE)
+    script.converge()
+
+
+@scenario(Sign.DEAD_SEED, tests_clients=True)
+def dead_first_seed(script: ScenarioScript) -> None:
+    """The primary changes while the first Sentinel, or else the first server in the connection string, is down."""
+    route = _route(script)
+    if route.proxies or len(route.sentinels or range(script.context.servers)) < 3:
+        raise Impossible(needs="three or more Sentinels or servers, and no proxy in front of them")
+    _require_own_host(script)
+    if route.sentinels:
+        script.start(("host-kill", *CRASH), name_of(route.sentinels[0]))
+        script.start(CRASH, "leader")
+    else:
+        script.start(("host-kill", *CRASH), name_of(route.first_member))
+        script.converge()
+        script.start(STEP_DOWN, "leader")  # a second crash could leave no majority
+    script.converge()
+
+
+@scenario(Sign.SILENT_PRIMARY, tests_clients=True)
+def silent_primary(script: ScenarioScript) -> None:
+    """The primary goes silent for everyone, including the application and its proxies, and closes no connection."""
+    # When a partition heals, even a client without any timeout gets an answer. After a host crash it might never.
+    script.start(("partition", "host-kill", "pause"), "leader")
+    script.converge()
+
+
+@scenario(Sign.CHANGED_ADDRESS, tests_clients=True)
+def changed_address(script: ScenarioScript) -> None:
+    """The names that the application uses get new addresses: those of its proxy, the Sentinels or the servers."""
+    _require_own_host(script)
+    route, primary = _route(script), script.context.primary
+    if route.proxies:  # the servers stay, because HAProxy by default looks up their names only once
+        script.start(NEW_ADDRESS, ", ".join(map(name_of, route.proxies)))
+        script.sleep(seconds=PROXY_DOWN_S)
+    elif route.sentinels:  # the servers stay, because the Sentinels know them by address
+        script.hit(NEW_ADDRESS, SENTINELS, BRIEF)
+        script.sleep(seconds=HELLO_S)
+        script.converge()
+        script.start(CRASH, "leader")  # a client only needs a Sentinel once it has lost the primary
+        script.converge()
+    elif primary and not primary.apart:
+        raise Impossible(needs="a proxy, or coordinators on separate hosts")
+    else:
+        _move_members(script)
+
+
+def _move_members(script: ScenarioScript) -> None:
+    """Gives every member a new address, the leader last. Voters move one at a time, so that a majority stays up."""
+    moved: list[str] = []
+    for _ in range(1 if script.context.primary else script.context.servers - 1):
+        followers = "followers" if script.context.primary else "follower"
+        moved.append(script.start(NEW_ADDRESS, f"{followers} except {' and '.join(moved)}" if moved else followers))
+        script.sleep(seconds=PARTITION_SETUP_S)
+        script.stop(moved[-1])
+        script.converge()
+    script.start(NEW_ADDRESS, all_but(*moved))
+    script.converge()
+
+
+def _route(script: ScenarioScript) -> ApplicationRoute:
+    """Returns how the application reaches the cluster. Only for scenarios that test clients."""
+    assert script.context.application is not None
+    return script.context.application
+
+
+def _require_own_host(script: ScenarioScript) -> None:
+    """Raises Impossible if the application's requests go straight to a member."""
+    if not _route(script).has_own_host:
+        raise Impossible(needs="an application that is not itself one of the servers")
 
 
 # ---- disks and restarts ----------------------------------------------------------------------------------------------

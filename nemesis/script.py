@@ -47,6 +47,9 @@ PARTITION = ("refuse", "partition")
 DELAY, LOAD, QUIET = ("delay",), ("load",), ("isolate-clients",)
 SUPPORTING = ("refuse", *LOAD, *QUIET)
 """Fault types that scenarios use in addition to the defaults to set up a situation. Never picked at random."""
+LOSE_REPLIES, NEW_ADDRESS = ("lose-replies",), ("new-address",)
+AGAINST_CLIENTS = LOSE_REPLIES + NEW_ADDRESS
+"""More such fault types, for a run with an application."""
 
 LOOKING, VOTED, ELECTED = "looking", "vote granted", "elected"
 _WITHOUT_EVENT = {LOOKING: (0.7, "follower"), ELECTED: (1.2, "elected")}
@@ -89,6 +92,22 @@ class Primary(NamedTuple):
         return 0 if self.are_members else self.coordinators
 
 
+class ApplicationRoute(NamedTuple):
+    """Describes how the user's application reaches the cluster.
+
+    Attributes:
+        has_own_host: False if the requests go straight to a member, so that no fault can come between the two.
+        proxies: The hosts of the proxies that the application is known to connect to, or else of all proxies.
+        sentinels: The hosts of the coordinators that clients ask for the primary, in the order of their seed lists.
+        first_member: The member that comes first in a seed list.
+    """
+
+    has_own_host: bool = True
+    proxies: tuple[str, ...] = ()
+    sentinels: tuple[str, ...] = ()
+    first_member: str = "n1"
+
+
 class Context(NamedTuple):
     """What the schedule generator knows about the cluster. Times are in seconds.
 
@@ -105,6 +124,7 @@ class Context(NamedTuple):
         changes: Which membership changes are possible.
         max_down: The maximum number of servers that may be broken at once (`nemesis.limits`).
         primary: How failover works, or None if the servers vote.
+        application: How the user's application reaches the cluster, or None if the run has no application.
     """
 
     servers: int
@@ -119,6 +139,7 @@ class Context(NamedTuple):
     changes: MembershipOptions = MembershipOptions()
     max_down: int | None = None
     primary: Primary | None = None
+    application: ApplicationRoute | None = None
 
     @property
     def timeout_s(self) -> float:

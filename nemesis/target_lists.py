@@ -44,8 +44,10 @@ _ONE_OF = {
     "candidates": "waiting",
     "store": "voter",
     "sentinels": "sentinel",
+    "application": "application",
+    "proxies": "proxies",
 }
-"""For each word that means several servers, a word for one of them."""
+"""For each word that means several servers, a word for one of them, or the same word if there is none."""
 
 
 class Term(NamedTuple):

@@ -18,7 +18,7 @@ The rules:
     and references never fall back, and can select broken servers.
 7.  A role selects among the current members. Only `spare`, `removed`, host names and references reach other hosts.
 8.  If coordinators replace a primary, targets about a quorum select coordinators. Any other supporting service can be
-    selected only by name.
+    selected only by name, or as `application` or `proxies`.
 
 Example: n3 leads, and n1 led before it:
 
@@ -61,7 +61,8 @@ class ClusterView(msgspec.Struct, frozen=True):
         spares: The hosts that have never been members.
         removed: The former members, the most recently removed first.
         services: The hosts of supporting services, except those that have finished their job.
-        applications: The services that are applications under test. A server that is isolated loses them, too.
+        applications: The services that make up the applications under test. An isolated server loses them, too.
+        proxies: The services between the applications and the members. An isolated server loses them as well.
         coordinators: The services or members that decide the failover of a primary.
         leading_coordinator: The leader of the coordinators, if they are a DCS.
     """
@@ -88,6 +89,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     applications: tuple[str, ...] = ()
     coordinators: tuple[str, ...] = ()
     leading_coordinator: str | None = None
+    proxies: tuple[str, ...] = ()
 
     @property
     def store_leader(self) -> str | None:
@@ -127,6 +129,8 @@ NO_MEMBERS = SPARE, REMOVED = "spare", "removed"
 WORKING, WAITING, STORE, STORE_LEADER = "working", "waiting", "store", "store-leader"
 CANDIDATE = "candidate"
 SENTINEL, SENTINELS = "sentinel", "sentinels"
+APPLICATION_TARGETS = APPLICATION, PROXIES = "application", "proxies"
+"""The targets that mean nothing without an application."""
 LEASE_TARGETS = (WORKING, WAITING, "candidates")
 """The targets that mean nothing without a lease."""
 STORE_TARGETS = (STORE, STORE_LEADER, SENTINEL, SENTINELS)
@@ -169,6 +173,8 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
     if target in _VIEW_FIELDS and (server_meant := getattr(view, _VIEW_FIELDS[target])) in view.protected:
         return Targets((), f"{target} ({server_meant}, which is protected by `never`)")
     candidates = [server for server in hosts_of(target, view) if server not in view.broken | view.protected]
+    if not candidates and target in APPLICATION_TARGETS:
+        return Targets((), f"{target} (no such service, or it has a permanent fault or is protected by `never`)")
     if not candidates:
         return Targets((), f"{target} (every server has a permanent fault or is protected by `never`)")
     choose = WITH_A_LEASE.get(target, TARGETS[target]) if view.candidates else TARGETS[target]
@@ -256,6 +262,9 @@ def hosts_of(target: str, view: ClusterView) -> list[str]:
         return [server for server in view.hosts if server in hosts]
     if target in NO_MEMBERS:
         return list(view.spares if target == SPARE else view.removed)
+    if target in APPLICATION_TARGETS:
+        services = view.applications if target == APPLICATION else view.proxies
+        return [host for host in services if host in view.services]
     if view.coordinators and role_of(target) == STORE:
         members = view.servers if target in _WITH_MEMBERS else ()
         return [host for host in view.hosts if host in members or host in view.coordinators]
@@ -421,6 +430,16 @@ def store_leader(view: ClusterView, candidates: Sequence[str], rng: random.Rando
     return leader(msgspec.structs.replace(view, leader=view.store_leader), candidates, rng)
 
 
+def application(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """Your application, and the services that only it uses."""
+    return list(candidates), ""
+
+
+def proxies(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """Every proxy between your application and the cluster."""
+    return list(candidates), ""
+
+
 def _previous_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """Picks the candidate that worked as leader before the current lease holder, or else a random candidate."""
     if hosts := _first(view.worked, [host for host in candidates if host != view.holder]):
@@ -471,6 +490,8 @@ TARGETS: dict[str, Chooser] = {
     SENTINELS: sentinels,
     SPARE: spare,
     REMOVED: removed,
+    APPLICATION: application,
+    PROXIES: proxies,
 }
 
 

@@ -45,7 +45,7 @@ def with_coordinators(usual: Sequence[FaultTemplate], servers: int, coordinators
 
     A template for a follower gets a copy for a coordinator. A template that isolates the leader gets a copy that
     affects only its links to the coordinators. Templates are dropped if they need more hosts, or if they target a
-    coordinator with a fault that it does not support or that needs setup before it starts.
+    coordinator with a fault that it does not support, that moves it, or that needs setup before it starts.
     """
     more = [template._replace(targets="voter") for template in usual if template.targets == "follower"]
     isolating = [template for template in usual if (template.targets, template.shape) == ("leader", "isolate")]
@@ -56,7 +56,7 @@ def with_coordinators(usual: Sequence[FaultTemplate], servers: int, coordinators
         if role_of(template.targets) != STORE and template.shape != FROM_STORE:
             return servers + coordinators >= 3 or template.shape not in ("bridge", "majorities-ring")
         is_plain = fault_type.hits_services and not any(backend.is_prepared for backend in fault_type.backends)
-        return is_plain and coordinators >= (3 if template.targets == "minority" else 1)
+        return is_plain and not fault_type.moves and coordinators >= (3 if template.targets == "minority" else 1)
 
     return list(filter(is_possible, [*usual, *more]))
 

@@ -19,7 +19,7 @@ from onethrone.nemesis.fault_types.dns import ANSWERS
 from onethrone.nemesis.faults import DefaultUse, default_fault_types
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.schedule_cursor import timed
-from onethrone.nemesis.script import SETTLE_S, Context, Primary
+from onethrone.nemesis.script import SETTLE_S, ApplicationRoute, Context, Primary
 
 
 def context(run: Mapping[str, Any], timing: Timing, fault_types: Collection[str]) -> Context:
@@ -30,11 +30,26 @@ def context(run: Mapping[str, Any], timing: Timing, fault_types: Collection[str]
     return Context(
         servers=len(run_op.voters),
         primary=primary_of(replication, run_op.without_data, len(coordinators), are_members) if replication else None,
+        application=_application_route(run_op) if run_op.applications else None,
         fault_types=fault_types,
         detect_s=timing.detect_s,
         settle_s=SETTLE_S + timing.typical_boot_s,
         recovery_s=recovery_phase_s(run),
         snapshot_writes=timing.snapshot_writes,
+    )
+
+
+def _application_route(run: schema.RunOp) -> ApplicationRoute:
+    """Returns how the run's applications reach the cluster, as far as the `run` op shows it."""
+    own_services, replication = run.application_services, run.replication
+    named = [host for host in run.proxies if set(run.services[host].used_by or ()).intersection(own_services)]
+    # Clients ask the Sentinels for the primary, but they never talk to a DCS.
+    sentinels = run.coordinators if replication and not replication.holds_lock else []
+    return ApplicationRoute(
+        has_own_host=bool(own_services),
+        proxies=tuple(named or run.proxies),
+        sentinels=tuple(host for host in sentinels if host in run.services),
+        first_member=next(iter(run.voters)),
     )
 
 
@@ -62,6 +77,7 @@ def generate(
     chosen: Sequence[str] = (),
     chosen_fault_types: Collection[str] = (),
     isolate_leader: bool | None = None,
+    only_opening: bool = False,
 ) -> Schedule:
     """Generates a random schedule of `duration_s` seconds. `run` is the value of the history's `run` op.
 
@@ -81,6 +97,7 @@ def generate(
         chosen_fault_types=chosen_fault_types,
         tolerated_failures=tolerated,
         isolate_leader=isolate_leader,
+        only_opening=only_opening,
     )
 
 

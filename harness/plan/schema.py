@@ -51,7 +51,7 @@ from onethrone.harness.plan.options import (
     TimePlan,
     WorkloadPlan,
 )
-from onethrone.harness.systems import mixed, registry, thresholds, timeouts
+from onethrone.harness.systems import mixed, proxies, registry, thresholds, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.harness.systems.services import host_of
 from onethrone.nemesis import generator
@@ -216,13 +216,14 @@ def roles_of(plan: Plan, system: System) -> ClusterView:
     profile, servers, services = system.profile(), all_hosts(plan), service_hosts(plan, system)
     names = profile.replication.coordinators if profile.replication else ()
     hosts = {server: server for server in servers} | services
-    applications = {application.service for application in plan.applications or ()}
+    applications = hosts_of_applications(plan).values()
     return ClusterView(
         servers,
         candidates=tuple(profile.candidates),
         services=tuple(services.values()),
-        applications=tuple(host for name, host in services.items() if name in applications),
         coordinators=tuple(host for name, host in hosts.items() if name in names),
+        applications=tuple(host for host in services.values() if host in applications),
+        proxies=tuple(proxies.find(system, services, applications)) if applications else (),
     )
 
 
@@ -243,11 +244,18 @@ def replica_sizes(system: str, settings: SystemSettings | None) -> tuple[int, ..
     return (3, 2) if system_of(plan).profile().replication else ()
 
 
+def tests_clients_first(plan: Plan, system: System) -> bool:
+    """Returns True if the plan has an application, and leaves the choice of faults and scenarios to Onethrone."""
+    return bool(plan.applications) and not (plan.nemesis.faults or plan.nemesis.scenarios or system.profile().lease)
+
+
 def time_limit_s(plan: Plan, system: System) -> float:
     """Returns the length of a generated schedule in seconds: the plan's time limit, or else the system's default."""
     if plan.time.limit_s:
         return plan.time.limit_s
     profile = system.profile()
+    if tests_clients_first(plan, system):
+        return generator.default_application_limit_s(profile.timing.detect_s)
     if profile.replication:  # its deadline allows for rare retries, and can be far longer than any usual failover
         primary = primary_of(profile.replication, profile.roles.witnesses)
         return generator.default_primary_limit_s(profile.timing.detect_s, primary)

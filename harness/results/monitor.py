@@ -75,12 +75,12 @@ class ClusterMonitor:
         self._lost: set[str] = set()
         self.faults_in_force = False
         """Whether any fault is active. The nemesis sets this."""
-        self.applications: tuple[str, ...] = ()
-        """The hosts to which the applications' requests go."""
         self.services: tuple[str, ...] = ()
         self.coordinators: tuple[str, ...] = ()
+        self.applications: tuple[str, ...] = ()
+        self.proxies: tuple[str, ...] = ()
         self.leading_coordinator: str | None = None
-        """See `ClusterView` for this attribute and the two above."""
+        """See `ClusterView` for this attribute and the four above."""
 
     def report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None = None, error_ns: int = 0
@@ -266,6 +266,7 @@ class ClusterMonitor:
                 applications=tuple(host for host in self.services if host in self.applications),
                 coordinators=self.coordinators,
                 leading_coordinator=self.leading_coordinator,
+                proxies=self.proxies,
             )
             return self._with_candidates(view) if self.candidates else view
 

@@ -526,7 +526,7 @@ class _Run:
             setup.ensemble.spares,
         )
         monitor.services, monitor.coordinators = tuple(run_op.services), tuple(run_op.coordinators)
-        monitor.applications = tuple(application.host for application in run_op.applications.values())
+        monitor.applications, monitor.proxies = tuple(run_op.application_services), tuple(run_op.proxies)
         return monitor
 
     def _create_deployment(self, setup: _Setup, run_op: RunOp, monitor: ClusterMonitor) -> Deployment:

@@ -74,7 +74,6 @@ class NewAddress(OnServers):
     moves = True
     simulation = "NewAddress"
     not_attached = "Onethrone never changes the address of an attached server's host"
-    hits_services = False
 
     def works_with(self, capabilities: Collection[str]) -> bool:
         return super().works_with(capabilities) and NFT.name in capabilities

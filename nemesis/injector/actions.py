@@ -40,7 +40,7 @@ from onethrone.nemesis.injector.disk.syncs import SyncSupervisorClient, untrappe
 from onethrone.nemesis.injector.disk.volume import DataVolume
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.network import net, packet_queues, tcp_retries
+from onethrone.nemesis.injector.network import lost_replies, net, packet_queues, tcp_retries
 from onethrone.nemesis.injector.network.addresses import check_book, check_home, mac_of
 from onethrone.nemesis.injector.network.delay_line import BACKEND, LOOPBACK, DelayLine, Impairment, free_number
 from onethrone.nemesis.injector.server import releases
@@ -147,7 +147,8 @@ class NetAction(Action):
     links     {address: what}
               incoming packets:  {"drop": true}, {"refuse": true}, {"loss_percent": 5}, {"bytes_per_s": 1000}
               outgoing packets:  {"slow": {"bytes_per_s"}}, {"delay": {"delay_ms", "jitter_ms"}}, {"hold": {}},
-                                 {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}}
+                                 {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}},
+                                 {"lose_replies": true}
     flap      {"cut_ms", "whole_ms"}: the links alternate between broken and working for these times
     routed    [address]: the request is refused if there is no route to one of these addresses
     port      affects only packets to or from this port
@@ -164,6 +165,8 @@ class NetAction(Action):
         self._toggles: dict[str, list[int]] = {}
         """For each flapping fault, the times at which it started and at which it switched on or off."""
         self._lines: dict[str, DelayLine] = {}
+        self._resets: dict[str, int] = {}
+        """For each fault that loses replies, how many connections it has reset."""
         self._impaired_since = 0.0
         """When this host last had no network fault, by `time.monotonic`."""
 
@@ -175,9 +178,7 @@ class NetAction(Action):
         links = {} if clients and not request.get("links") else net.check_links(request.get("links"))
         flap = request.get("flap")
         if flap is not None:
-            periods = [flap.get(name) if isinstance(flap, dict) else None for name in ("cut_ms", "whole_ms")]
-            if not all(isinstance(ms, (int, float)) and 10 <= ms <= 60_000 for ms in periods):
-                raise Refused("flap: cut_ms and whole_ms must be between 10 and 60000")
+            _check_flap(flap)
         yield from ()
         rules = self.host.rules
         packet_queues.check_routes([rules.address_of(home) for home in links if home in request.get("routed", ())])
@@ -201,7 +202,18 @@ class NetAction(Action):
         if flap is not None:
             self._toggles[fault_id] = [time.monotonic_ns()]
             self.host.later(flap["cut_ms"] / 1000, lambda: self._toggle(fault_id, flap))
+        if fault.loses_replies:
+            self._resets[fault_id] = 0
+            self._poll_lost_replies(fault_id)
         return verified
+
+    def _poll_lost_replies(self, fault_id: str) -> None:
+        """Resets the connections that have lost a reply, and repeats that until the fault ends."""
+        if fault_id not in self._resets or fault_id not in self.host.rules.faults:
+            return
+        with contextlib.suppress(Refused):  # the next poll tries again
+            self._resets[fault_id] += self.host.rules.reset_after_lost_replies(fault_id)
+        self.host.later(lost_replies.POLL_S, lambda: self._poll_lost_replies(fault_id))
 
     def _start_line(self, request: dict[str, Any], fault: net.NetFault) -> DelayLine:
         """Starts and returns a delay line on the devices that lead to the fault's peers or clients."""
@@ -285,6 +297,10 @@ class NetAction(Action):
             may_back_off = time.monotonic() - self._impaired_since > tcp_retries.REPORTED_MIN_MS / 2000
             if may_back_off and (silent := tcp_retries.long_backoffs(addresses)):
                 verified["silent_ms"] = silent
+        if fault_id in self._resets:
+            # A dropped reply is only lost if its connection was reset. Otherwise TCP sends it again.
+            verified.pop("bytes", None)
+            verified["packets"] = self._resets.pop(fault_id)
         if fault_id in self._lines:
             verified.pop("bytes", None)  # no rule counts a line's packets
             verified.update(self._stop_line(fault_id))
@@ -303,7 +319,7 @@ class NetAction(Action):
     def heal(self) -> Operation:
         """Removes the firewall rules, queues and delay lines of all faults. Raises Refused if some remain."""
         yield from ()
-        self._toggles = {}
+        self._toggles, self._resets = {}, {}
         problems = []
         for heal in (self.host.rules.heal, self.host.queues.heal):
             try:
@@ -994,6 +1010,13 @@ def set_net(host: Host, fault_id: str, fault: net.NetFault) -> dict[str, Any]:
     except Refused:
         host.queues.remove(fault_id)
         raise
+
+
+def _check_flap(flap: object) -> None:
+    """Raises Refused unless a request's `flap` has two valid periods."""
+    periods = [flap.get(name) if isinstance(flap, dict) else None for name in ("cut_ms", "whole_ms")]
+    if not all(isinstance(ms, (int, float)) and 10 <= ms <= 60_000 for ms in periods):
+        raise Refused("flap: cut_ms and whole_ms must be between 10 and 60000")
 
 
 def _absolute_path(request: dict[str, Any]) -> str:

@@ -28,6 +28,7 @@ from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.nemesis import grudges, targets
 from onethrone.nemesis.fault_types.interface import PORT, Param, When
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
+from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import SCENARIOS, Among
 from tests.support.paths import ROOT
 
@@ -59,11 +60,14 @@ def tables() -> dict[str, list[Row]]:
         "| shape | which links |": _first_lines(grudges.SHAPES),
         "| field of `when` | meaning |": [(f"`{name}`", doc + _when_bounds(name)) for name, doc in WHEN_FIELDS.items()],
         "| scenario | what happens |": [
-            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS in one.among
+            (f"`{one.name}`", one.doc)
+            for one in SCENARIOS.values()
+            if Among.VOTERS in one.among and not one.tests_clients
         ],
         "| scenario | what happens to a primary |": [
             (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS not in one.among
         ],
+        "| scenario | what happens to your application |": [(f"`{one.name}`", one.doc) for one in CLIENT_BASIC],
         "| guarantee | statement | violation codes |": list(_guarantees()),
         "| code | what happened | guarantee | level if ruled out | level otherwise |": [
             (

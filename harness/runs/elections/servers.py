@@ -13,7 +13,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
 from onethrone.checker.watch import PAST_DEADLINE, ConvergenceWatch, longest_clock_ns
 from onethrone.harness.plan import generated_schedule
-from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
+from onethrone.harness.plan.schema import Plan, events_of, tests_clients_first, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
@@ -27,7 +27,7 @@ from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.member_rounds import MembershipOptions
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.script import SUPPORTING, Context, Impossible
+from onethrone.nemesis.script import AGAINST_CLIENTS, SUPPORTING, Context, Impossible
 from onethrone.nemesis.targets import ClusterView
 
 REPORT_LAG_S = 0.15
@@ -48,10 +48,13 @@ class ServerRules:
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
         """Generates a schedule from the plan's seed, using the plan's fault types and scenarios."""
+        limit_s = time_limit_s(plan, self._system)
+        has_spare_time = limit_s > generator.default_application_limit_s(self._profile.timing.detect_s)
         return generated_schedule.generate(
             run,
             self._context(plan, capabilities, run),
-            time_limit_s(plan, self._system),
+            limit_s,
+            only_opening=tests_clients_first(plan, self._system) and not has_spare_time,
             chosen=plan.nemesis.scenarios or (),
             chosen_fault_types=plan.nemesis.faults,
             isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
@@ -76,7 +79,9 @@ class ServerRules:
             if fault_type.works_with(common) and name not in unsupported
         ]
         wanted = plan.nemesis.faults or generated_schedule.usual_fault_types(self._profile, bool(spares), common)
-        supporting = () if plan.nemesis.faults or plan.attach.enabled else SUPPORTING
+        supporting: tuple[str, ...] = ()
+        if not (plan.nemesis.faults or plan.attach.enabled):
+            supporting = SUPPORTING + AGAINST_CLIENTS if plan.applications else SUPPORTING
         return generated_schedule.context(
             run, self._profile.timing, [fault_type for fault_type in possible if fault_type in wanted]
         )._replace(

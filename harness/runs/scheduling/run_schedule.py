@@ -249,7 +249,11 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
     if plan:
         system = _with_services(plan, system)
     system_name, candidates = system.profile().name, system.profile().candidates
-    uses_names = any(server.hostname or server.aliases for server in map(system.server, of_hosts))
+    applications = hosts_of_applications(plan).values() if plan else ()
+    of_cluster = [system.server(host) for host in of_hosts if host not in applications]
+    uses_names = any(server.hostname or server.aliases for server in of_cluster)
+    if applications and system.profile().replication:  # the applications use names, even if the members do not
+        uses_names = True
     by_address = f"{system_name} identifies its servers by address, not by DNS name"
     capabilities = {}
     for name, of_host in of_hosts.items():
@@ -676,6 +680,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     if plan.applications:
         hosts = hosts_of_applications(plan)
         value["applications"] = {one.title: one.entry(hosts[one.title]) for one in plan.applications}
+        value["proxies"] = list(roles_of(plan, system).proxies)
     if plan.guarantees:
         value["promises"] = {custom.name_of(reference): reference for reference in plan.guarantees}
     if plan.workload.custom_client:

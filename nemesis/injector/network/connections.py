@@ -101,6 +101,17 @@ def abort_to(peers: Collection[Address], port: int, spared_ports: Collection[int
     _abort(chosen)
 
 
+def abort_between(peers: Collection[Address], ports: Collection[tuple[int, int]]) -> int:
+    """Aborts the connections to these peers that have one of these pairs of a local and a remote port.
+
+    Returns how many were aborted.
+    """
+    connections = _connections((_ESTABLISHED, _CLOSE_WAIT, *_DELIVERING_FIN), spared_ports=())
+    return _abort(
+        [one for one in connections if one.peer_address in peers and (one.local_port, one.peer_port) in ports]
+    )
+
+
 def _connections(states: Collection[int], spared_ports: Collection[int]) -> list[_Connection]:
     """Returns the host's TCP connections in these states, except for those on the local `spared_ports`.
 
@@ -114,12 +125,15 @@ def _connections(states: Collection[int], spared_ports: Collection[int]) -> list
     return [connection for connection in connections if connection.local_port not in spared_ports]
 
 
-def _abort(connections: list[_Connection]) -> None:
-    """Asks the kernel to destroy each connection, and ignores failures."""
+def _abort(connections: list[_Connection]) -> int:
+    """Asks the kernel to destroy each connection, ignoring failures. Returns how many it destroyed."""
+    destroyed = 0
     for connection in connections:
         query = _QUERY.pack(connection.family, socket.IPPROTO_TCP, 0, connection.socket_id)
         with contextlib.suppress(OSError):  # it has ended by itself, or the kernel cannot remove it
             _ask(_DESTROY, _ACKNOWLEDGE, query)
+            destroyed += 1
+    return destroyed
 
 
 def _parse(message: bytes) -> _Connection:

@@ -43,7 +43,7 @@ from typing import Any, NamedTuple
 from onethrone.nemesis.injector import TABLE
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
-from onethrone.nemesis.injector.network import connections, delay_line, packet_queues
+from onethrone.nemesis.injector.network import connections, delay_line, lost_replies, packet_queues
 from onethrone.nemesis.injector.network.addresses import mac_of
 
 Link = dict[str, Any]
@@ -235,6 +235,11 @@ class NetFault(NamedTuple):
     clients: ClientIsolation | None = None
     line: delay_line.DelayLine | None = None  # if set, the packets to the links and to clients go through this line
 
+    @property
+    def loses_replies(self) -> bool:
+        """Whether replies on some of the links are lost (`nemesis.injector.network.lost_replies`)."""
+        return any(link.get(lost_replies.VERB) for link in self.links.values())
+
     def following(self, book: dict[str, str]) -> NetFault:
         """Returns the fault with home addresses replaced by the current ones in the address `book`.
 
@@ -302,6 +307,17 @@ class NftFirewall:
     def _forget_closed_connections(self) -> dict[str, int]:
         """Makes the kernel drop closed TCP connections, except SSH's, and returns their counts."""
         return connections.forget_closed(spared_ports={path.port for path in self.control})
+
+    def reset_after_lost_replies(self, fault_id: str) -> int:
+        """Resets the connections that have lost a reply to this fault, and returns how many. Raises Refused."""
+        where = "%s %s %s" % (INET, TABLE, lost_replies.set_name(fault_id))
+        ports = lost_replies.parse_ports(self.nft.run("list set " + where))
+        if not ports:
+            return 0
+        peers = {ipaddress.ip_address(self.address_of(home)) for home in self.faults[fault_id].links}
+        aborted = connections.abort_between(peers, ports)
+        self.nft.run("delete element %s { %s }" % (where, ", ".join("%d . %d" % pair for pair in ports)))
+        return aborted
 
     def refresh(self) -> None:
         """Reinstalls the rules of the active faults, after the control paths or the address book have changed."""
@@ -384,6 +400,11 @@ class NftFirewall:
                 hook = "{ type filter hook %s priority -300; policy accept; }" % chain
                 commands += ["add chain %s %s %s" % (table, chain, hook), "flush chain %s %s" % (table, chain)]
             commands += ["add counter %s c_%s" % (table, fault_id) for fault_id in self.faults]
+            commands += [
+                "add set %s %s" % (table, lost_replies.set_declaration(fault_id))
+                for fault_id, fault in self.faults.items()
+                if family == INET and fault.loses_replies
+            ]
             accepted = []
             for peer in sorted(set(self.control)):
                 peer_family = "ip6" if ":" in peer.address else "ip"
@@ -456,7 +477,7 @@ def _rules(fault_id: str, fault: NetFault) -> list[NftRule]:
     if fault.line is not None:
         return _line_rules(fault_id, fault, fault.line)
     rules = []
-    for number, (chain, match, verb) in enumerate(_matches(fault)):
+    for number, (chain, match, verb) in enumerate(_matches(fault) + _lost_reply_matches(fault_id, fault)):
         comment = "%s %d %s" % (fault_id, number, verb)
         name, *arguments = verb.split()
         if name == "queue":
@@ -553,6 +574,12 @@ def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
     return matches
 
 
+def _lost_reply_matches(fault_id: str, fault: NetFault) -> list[tuple[str, str, str]]:
+    """Returns the chain, match expression and verb of each rule that loses replies."""
+    clients = [_destination_match(address) for address, link in fault.links.items() if link.get(lost_replies.VERB)]
+    return [("output", match, "lose") for client in clients for match in lost_replies.matches(fault_id, client)]
+
+
 def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, str, str]]:
     """Returns the chain, match expression and verb of each rule for one link. `port_match` limits it to a port."""
     family = "ip6" if ":" in address else "ip"
@@ -635,7 +662,7 @@ def _first_error(output: str) -> str:
     return next((line for line in output.splitlines() if "Error:" in line), output.strip())
 
 
-LINK_VERBS = ("drop", "refuse", "loss_percent", "bytes_per_s", "duplicate")
+LINK_VERBS = ("drop", "refuse", "loss_percent", "bytes_per_s", "duplicate", lost_replies.VERB)
 
 
 def check_links(links: object) -> dict[str, Link]:

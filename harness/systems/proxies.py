@@ -1,0 +1,59 @@
+"""Finds the proxies that may stand between the user's application and the cluster, such as HAProxy or PgBouncer.
+
+Default runs restart these services and change their addresses (`nemesis.scenarios`), which they must never do to the
+application's own services. So a service only counts as a proxy if Onethrone's own client writes through it, or if its
+name, image or program is that of a proxy.
+
+Example: the Compose service `lb` with the image `haproxy:3.0` is a proxy, and `api` with `shop-api:1` is not.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from pathlib import PurePosixPath
+
+from onethrone.harness.systems.interface import ServerSpec, System
+from onethrone.harness.systems.services import WithServices, uses
+
+_PROXY = re.compile(
+    r"proxy|bouncer|pooler|balancer|router|pgpool|pgcat|pgdog|odyssey|supavisor|maxscale|mongos\b|nutcracker|predixy"
+    r"|envoy|nginx|traefik|socat|\blb\b",
+    re.IGNORECASE,
+)
+_COMPANION = re.compile(r"exporter|admin", re.IGNORECASE)
+"""Matches the tools that are named after the proxy that they watch, such as pgbouncer-exporter."""
+
+
+def find(system: System, services: Mapping[str, str], applications: Collection[str]) -> list[str]:
+    """Returns the hosts of the proxies. A proxy in front of an application is left out, as its clients are browsers.
+
+    Args:
+        system: The system under test.
+        services: Maps the name of each supporting service to its host.
+        applications: The hosts of the user's applications.
+    """
+    profile, whole = system.profile(), WithServices(system, list(services.values()))
+    own_client = profile.clients.application if profile.clients else None
+    known = own_client.proxy()[0] if own_client else ""
+    coordinators = profile.replication.coordinators if profile.replication else ()
+    fronted = [whole.server(host) for host in applications if host in services.values()]
+
+    def is_proxy(name: str, spec: ServerSpec) -> bool:
+        return name == known or (_looks_like_proxy(spec) and not any(uses(spec, other) for other in fronted))
+
+    return [
+        host
+        for name, host in services.items()
+        if host not in applications and name not in coordinators and is_proxy(name, whole.server(host))
+    ]
+
+
+def _looks_like_proxy(spec: ServerSpec) -> bool:
+    """Returns True if the service's name, image or program is that of a proxy."""
+    names = [spec.startup.name]
+    if container := spec.container:
+        program = [*(container.entrypoint or ()), *(container.command or ())][:1]
+        names += [PurePosixPath(path).name for path in (container.image, *program)]
+    text = " ".join(names)
+    return bool(_PROXY.search(text)) and not _COMPANION.search(text)

@@ -1,0 +1,75 @@
+"""The `lose-replies` fault: the servers execute a client's requests, but some of their replies never arrive.
+
+A client that loses the reply to its commit cannot know whether its write was stored. If it sends the write again,
+the write is stored twice. A failover loses such a reply only by chance, so this fault does it on purpose:
+
+    application  --- BEGIN --->  <-- ok --  --- INSERT --->  <-- ok --  --- COMMIT --->  <-- reset --
+
+The targets are the clients' hosts. The fault acts on every member and proxy, but only on what they send to the targets.
+Replication, health checks and Onethrone's own clients are therefore not affected.
+`nemesis.injector.network.lost_replies` explains which replies are lost.
+
+Example: `FaultSpec("f1", "lose-replies", 5.0, 20.0, "application")`.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from onethrone.nemesis.fault_types.backends import NUMGEN
+from onethrone.nemesis.fault_types.interface import (
+    Effects,
+    FaultSpec,
+    FaultTemplate,
+    OnServers,
+    Params,
+    Request,
+    by_sender,
+)
+from onethrone.nemesis.formatting import count, join_names
+from onethrone.nemesis.targets import APPLICATION, ClusterView
+
+
+class LoseReplies(OnServers):
+    """Loses replies. The grudge maps each target to the members and proxies whose replies it loses."""
+
+    name = "lose-replies"
+    noun = "loss of replies"
+    doc = "The servers execute the target's requests, but some replies are lost, and those connections are reset."
+    backends = (NUMGEN,)
+    effect = "degraded"
+    usual_targets = APPLICATION
+    others = (FaultTemplate(name, APPLICATION),)
+    request = {"do": "net"}
+
+    def aim(
+        self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random
+    ) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+        senders = [host for host in (*view.servers, *view.proxies) if host not in (*hosts, *view.protected)]
+        return (hosts, dict.fromkeys(hosts, senders)) if senders else ((), {})
+
+    def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
+        return [{self.effect: grudge}]
+
+    def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
+        return list(by_sender(grudge))
+
+    def requests(
+        self,
+        fault: FaultSpec,
+        hosts: Sequence[str],
+        grudge: Mapping[str, Sequence[str]],
+        addresses: Mapping[str, Sequence[str]],
+    ) -> dict[str, Request]:
+        links = {address: {"lose_replies": True} for host in hosts for address in addresses[host]}
+        return {sender: {**self.request, "fault": fault.id, "links": links} for sender in by_sender(grudge)}
+
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        if begins:
+            return f"some replies to {join_names(hosts)} are lost, and their connections are reset"
+        return f"all replies reach {join_names(hosts)} again"
+
+    def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
+        return f"{count(evidence['packets'], 'connection')} reset" if evidence.get("packets") else ""
