@@ -35,6 +35,7 @@ from onethrone.harness.report.next_steps import Briefing, has_given_schedule, ma
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.terminal.printing import colored, with_rows
+from onethrone.nemesis.generator import CLIENT_BASIC
 
 LISTED_MAX = 2
 """Maximum number of impacts, or of fault types, that the conclusion names."""
@@ -253,10 +254,22 @@ def kept_all_writes(verdict: Verdict) -> bool:
     return durability.has_held and verdict.valid is True
 
 
+def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
+    """Yields one phrase that names the scenarios for clients that missed their target or did not run, if any."""
+    reaches = {one.name: verdict.scenarios[one.name] for one in CLIENT_BASIC if one.name in verdict.scenarios}
+    groups = {
+        "missed the target": [name for name, reach in reaches.items() if reach.tried and not reach.reached],
+        "did not run": [name for name, reach in reaches.items() if not (reach.tried or reach.impossible)],
+        "not possible here": [name for name, reach in reaches.items() if reach.impossible],
+    }
+    if phrases := [f"{', '.join(names)} ({why})" for why, names in groups.items() if names]:
+        yield "; ".join(phrases)
+
+
 def _untested(verdict: Verdict) -> Iterator[str]:
     """Yields phrases for what the run did not test, the most important first.
 
-    Faults and scenarios that cannot apply to the system appear only in the HTML report.
+    Faults that cannot apply to the system appear only in the HTML report, and so do such scenarios for the cluster.
     """
     # Settings have a row of their own.
     guarantees = [result.name for result in verdict.results if result.status == "not tested" and not result.settings]
@@ -268,6 +281,10 @@ def _untested(verdict: Verdict) -> Iterator[str]:
         yield "failover"
     elif not verdict.failovers and has_other_warning:
         yield "failover time (no failover was checked against a deadline)"
+    # Most stacks rule out some scenario for clients, so that alone must not hide more important gaps.
+    has_missed_client_scenario = any(one.name in scenarios for one in CLIENT_BASIC)
+    if has_missed_client_scenario:
+        yield from _untested_client_scenarios(verdict)
     unchecked = {} if verdict.election == THROUGH_LEASE else verdict.untestable.guarantees
     seen = [result.name for result in verdict.results if result.warnings or result.violations or "lost" in result.stats]
     for name, text in _MAIN_GUARANTEES.items():
@@ -281,6 +298,8 @@ def _untested(verdict: Verdict) -> Iterator[str]:
         text.format(leader=verdict.words.leader) for name, text in _UNTESTED_GUARANTEES.items() if name in guarantees
     )
     yield from (f"the {name} guarantee" for name in guarantees)
+    if not has_missed_client_scenario:
+        yield from _untested_client_scenarios(verdict)
     if "long-partition" in scenarios:
         yield "a long partition"
     if scenarios:

@@ -10,6 +10,7 @@ import pytest
 
 from onethrone.checker.scenario_evidence import EVIDENCE_CHECKS
 from onethrone.checker.scenarios import Reach
+from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import Sign
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
@@ -158,11 +159,64 @@ def lagging_replica(builder: PrimaryHistoryBuilder, hits: bool) -> None:
     kill(builder, "n1", 5, 9)
 
 
+def lost_reply(builder: HistoryBuilder, hits: bool) -> None:
+    with_evidence(builder, "lose-replies", {"degraded": {"api": ["n2"]}}, packets=3 if hits else 0)
+    kill(builder, "n3", 6, 7)
+
+
+def proxy_restart(builder: HistoryBuilder, hits: bool) -> None:
+    builder.fault("f1", "kill", [{"down": ["lb" if hits else "api"]}], 5, 9, scenario="it.1")
+
+
+def old_primary_back(builder: PrimaryHistoryBuilder, hits: bool) -> None:
+    kill(builder, "n1", 5, 9)
+    builder.promote("n2", 7)
+    if hits:
+        builder.streams("n1", "n2", 10)
+
+
+def silent_primary(builder: PrimaryHistoryBuilder, hits: bool) -> None:
+    others = "n2 d1 d2 d3 api" if hits else "n2 d1 d2 d3"
+    builder.fault("f1", "partition", partition("n1", others), 5, 9, scenario="it.1")
+    builder.promote("n2", 7)
+
+
+def switchover(builder: PrimaryHistoryBuilder, hits: bool) -> None:
+    builder.fault("f1", "step-down", [], 5, 9, hosts=["n1"], scenario="it.1")
+    if hits:
+        builder.promote("n2", 7)
+
+
+def dead_seed(builder: PrimaryHistoryBuilder, hits: bool) -> None:
+    coordinator_lost(builder, hits)
+
+
+def long_outage(builder: HistoryBuilder, hits: bool) -> None:
+    builder.fault("f1", "refuse", partition("api", "n1 n2"), 5, 38 if hits else 20, scenario="it.1")
+
+
+def changed_address(builder: PrimaryHistoryBuilder, hits: bool) -> None:
+    moved = ["n2" if hits else "n1"]
+    builder.fault("f1", "new-address", [{"down": moved}], 3, 4, moved=moved, scenario="it.1")
+    builder.promote("n2", 7)
+
+
+CLIENT_SIGNS = {sign.key for scenario in CLIENT_BASIC for sign in scenario.shows} - {"failover"}
+
+
+def builder_for(sign: str) -> HistoryBuilder:
+    run: dict[str, Any] = {"scenarios": {"it": [sign]}}
+    if sign in CLIENT_SIGNS:
+        services = {host: {"sid": sid, "role": "service", "used_by": []} for sid, host in enumerate(("api", "lb"), 20)}
+        run |= {"ensemble": services, "proxies": ["lb"], "applications": {"api": {"kind": "http", "host": "api"}}}
+    is_of_primary = sign in CLIENT_SIGNS or sign.startswith(("decider", "lagging"))
+    return PrimaryHistoryBuilder(3 if sign in CLIENT_SIGNS else 2, run) if is_of_primary else led_by_n1(sign)
+
+
 @pytest.mark.parametrize("hits", [True, False])
 @pytest.mark.parametrize("sign", EVIDENCE_CHECKS)
 def test_a_scenario_is_reached_only_if_the_history_shows_its_point(sign: str, hits: bool, tmp_path: Path) -> None:
-    is_of_primary = sign.startswith(("decider", "lagging"))
-    builder = PrimaryHistoryBuilder(2, {"scenarios": {"it": [sign]}}) if is_of_primary else led_by_n1(sign)
+    builder = builder_for(sign)
     tell: Callable[[HistoryBuilder, bool], None] = globals()[EVIDENCE_CHECKS[sign].is_shown.__name__.lstrip("_")]
     tell(builder, hits)
     builder.end(at=40)

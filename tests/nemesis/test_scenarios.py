@@ -13,7 +13,18 @@ from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_type
 from onethrone.nemesis.scenarios import LONG_PARTITION_S, SCENARIOS, Scenario, Sign, scenario
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor, entries, timed
-from onethrone.nemesis.script import CRASH, ELECTED, LOOKING, PARTITION, SUPPORTING, Context, Primary, ScenarioScript
+from onethrone.nemesis.script import (
+    AGAINST_CLIENTS,
+    CRASH,
+    ELECTED,
+    LOOKING,
+    PARTITION,
+    SUPPORTING,
+    ApplicationRoute,
+    Context,
+    Primary,
+    ScenarioScript,
+)
 from tests.support.generated_schedules import generate
 
 EVENTS = (LOOKING, ELECTED, "snapshot")
@@ -46,6 +57,9 @@ def test_a_generated_schedule_is_valid_and_has_only_the_allowed_fault_types(
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
     context = FULL._replace(servers=5, fault_types=[*FULL.fault_types, *SCENARIOS[name].introduces])
+    if SCENARIOS[name].tests_clients:
+        route = ApplicationRoute(proxies=("lb",) if name == "restarted-proxy" else ())
+        context = context._replace(supporting=SUPPORTING + AGAINST_CLIENTS, application=route)
     primary = Primary(3, agent="a", ineligible=("n2",), needs_replicas_s=5.0)
     context = context if SCENARIOS[name].suits(context) else context._replace(servers=2, primary=primary)
     generated = generator.generate(1, context, 40.0, chosen=[name])

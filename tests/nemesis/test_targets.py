@@ -86,7 +86,12 @@ def test_no_word_ever_chooses_a_server_that_is_permanently_broken(
     assert not set(hosts) & broken
     assert list(hosts) == sorted(set(hosts), key=FIVE.index)
     if len(broken) < len(FIVE):
-        may_be_nobody = word in ("majority-without-leader", "reporter", "spare", "removed")
+        may_be_nobody = word in ("application", "proxies") or word in (
+            "majority-without-leader",
+            "reporter",
+            "spare",
+            "removed",
+        )
         assert hosts or may_be_nobody or not set(FIVE) - broken - {leader}
 
 

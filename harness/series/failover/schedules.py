@@ -40,6 +40,7 @@ from onethrone.nemesis.fault_types.members import SAME, ReplaceMember
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.targets import APPLICATION
 
 ROUNDS_PER_RUN = 20
 """Maximum number of rounds in one run.  They take two to three minutes, which limits the cost of a failed run."""
@@ -77,6 +78,7 @@ def faults() -> Mapping[str, FaultSpec]:
         name
         for name, fault_type in FAULT_TYPES.items()
         if not (fault_type.shaped or fault_type.permanent_damage or fault_type.params.keys() - {PROCESS})
+        and fault_type.usual_targets != APPLICATION
     ]
     by_name = {fault_type: FaultSpec(id="f", type=fault_type, at_s=0.0, targets="leader") for fault_type in fault_types}
     by_name |= {shape: FaultSpec(id="f", type="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}

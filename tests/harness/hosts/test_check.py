@@ -133,7 +133,7 @@ mount --bind /run/wrapper /usr/sbin/nft
 
 def test_a_kernel_without_one_feature_of_nftables_loses_only_the_faults_that_need_it() -> None:
     needing = {
-        "numgen": {"loss", "duplicate"},
+        "numgen": {"loss", "duplicate", "lose-replies"},
         "limit": {"rate"},
         "reject": {"refuse", "isolate-clients"},
         "dup": {"duplicate"},

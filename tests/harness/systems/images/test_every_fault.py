@@ -63,7 +63,7 @@ RUNS = {
 """Some kinds cannot be in one run."""
 REFUSED = ("host-clock",)
 """A lab has no means for these, with or without containers."""
-OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store", "load")
+OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store", "lose-replies", "load")
 
 
 def evidence(run: Path, fault_type: str) -> Evidence:

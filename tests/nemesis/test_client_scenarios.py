@@ -1,0 +1,81 @@
+"""The schedules of runs with an application, which open with the faults that break clients."""
+
+from __future__ import annotations
+
+import pytest
+
+from onethrone.nemesis import generator
+from onethrone.nemesis.fault_types.interface import FaultSpec
+from onethrone.nemesis.faults import default_fault_types, resolve
+from onethrone.nemesis.scenarios import SCENARIOS
+from onethrone.nemesis.schedule import Schedule, parse
+from onethrone.nemesis.script import AGAINST_CLIENTS, SUPPORTING, ApplicationRoute, Context, Primary
+from onethrone.nemesis.targets import ClusterView
+
+VOTERS = Context(3, default_fault_types(), SUPPORTING + AGAINST_CLIENTS, application=ApplicationRoute())
+PATRONI = VOTERS._replace(primary=Primary(3, agent="patroni"), detect_s=26.0)
+BEHIND_PROXY = PATRONI._replace(application=ApplicationRoute(proxies=("lb",)))
+SENTINEL = VOTERS._replace(primary=Primary(3), application=ApplicationRoute(sentinels=("s1", "s2", "s3")))
+CLIENT_SCENARIOS = [scenario.name for scenario in generator.CLIENT_BASIC]
+VIEW = ClusterView(("n1", "n2"), leader="n1", services=("api", "lb", "logs"), applications=("api",), proxies=("lb",))
+
+
+def default_schedule(context: Context) -> Schedule:
+    return generator.generate(1, context, generator.default_application_limit_s(context.detect_s), only_opening=True)
+
+
+def names(schedule: Schedule) -> list[str]:
+    return list(dict.fromkeys(fault.scenario.partition(".")[0] for fault in schedule.faults if fault.scenario))
+
+
+@pytest.mark.parametrize(
+    ("context", "impossible"),
+    [
+        (VOTERS, "restarted-proxy"),
+        (PATRONI, "restarted-proxy"),
+        (SENTINEL, "restarted-proxy"),
+        (BEHIND_PROXY, "dead-first-seed"),
+    ],
+)
+def test_a_run_opens_with_every_possible_scenario_for_clients(context: Context, impossible: str) -> None:
+    expected = [name for name in CLIENT_SCENARIOS if name != impossible]
+    default, longer = default_schedule(context), generator.generate(1, context, 3600.0)
+    assert names(default)[:-1] == names(longer)[: len(expected)] == expected
+    assert len(names(longer)) > len(names(default))
+    assert parse(default.to_json()) == default
+    assert SCENARIOS[impossible].why_not(context)
+
+
+def test_a_run_without_an_application_has_no_scenario_for_clients() -> None:
+    assert set(CLIENT_SCENARIOS) == {name for name, scenario in SCENARIOS.items() if scenario.tests_clients}
+    assert not set(CLIENT_SCENARIOS) & set(names(generator.generate(1, VOTERS._replace(application=None), 3600.0)))
+
+
+@pytest.mark.parametrize(("context", "moved"), [(BEHIND_PROXY, ["host:lb"]), (SENTINEL, ["sentinels"])])
+def test_members_keep_their_addresses_if_a_proxy_or_a_sentinel_would_lose_them(
+    context: Context, moved: list[str]
+) -> None:
+    assert [fault.targets for fault in default_schedule(context).faults if fault.type == "new-address"] == moved
+
+
+def test_only_the_application_loses_replies() -> None:
+    fault = resolve(FaultSpec("f1", "lose-replies", 1.0, 5.0, "application"), VIEW, seed=1)
+    assert fault.effects == [{"degraded": {"api": ["n1", "n2", "lb"]}}]
+    requests = fault.requests({host: [f"address of {host}"] for host in VIEW.hosts})
+    assert {host: list(request["links"]) for host, request in requests.items()} == {
+        host: ["address of api"] for host in ("n1", "n2", "lb")
+    }
+
+
+def test_an_isolated_leader_is_silent_for_the_application_and_its_proxy() -> None:
+    assert resolve(FaultSpec("f1", "partition", 1.0, 5.0, "leader", "isolate"), VIEW, 1).grudge["n1"] == [
+        "n2",
+        "api",
+        "lb",
+    ]
+
+
+@pytest.mark.parametrize(("fault_type", "shape"), [("lose-replies", ""), ("partition", "split")])
+def test_a_fault_on_an_application_that_does_not_exist_hits_nothing(fault_type: str, shape: str) -> None:
+    fault = FaultSpec("f1", fault_type, 1.0, 5.0, "application", shape)
+    assert resolve(fault, ClusterView(("n1", "n2", "n3")), seed=1).hosts == ()
