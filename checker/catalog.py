@@ -43,6 +43,7 @@ MODULES = (
     "guarantees.availability",
     "guarantees.catch_up",
     "guarantees.stability",
+    "guarantees.service_recovery",
     "leases.mutual_exclusion",
     "leases.fencing_tokens",
     "leases.lease_expiry",

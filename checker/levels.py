@@ -48,6 +48,8 @@ LEVELS: Final[Mapping[str, Levels]] = {
     "application-refused-write-applied": ALWAYS_WARNING,
     "did-not-rejoin": ALWAYS_WARNING,
     "restart-loop": ALWAYS_WARNING,
+    "service-stayed-down": ALWAYS_WARNING,
+    "service-unhealthy": ALWAYS_WARNING,
     "slow-reconnect": ALWAYS_WARNING,
     "unprovoked-failover": ALWAYS_WARNING,
     "writes-rejected": ALWAYS_WARNING,

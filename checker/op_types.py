@@ -13,6 +13,7 @@ from onethrone.checker.schema import (
     GroupLabel,
     GroupOp,
     Healed,
+    HealthOp,
     InvalidValue,
     Lead,
     Members,
@@ -40,6 +41,7 @@ CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
     "service-exited": ServiceEvent,
     "service-started": ServiceEvent,
     "connected": ConnectedOp,
+    "health": HealthOp,
     "reconfigure": Reconfigure,
     "end": End,
 }

@@ -941,6 +941,31 @@ class ServiceEvent(msgspec.Struct):
     """The value of `service-exited` and `service-started`: the service of this name has failed, or runs again."""
 
     service: str
+    exit: Stopped | None = None
+    """How the service exited. None for `service-started`, and in histories before 0.6."""
+
+
+class HealthOp(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The value of `health`: a result of the health check on a host, or the start or exit of what it checks."""
+
+    host: str
+    status: Literal["starting", "healthy", "unhealthy", "stopped"]
+    """Docker's status, which stays "healthy" until `retries` checks in a row have failed."""
+    passed: bool | None = None
+    """Whether the check passed. None if the op is about a start or an exit."""
+    code: int | None = None
+    """The check's exit code. None if it timed out or could not start."""
+    output: str = ""
+    """The end of a failed check's output."""
+
+    def describe(self) -> str:
+        """Says how the check ended, as a phrase such as "exited with code 22"."""
+        if self.passed:
+            return "passed"
+        if self.code is None:
+            return f"did not finish ({self.output})"
+        printed = f'printed "{self.output}"' if self.output else "printed nothing"
+        return f"exited with code {self.code} and {printed}"
 
 
 class ConnectedOp(msgspec.Struct):

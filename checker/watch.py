@@ -25,6 +25,8 @@ does. After that, the wait ends as `CONVERGED` once every group has been stable:
     waits ignore it;
 7.  in full recovery, until a write through each member has succeeded, if followers forwarded writes before the faults.
 
+Full recovery also waits for the health checks of supporting services (`checker.guarantees.service_recovery`).
+
 A group without a healthy majority needs no leader, so it is stable. If its only problem is degraded links, it first
 gets `SLOW_ELECTION` to elect a leader anyway. During a gray failure, any leader is enough. A group is not stable while
 the state of a healthy voter is only `assumed`, because a server that hangs has not answered.
@@ -54,7 +56,7 @@ from onethrone.checker.facts.conditions import certain_majority, conditions, con
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.guarantees import availability, convergence, stepping_down
+from onethrone.checker.guarantees import availability, convergence, service_recovery, stepping_down
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
 from onethrone.checker.live_table import LiveTable
@@ -201,6 +203,8 @@ class ConvergenceWatch(Watch):
         more_ns = PAST_DEADLINE * application.deadline_ns(run) if self._live.application_write else 0
         if self._live.phase == "everyone" and self._live.written_through:
             more_ns += PAST_DEADLINE * _forwarding_wait_ns(run)
+        if self._live.phase == "everyone" and run.services:
+            more_ns += service_recovery.longest_wait_ns(self._live.table)
         return longest_wait_ns(run) + more_ns
 
     def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
@@ -250,6 +254,8 @@ class ConvergenceWatch(Watch):
             return ""
         if self._has_stayed_stable(groups, now_ns):
             if not duties and (self._awaits_application(run, now_ns) or self._awaits_members(run, now_ns)):
+                return ""
+            if service_recovery.is_awaited(table, live.joined_at, now_ns):
                 return ""
             return DEADLINE_PASSED if duties or boots or is_changing else CONVERGED
         return self._outcome_while_unstable(run, groups, now_ns)

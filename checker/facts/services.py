@@ -1,7 +1,7 @@
 """Supporting services, and the uncertainty that their failures cause (docs/checking.md, "Services").
 
-A host with the role `service` runs something other than a server, such as a proxy. No guarantee applies to it. Its
-*users* are the hosts that depend on it or were seen to connect to it, directly or through other services.
+A host with the role `service` runs something other than a server, such as a proxy. Only `service-recovery` applies to
+it. Its *users* are the hosts that depend on it or were seen to connect to it, directly or through other services.
 
     service-down    the service has exited on its own, and has not started again
 
@@ -124,7 +124,7 @@ def describe(end: End | None) -> str:
 def _sentences(end: End) -> Iterator[str]:
     """Yields sentences that list the services, their unexpected exits, the setup time and the exits during setup."""
     if end.services:
-        yield f"Supporting services (not checked): {join_with_and(list(end.services))}."
+        yield f"Supporting services: {join_with_and(list(end.services))}."
     yield from (f"The service {_describe_exits(name, one)}." for name, one in end.services.items() if one.exits)
     if end.setup_s:
         yield f"Setup time (not checked): {format_duration(end.setup_s)}."

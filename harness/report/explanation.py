@@ -25,7 +25,7 @@ from onethrone.checker.downtime import ApplicationSummary
 from onethrone.checker.history import Op
 from onethrone.checker.results import DNS_FAULT, ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.causes import applications, circumstances, failovers, leases, servers, waits, writes
+from onethrone.harness.report.causes import applications, circumstances, failovers, leases, servers, services, waits, writes
 from onethrone.harness.report.causes.lines import LINES_MAX, Diagnosis, ExplanationLine
 from onethrone.harness.report.causes.record import Group, RunEvidence
 from onethrone.harness.report.formatting import sentence, timestamp, visible
@@ -47,6 +47,8 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     "epoch-not-accepted": servers.epoch_not_accepted,
     **dict.fromkeys(["crash", "cannot-start"], servers.crash),
     "restart-loop": servers.restart_loop,
+    "service-unhealthy": services.unhealthy,
+    "service-stayed-down": services.stayed_down,
     "lost-write": writes.lost_write,
     "duplicate-write": writes.duplicate,
     **dict.fromkeys(["aborted-read", "garbage-read"], writes.wrong_read),

@@ -60,7 +60,7 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
         if op.type == "ok" and value.get("step") != "arm":
             return f"{_describe_step(op.f, value)} ({value.get('fault')})"
         return f"the {value.get('step')} of {value.get('fault')} ({op.f}) is {_STEP_OUTCOMES[op.type]}"
-    if op.f in ("phase", "reconfigure", "service-exited", "service-started", "connected"):
+    if op.f in ("phase", "reconfigure", "service-exited", "service-started", "connected", "health"):
         return _describe_controller(op, value)
     if op.f == "stopped" and value.get("reason"):
         return f"{op.process} stops: {value['reason']}"
@@ -86,6 +86,9 @@ def _describe_controller(op: Op, value: Mapping[str, Any]) -> str:
     if op.f == "phase":
         phase = str(value.get("phase"))
         return f"the next phase begins: {PHASE_NAMES.get(phase, phase)}"
+    if op.f == "health":
+        result = {True: "passes", False: "fails"}.get(value.get("passed"), "is not running")
+        return f"the health check of {value.get('host')} {result} (status: {value.get('status')})"
     if op.f == "connected":
         return f"{value.get('host')} connects to the service on {value.get('to')}"
     return f"the service {value.get('service')} {'exits' if op.f == 'service-exited' else 'restarts'}"

@@ -186,8 +186,8 @@ class ClusterMonitor:
             self.labels[name] = label
             self._recorder.note("controller", "info", "label", {"group": name, "label": label})
 
-    def note_service(self, f: str, **value: str) -> None:
-        """Records an op about a service. `f` is `service-exited`, `service-started` or `connected`."""
+    def note_service(self, f: str, **value: object) -> None:
+        """Records an op about a service. `f` is `service-exited`, `service-started`, `connected` or `health`."""
         with contextlib.suppress(HarnessError):  # the recorder remembers the failure, which ends the run
             self._recorder.note("controller", "info", f, value)
 

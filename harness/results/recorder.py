@@ -75,6 +75,8 @@ class Recorder(Writer):
         """Called with each op after it is written, in order. It must not block."""
         self.phase = ""
         """The last phase that was recorded."""
+        self.on_phase: Callable[[str], None] = lambda _: None
+        """Called with the name of each phase as it begins. It must not block."""
         self._ended = False
         self._held: list[HeldReport] | None = None
         self._append_lock = threading.RLock()
@@ -117,6 +119,7 @@ class Recorder(Writer):
         """Writes and returns an op that is dated now, or at the earlier run time `at` (in nanoseconds)."""
         if f == "phase" and process == "controller":
             self.phase = value["phase"]
+            self.on_phase(self.phase)
         return self.append(process, kind, f, value, time=self.now() if at is None else at, error=error)
 
     def append_note(self, text: str) -> None:

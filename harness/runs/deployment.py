@@ -36,13 +36,14 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.faults.fault_router import FaultRouter
 from onethrone.harness.runs.servers import boot_timeout, dns_names
+from onethrone.harness.runs.servers.health_log import HealthLog
 from onethrone.harness.runs.servers.installation import Installation
-from onethrone.harness.runs.servers.intake import EVENTS, HEARTBEATS, Intake
+from onethrone.harness.runs.servers.intake import EVENTS, HEARTBEATS, SERVICE_LOG, Intake
 from onethrone.harness.runs.servers.own_errors import OwnErrors
 from onethrone.harness.runs.servers.server_files import ServerFiles
 from onethrone.harness.runs.servers.startup import StartOrder
 from onethrone.harness.runs.servers.status_poller import StatusPoller
-from onethrone.harness.runs.servers.store_leader import STORE_LOG, StoreLeader
+from onethrone.harness.runs.servers.store_leader import StoreLeader
 from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.members import REFUSED, ServerAccess
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
@@ -63,6 +64,9 @@ clean stop would keep.
 
 INIT_GRACE_S = 10.0
 """Extra seconds that a `ServerSpec.init` command gets to report a failure, after its time for retries."""
+
+WATCH_HEALTH_S = 1200.0
+"""The longest time for which services get extra health checks. A live cluster may stay in full recovery for hours."""
 
 QUOTED_BYTES = 2000
 """How much of the end of a command's standard error is quoted."""
@@ -112,6 +116,9 @@ class Deployment:
         self._store = StoreLeader(host for host in run.coordinators if has_store and host in run.services)
         self.files = ServerFiles(cluster, installation, self._injectors, self.intake, monitor)
         checked = [host for host, release in installation.release_on.items() if installation.health(host, release)]
+        self._health_log = HealthLog(checked, monitor)
+        self._checked_services = [host for host in checked if host in cluster.services]
+        self._is_watching_health = False
         timeout = boot_timeout.of_run(plan, system, cluster)
         self.order = StartOrder(installation.specs, cluster.services, checked, monitor, self.files.printed, timeout)
         self.faults = FaultRouter(
@@ -291,14 +298,14 @@ class Deployment:
             yield ServerAccess(host, connect, run, deadline_s)
 
     def _stream_logs(self) -> None:
-        """Tells the injectors to start streaming the servers' logs, candidates' heartbeats and DCS logs."""
+        """Tells the injectors to start streaming the logs of servers and services, and candidates' heartbeats."""
         for host, server in self.installation.servers.items():
             self._injectors[host].tail(EVENTS, self.intake.log_path(host))
             if heartbeat := server.heartbeat:
                 self._injectors[host].tail(HEARTBEATS, f"{self.installation.directory}/{heartbeat.path}")
-        for host in self._store.hosts:
+        for host in self._cluster.services:
             path = self.installation.specs[host].parser().path
-            self._injectors[host].tail(STORE_LOG, f"{self.installation.directory}/{path}")
+            self._injectors[host].tail(SERVICE_LOG, f"{self.installation.directory}/{path}")
 
     def init(self) -> None:
         """Runs the `ServerSpec.init` commands that form the cluster, if the system has any. Raises HarnessError."""
@@ -340,6 +347,16 @@ class Deployment:
         if command:
             remote.run(shlex.join(self.installation.with_programs(host, command)), deadline_s=deadline_s)
         return bool(command)
+
+    def on_phase(self, phase: str) -> None:
+        """Has the services run their health checks often in full recovery, which waits for them. It does not block."""
+        if self._is_watching_health == (phase == "everyone"):
+            return
+        self._is_watching_health = phase == "everyone"
+        request = Request(do="watch-health", for_s=WATCH_HEALTH_S if self._is_watching_health else 0)
+        for host in self._checked_services:
+            if host not in self.installation.unstarted:
+                self._injectors[host].send(self._injectors[host].prepare(request))
 
     def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
         """Fetches all pending lines while the servers keep running, and returns line counts like `Intake.drain`.
@@ -404,12 +421,18 @@ class Deployment:
         """Routes new lines from a host by their stream: to the monitor, the DCS leader tracker, or the intake."""
         if stream == HEARTBEATS:
             self._monitor.saw_work(host)
-        elif stream == STORE_LOG:
+        elif stream == SERVICE_LOG:
+            self._on_service_lines(host, lines)
+        else:
+            self.intake.on_lines(host, [masking.masked(line) if isinstance(line, str) else line for line in lines])
+
+    def _on_service_lines(self, host: str, lines: list[Line]) -> None:
+        """Notes when new lines of a service's log appeared. The log of a DCS server also tells who leads the DCS."""
+        self.intake.on_service_lines(host, self.installation.specs[host].parser().path, len(lines))
+        if host in self._store.hosts:
             for line in (line for line in lines if isinstance(line, str)):
                 self._store.feed(host, line)
             self._monitor.leading_coordinator = self._store.leader
-        else:
-            self.intake.on_lines(host, [masking.masked(line) if isinstance(line, str) else line for line in lines])
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
         """Handles an injector's event about an upgrade or a connection, and passes others to `intake` and `order`."""
@@ -423,6 +446,8 @@ class Deployment:
                 event = event | {"last_lines": list(map(masking.masked, lines))}
             self.intake.on_event(host, event)
             self.order.on_event(host, event)
+            if self.intake.shutdown_ns is None:
+                self._health_log.on_event(host, event)
             if event["event"] == "stopped" and not event.get("asked"):
                 self._retry_if_rejoining(host)
 

@@ -17,6 +17,7 @@ The rules:
 5.  A candidate for a lease has no transitions but its starts and stops.  Its work is in `lease_leaderships`.
 6.  `membership_history` says who is a member when.
 7.  A service reports nothing.  It runs, unless a verified fault holds it down or it has exited by itself.
+8.  `health` has the results of the health checks of servers and services.
 
     >>> timeline = Timeline()
     >>> leading = {"role": "LEADING", "epoch": 4, "established": True}
@@ -52,6 +53,7 @@ from onethrone.checker.schema import (
     FaultOp,
     GroupLabel,
     GroupOp,
+    HealthOp,
     Lead,
     LeaseTerms,
     Members,
@@ -238,6 +240,13 @@ class Note(NamedTuple):
     op: int
 
 
+class HealthChange(NamedTuple):
+    """What a host's health check says from `time` on."""
+
+    time: int
+    health: HealthOp
+
+
 Event = LeaderEvent | WorkReported | FaultStep | PhaseStart | StatusChange
 """What an op changed."""
 
@@ -262,7 +271,9 @@ class Timeline:
         self.transitions: dict[str, list[ServerTransition]] = {}
         """Each host's transitions, in time order. Candidates come first, and then the hosts in the cluster's order."""
         self.services: dict[str, list[ServerTransition]] = {}
-        """The transitions of coordinators that are services, and of each other service once a fault has targeted it."""
+        """The transitions of each service that is a coordinator, has a health check, has exited or was hit by a fault."""
+        self.health: dict[str, list[HealthChange]] = {}
+        """By host, each change in the result of its health check. A timeline with a window keeps only the latest."""
         self._exited: set[str] = set()
         self.leaderships: list[Leadership] = []
         self.lease_leaderships = LeaseLeaderships(LeaseTerms("none", 0, 0, 0))
@@ -458,6 +469,8 @@ class Timeline:
             self._update_services(op, self.run.coordinators)
         elif op.f in ("service-exited", "service-started") and self.run:
             self._feed_service(self.run, op, typed(fields, ServiceEvent).service)
+        elif op.f == "health":
+            self._feed_health(op, typed(fields, HealthOp))
         elif op.f == "group":
             group = typed(fields, GroupOp)
             self.members[group.group] = group.members
@@ -483,7 +496,16 @@ class Timeline:
             self._exited.update(hosts)
         else:
             self._exited.difference_update(hosts)
-        self._update_services(op, ())
+        self._update_services(op, hosts)
+
+    def _feed_health(self, op: Op, health: HealthOp) -> None:
+        """Records the result of a health check, unless it says the same as the previous one."""
+        changes = self.health.setdefault(health.host, [])
+        if self._window_ns is not None:
+            changes.clear()
+        if not changes or changes[-1].health != health:
+            changes.append(HealthChange(op.time, health))
+        self._update_services(op, [health.host])
 
     # ---- servers -------------------------------------------------------------------------------------------------
 
@@ -536,7 +558,8 @@ class Timeline:
                 self.services.setdefault(host, [ServerTransition(host, 0, 0, RUNNING)])
         faults = self.faults.values() if self.services else ()
         holding = [one for one in faults if one.outcome == "verified" and one.until is None]
-        why_down = dict.fromkeys(self._exited, "it exited by itself")
+        stopped = [host for host, changes in self.health.items() if changes[-1].health.status == "stopped"]
+        why_down = dict.fromkeys(stopped, "it is not running") | dict.fromkeys(self._exited, "it exited by itself")
         why_down |= {host: f"{fault.type} ({fault.id})" for fault in holding for host in fault.takes_down}
         for host, states in self.services.items():
             if (host in why_down) != (states[-1].role == "down"):

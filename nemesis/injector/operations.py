@@ -15,6 +15,7 @@ everything that the fault holds on this host, and verifies that. Whatever a seco
                                                     (`nemesis.injector.server.attached`)
     stop        {"how": "stop" | "kill", "stop_s"}  stops the server permanently; not a fault
     retry                                           schedules a restart of a server that has exited by itself
+    watch-health {"for_s"}                          runs the health check often, and reports every result
     undo        {"fault"}
     disarm      {"fault"}                           cancels the wait for its event (`nemesis.injector.triggers`)
     undo-all, status, capabilities
@@ -67,6 +68,7 @@ class HostOperations:
             **{do: handler for action in self._actions.values() for do, handler in action.other_requests().items()},
             "undo": self._undo, "disarm": self._disarm, "undo-all": lambda request: self.undo_all(),
             "retry": self._retry, "status": self._status, "capabilities": lambda request: capabilities.probe(),
+            "watch-health": self._watch_health,
         }  # fmt: skip
         do = request.get("do")
         if do not in handlers:
@@ -139,6 +141,16 @@ class HostOperations:
         server = self.host.server(request)
         if server.proc is None and server.restart_at is None and not server.attached:
             server.plan_restart()
+        return {}
+
+    def _watch_health(self, request: dict[str, Any]) -> Operation:
+        """Handles `watch-health`: has the server's health check run often, for the next `for_s` seconds."""
+        yield from ()
+        for_s = request.get("for_s")
+        if not isinstance(for_s, (int, float)) or not 0 <= for_s <= 3600:
+            raise Refused("for_s: %r must be a number from 0 to 3600" % (for_s,))
+        if health := self.host.server(request).health:
+            health.watch(for_s)
         return {}
 
     def restart(self, server: ServerProcess) -> Operation:

@@ -13,6 +13,7 @@ import msgspec
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import Role
 from onethrone.checker.vocabulary import Vocabulary
+from onethrone.harness.report.chart.health import health_data
 from onethrone.harness.report.chart.lanes import Lanes
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.faults import fault_data
@@ -82,6 +83,7 @@ def run_data(
         ],
         **({"notes": notes} if notes else {}),
         **membership_data(timeline, lane_of),
+        **health_data(timeline, lane_of),
         "faults": [
             fault_data(fault, timeline, lane_of) | {"blamed": fault.id in blamed}
             for fault in timeline.faults.values()

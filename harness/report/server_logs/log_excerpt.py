@@ -58,6 +58,7 @@ class LogExcerpt(NamedTuple):
     """The indexes of the ops whose log line is known."""
     links_are_inferred: bool
     has_estimates: bool
+    has_services: bool
     packed: str
     """The compressed rows, which `static/log_rows.js` reads."""
 
@@ -110,7 +111,8 @@ def excerpt(logs: ServerLogs, timeline: Timeline, violations: Sequence[Violation
     hosts = list(dict.fromkeys(visible(file.host) for file in logs.files))
     inferred = any(file in logs.inferred for file, _ in logs.sources.values())
     has_estimates = any(row.flags & ESTIMATED for row in rows)
-    return LogExcerpt(files, hosts, frozenset(logs.sources), inferred, has_estimates, packed)
+    has_services = any(file.host not in timeline.transitions for file in logs.files)
+    return LogExcerpt(files, hosts, frozenset(logs.sources), inferred, has_estimates, has_services, packed)
 
 
 def _moments(

@@ -26,7 +26,7 @@ _LEVEL_INDEX = {level: index for index, level in enumerate(LEVELS)}
 
 
 class ServerLogFile:
-    """An index of the file `name` of one host, with each line's offset, timestamp and log level.
+    """An index of a host's log at `path` in the run's folder, with each line's offset, timestamp and log level.
 
     The constructor scans at most `lines_max` lines and `bytes_max` bytes, and raises OSError if it cannot. Rows count
     from 0, so row 0 is line 1. Set `has_days` if the log may be silent for days, so that dates are parsed as well as
@@ -34,13 +34,13 @@ class ServerLogFile:
     """
 
     def __init__(
-        self, folder: Path, host: str, name: str, lines_max: int, bytes_max: int, has_days: bool = False
+        self, folder: Path, host: str, path: str, lines_max: int, bytes_max: int, has_days: bool = False
     ) -> None:
         self._has_days = has_days
         self._origin_ns: int | None = None
         self.host = host
-        self.name = name
-        self.path = f"{host}/{name}"
+        self.name = path.rpartition("/")[2]
+        self.path = path
         self.is_candidate = False
         """True if the host is a lease candidate, whose log also contains Onethrone's own records."""
         self._location = folder / self.path

@@ -1,6 +1,7 @@
 """Loads the server logs, aligns them with the run's clock, and finds the line that each op came from.
 
 A server's logs are the files in its subfolder of the run that are named like logs, plus the file that the run followed.
+The logs of supporting services are found in the same way, below `services/`.
 `log_file` indexes them, `log_matching` finds the lines of ops if the run did not record them, and `log_times` dates
 the lines.
 
@@ -157,17 +158,21 @@ class ServerLogs:
             batches[batch.host, batch.file].append(batch)
         firsts = (of_file[0] for of_file in batches.values())
         wall_offsets = {batch.host: batch.wall - batch.until for batch in firsts if batch.wall is not None}
-        names = [(host, name) for host in timeline.transitions for name in self._names(folder, host, batches)]
+        names = [
+            (host, name, f"{subfolder}/{name}")
+            for host, subfolder in _subfolders(timeline).items()
+            for name in self._names(folder, subfolder, host, batches)
+        ]
         evidence: dict[ServerLogFile, Evidence] = {}
         has_days = timeline.run is not None and timeline.run.imported is not None
-        for host, name in names:
+        for host, name, path in names:
             try:
-                file = ServerLogFile(folder, host, name, LINES_MAX // len(names), BYTES_MAX // len(names), has_days)
+                file = ServerLogFile(folder, host, path, LINES_MAX // len(names), BYTES_MAX // len(names), has_days)
                 file.is_candidate = host in timeline.candidates
                 if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
                     evidence[file] = self._add(file, batches.get((host, name), []), wall_offsets.get(host), timeline)
             except OSError as error:
-                self.notes.append(visible(f"Could not read {host}/{name}: {error.strerror}."))
+                self.notes.append(visible(f"Could not read {path}: {error.strerror}."))
         offsets = (known.true_offset(file) for file, known in evidence.items() if file.name != _EVENTS)
         usual_offset = next((offset for offset in offsets if offset is not None), None)
         for file, known in evidence.items():
@@ -185,15 +190,15 @@ class ServerLogs:
             reason = "either nothing was logged, or the log was not downloaded from the host"
             self.notes.append(visible(f"There is no log for {', '.join(hosts)}: {reason}."))
 
-    def _names(self, folder: Path, host: str, followed: Iterable[tuple[str, str]]) -> list[str]:
+    def _names(self, folder: Path, subfolder: str, host: str, followed: Iterable[tuple[str, str]]) -> list[str]:
         """Returns the names of a server's log files, with events.jsonl last, and notes any that are skipped.
 
         `followed` has the (host, file name) pairs that the run followed. Those files count whatever their names are.
         """
         present: list[str] = []
-        if host not in ("", ".", "..") and "/" not in host and not os.path.islink(folder / host):
+        if not any(os.path.islink(folder / part) for part in (subfolder, os.path.dirname(subfolder)) if part):
             with contextlib.suppress(OSError, ValueError):  # The folder may be missing, or the name may contain a NUL.
-                present = os.listdir(folder / host)
+                present = os.listdir(folder / subfolder)
         logs = {name: match["packed"] for name in present if (match := _LOG_NAME.fullmatch(name))}
         known = {_EVENTS, *(name for owner, name in followed if owner == host)}.intersection(present)
         names = [name for name, packed in logs.items() if not packed]
@@ -225,7 +230,8 @@ class ServerLogs:
         if self._is_simulated:  # the simulator stamps lines with the run's time, and logs no state
             return Evidence({}, [], [], run, offset=0)
         windows, rows = _recorded(file, batches)
-        offset = None if windows or wall_offset is None else zone_offset(file, wall_offset, timeline.now)
+        has_anchors = windows and file.host in timeline.transitions  # no op comes from a service's log
+        offset = None if has_anchors or wall_offset is None else zone_offset(file, wall_offset, timeline.now)
         matcher = Matcher(file, ops, None if skews else offset)
         matches = [(op, rows[op.op]) for op in ops if op.op in rows] if windows else matcher.matches()
         for op, row in (match for match in matches if match[0].op not in matcher.uncertain):
@@ -236,6 +242,19 @@ class ServerLogs:
         if not windows:
             self.inferred.add(file)
         return Evidence({row: op.time for op, row in matches}, windows, skews, run, offset)
+
+
+def _subfolders(timeline: Timeline) -> dict[str, str]:
+    """Maps the host of each server and service to its folder within the run's. Names that could escape are skipped."""
+
+    def is_safe(name: str) -> bool:
+        return name not in ("", ".", "..") and "/" not in name
+
+    subfolders = {host: host for host in timeline.transitions if is_safe(host)}
+    for host, service in (timeline.run.services if timeline.run else {}).items():
+        if is_safe(name := service.name or host):
+            subfolders[host] = f"services/{name}"
+    return subfolders
 
 
 def _distinct(lines: Iterable[LogLine]) -> Iterator[LogLine]:

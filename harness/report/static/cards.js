@@ -154,6 +154,11 @@ const applicationCard = ({ application, outage, bin, hanging }) => {
   return card(`${application.name} is down for ${outage.length}`, rows, outage.shares);
 };
 
+const healthCard = (lane, { a, b, passed, status, text }) => {
+  const title = `${withRole(lane.host)}: health check ${passed ? 'passes' : 'fails'}`;
+  return card(title, [...spanRows(a, b), ["Docker's status", status]], passed ? '' : text);
+};
+
 const findingCard = (finding) => {
   const { guarantee, code, t, a, b, length, hasDeadline, message } = finding;
   const period = [
@@ -174,6 +179,7 @@ const cardOf = (hit, whole) => {
   if (hit.line) return card(hit.line.text, [['at', timestamp(hit.line.t)]]);
   if (hit.message !== undefined) return messageCard(hit.message);
   if (hit.blocked) return blockedCard(hit.lane, hit.blocked);
+  if (hit.health) return healthCard(hit.lane, hit.health);
   if (hit.member) return memberCard(hit.lane, hit.member);
   if (hit.phase)
     return card(`Phase of the run: ${hit.phase.name}`, [

@@ -2,6 +2,7 @@
 import { drawBars } from './bars.js';
 import { BAR, THIN, ctx, drawLabel, size } from './canvas.js';
 import { POSSIBLY, colors, pixels } from './colors.js';
+import { drawHealth, healthHeight } from './health.js';
 import { drawUnknown } from './incident.js';
 import { used } from './legend.js';
 import { LINES, drawRow, flushPicture, picture } from './picture.js';
@@ -15,8 +16,9 @@ const LINE = 3;
 export const layoutLane = (lane, y) => {
   const isAnyBlocked = run.lanes.some(({ blocked }) => blocked.length);
   lane.y = y;
-  lane.blockedTop = y + BAR + membershipHeight() + 2;
-  lane.height = BAR + membershipHeight() + 2 + (isAnyBlocked ? Math.min(LINES, run.lanes.length - 1) * LINE : 2);
+  lane.healthTop = y + BAR + membershipHeight() + 1;
+  lane.blockedTop = lane.healthTop + healthHeight(lane) + 1;
+  lane.height = lane.blockedTop - y + (isAnyBlocked ? Math.min(LINES, run.lanes.length - 1) * LINE : 2);
   return y + lane.height;
 };
 
@@ -85,6 +87,7 @@ export const drawLane = (lane) => {
   drawBars(lane);
   drawPauses(lane);
   drawMembership(lane, y + BAR + 1);
+  drawHealth(lane);
   if (run.incident) drawUnknown(lane);
   drawBlocked(lane);
   const { chosen } = selection;

@@ -6,6 +6,7 @@ import { AXIS, BAR, PHASE, canvas, size } from './canvas.js';
 import { hideTip, pin, showTip } from './cards.js';
 import { lastAtMost } from './columns.js';
 import { faultAt } from './faults.js';
+import { healthAt, isOnHealth } from './health.js';
 import { drawInstant, setInstant } from './instant.js';
 import { noteAt } from './notes.js';
 import { memberAt } from './membership.js';
@@ -24,13 +25,15 @@ const inLane = (lane, y, t) => {
   if (!lane.isMember) return null;
   const blocked = y >= lane.blockedTop ? lane.blocked.filter((d) => d.a <= t && t <= d.b) : [];
   if (blocked.length) return { blocked, lane };
+  const health = isOnHealth(lane, y) && healthAt(lane, t);
+  if (health) return { health, lane };
   const k = lastAtMost(lane.t, t);
   const member = memberAt(lane, t);
   if (member && (k < 0 || y > lane.y + BAR)) return { member, lane };
   return k < 0 ? null : { lane, k };
 };
 /* Returns the *hit* at a point, or null. A hit is an object whose keys say what is there: violation, line,
-   message, blocked, member, phase, gap, leadership, fault, application or lane. */
+   message, blocked, health, member, phase, gap, leadership, fault, application or lane. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);

@@ -52,6 +52,7 @@ export const run = {
   connectivity: null,
   lease: null, // lease.js
   membership: null, // membership.js
+  health: null, // health.js
   incident: null, // incident.js
   clients: null,
   applications: [], // applications.js

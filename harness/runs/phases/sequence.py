@@ -40,6 +40,7 @@ def run_phases(
     # KeyboardInterrupt is not caught below, so it leaves this reason in place.
     why_incomplete: str | None = "it was interrupted"
     try:
+        context.recorder.on_phase = context.deployment.on_phase
         start_cluster(context, releases)
         workload = create_built_in_workload(context)
         if not workload and not live:  # a live cluster's custom workload runs in the test's process

@@ -57,6 +57,8 @@ LOG = logging.getLogger(__name__)
 
 EVENTS = "events"
 """The name of the stream that carries a server's log."""
+SERVICE_LOG = "service-log"
+"""The name of the stream that carries a service's log. No op comes from it, so it may be incomplete."""
 HEARTBEATS = "heartbeats"
 """The name of the stream that shows that a candidate is still working as leader (`ServerSpec.heartbeat`)."""
 
@@ -204,14 +206,19 @@ class Intake:
                 self._new_ops[host].append(index)
             sources += [(position, index) for index in self._new_ops[host] if index is not None]
         with contextlib.suppress(TimeUnknown):
-            self._monitor.report_lines(self._batch(host, len(lines), sources))
+            self._monitor.report_lines(self._batch(host, self.parsers[host].path, len(lines), sources))
 
-    def _batch(self, host: str, count: int, sources: list[tuple[int, int]]) -> LogBatch:
+    def on_service_lines(self, host: str, file: str, count: int) -> None:
+        """Adds new lines of a service's log `file` to the log index, so that the report knows when they appeared."""
+        with contextlib.suppress(TimeUnknown):
+            self._monitor.report_lines(self._batch(host, file, count, []))
+
+    def _batch(self, host: str, file: str, count: int, sources: list[tuple[int, int]]) -> LogBatch:
         """Returns the log index entry for the lines that are being delivered. Raises TimeUnknown."""
         injector, window = self._injectors[host], self._window(host)
         since, until = (injector.clock.to_controller_time(host_ns)[0] for host_ns in window)
         wall_ns = None if injector.lines_offset else injector.wall_clock.at(window[1])
-        return LogBatch(host, self.parsers[host].path, injector.lines_offset, count, since, until, sources, wall_ns)
+        return LogBatch(host, file, injector.lines_offset, count, since, until, sources, wall_ns)
 
     def _window(self, host: str) -> tuple[int, int]:
         """Returns the earliest and latest host time at which the lines being delivered can have appeared."""
@@ -309,6 +316,8 @@ class Intake:
     def on_event(self, host: str, event: dict[str, Any]) -> None:
         """Handles an event from a host's injector, such as a server's exit or a lost connection."""
         name = event["event"]
+        if name == "tail-failed" and event.get("stream") == SERVICE_LOG:
+            return
         if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "silence"):
             self.fail(host, _EVENT_ERRORS[name].format(**event))
         if name in ("unsupported", "wait-escaped"):
@@ -318,7 +327,7 @@ class Intake:
             self._record_cpu_wait(host, event)
             return
         if host not in self._servers or name == "health":
-            return  # `harness.runs.servers.startup` handles services and health checks
+            return  # `startup` and `health_log` handle services and health checks
         if name == STALLED:
             self._record_stall(host, event["since"], event["until"], event["lost_ns"])
         elif name == "lost":

@@ -18,7 +18,8 @@ hosts that need not wait start at the same time. The *setup* lasts until the ser
     `end` op. The history has no reports from that process. Any other exit of a server is checked as usual.
 4.  A service's exit after the setup is counted there too, and so is an earlier permanent failure. Each such exit is an
     op, and so is the following start (`checker.facts.services`). An exit with status 0 is just the end of a job, unless
-    a server depends on the service or connects to it. A kill by a fault does not count as an exit.
+    the service has passed a health check, or a server depends on it or connects to it. A kill by a fault does not count
+    as an exit.
 5.  A service is in a *restart loop* if its policy has restarted it LOOP_RESTARTS times, at least once after the setup.
 """
 
@@ -494,7 +495,7 @@ class StartOrder:
         if is_spared or (self._is_set_up and (not succeeded or self._is_needed(host))):
             progress.late_exits += 1
             progress.is_down = True
-            self._monitor.note_service("service-exited", service=progress.name)
+            self._monitor.note_service("service-exited", service=progress.name, exit=_exit_fields(stopped))
         if progress.exits <= LOGGED_EXITS or progress.late_exits == 1:
             what = (
                 "has completed" if succeeded and not (progress.late_exits or stopped.restarts) else stopped.describe()
@@ -506,9 +507,10 @@ class StartOrder:
     def _is_needed(self, service: str) -> bool:
         """Returns True if some host has connected to the service, or a server depends on it being up.
 
-        An application is always needed, because it gets requests until the end.
+        An application is always needed, because it gets requests until the end. So is a service that has passed a
+        health check, which a one-off job rarely does.
         """
-        if self._specs[service].is_application:
+        if self._specs[service].is_application or self._progress[service].was_healthy:
             return True
         name = self._progress[service].name
         servers = (startup for host, startup in self._startups.items() if host not in self._services)
@@ -577,6 +579,12 @@ class StartOrder:
         uses_servers = any(uses(self._specs[host], server) for server in servers)
         succeeded = (last.how, last.code) == ("exit", 0)
         return RestartLoop(progress.restarts, round(progress.longest_up(), 1), succeeded, uses_servers)
+
+
+def _exit_fields(stopped: Stopped) -> dict[str, Any]:
+    """Returns how a service exited, for its `service-exited` op. Its log has the rest of its output."""
+    last_lines = [printable(line) for line in stopped.last_lines[:1]]
+    return {"how": stopped.how, "code": stopped.code, "restarts": stopped.restarts, "last_lines": last_lines}
 
 
 def _exits_before_joining(reports: Sequence[HeldReport]) -> Iterator[HeldReport]:

@@ -14,9 +14,6 @@ from onethrone.harness.systems.compose.recognition import decided_by
 from onethrone.harness.systems.logs.log_envelopes import parse_record
 from onethrone.harness.systems.reports import HostTime, StateReport
 
-STORE_LOG = "store-log"
-"""The name of the stream that carries the log of a DCS server."""
-
 
 class StoreLeader:
     """Tracks which of the DCS servers on `hosts` is the leader, from their logs. One thread per host may feed it."""
