@@ -134,6 +134,8 @@ class Watch(ABC):
             outcome = DEADLINE_PASSED
         else:
             outcome = self._answer(run, now_ns)
+            if outcome and self._awaits_services(run, now_ns):
+                outcome = ""
         self._waiting_ns = None if outcome else waiting_ns
         if outcome == CONVERGED:
             self._live.forget_past(self.memory_ns)
@@ -159,6 +161,13 @@ class Watch(ABC):
         if (over_ns := now_ns - since_ns - self._longest_wait_ns(run)) <= 0:
             return False
         return over_ns > dns.allowances(self._live.table, frozenset(run.ensemble)).within(since_ns, now_ns).length_ns
+
+    def _awaits_services(self, run: RunOp, now_ns: int) -> bool:
+        """Returns True if full recovery has to wait for the health check of a supporting service."""
+        live = self._live
+        if live.phase != "everyone" or not run.services or run.lease:
+            return False
+        return service_recovery.is_awaited(live.table, live.joined_at, now_ns)
 
     @abstractmethod
     def describe_deadline(self) -> str:
@@ -254,8 +263,6 @@ class ConvergenceWatch(Watch):
             return ""
         if self._has_stayed_stable(groups, now_ns):
             if not duties and (self._awaits_application(run, now_ns) or self._awaits_members(run, now_ns)):
-                return ""
-            if service_recovery.is_awaited(table, live.joined_at, now_ns):
                 return ""
             return DEADLINE_PASSED if duties or boots or is_changing else CONVERGED
         return self._outcome_while_unstable(run, groups, now_ns)

@@ -322,6 +322,11 @@ class Cluster:
         return list(self._fact("hosts"))
 
     @property
+    def services(self) -> list[str]:
+        """The names of the supporting services, such as your API. Use them with `endpoint`, `logs` and faults."""
+        return list(self._fact("services"))
+
+    @property
     def folder(self) -> Path:
         """The run's folder."""
         return Path(self._fact("folder"))
@@ -343,6 +348,17 @@ class Cluster:
             For each host, its `role` (such as "leader", "follower", "looking", "paused" or "down") and its `epoch`.
         """
         return {host: Status(*status) for host, status in self._call("status", group=group).items()}
+
+    def logs(self, host: str) -> list[str]:
+        """Return the end of a server's or a service's log, with its secrets masked.
+
+        Args:
+            host: One of `hosts` or `services`.
+
+        Returns:
+            The non-blank lines in the last 64 KB of the log. The run's folder gets the whole log when the run ends.
+        """
+        return list(self._call("logs", host=self._name(host)))
 
     def leader(self, group: str | None = None) -> str:
         """Return the leader, waiting for one to be elected if necessary.
@@ -423,6 +439,12 @@ class Cluster:
             raise self._misuse(f"timeout_s: must be a number from 0 to {TIMEOUT_MAX_S}, not {timeout_s!r:.100}")
         return timeout_s
 
+    def _name(self, host: str) -> str:
+        """Returns the name of a host or service. Raises UsageError if it is not a string."""
+        if not isinstance(host, str):
+            raise self._misuse(f"{host!r:.100} is not a host name")
+        return host
+
     def _names(self, targets: Iterable[str | Iterable[str]]) -> list[str]:
         """Flattens strings and lists of strings into one list, translating old target names. Raises UsageError."""
         groups = [[item] if isinstance(item, str) or not isinstance(item, Iterable) else item for item in targets]
@@ -448,7 +470,7 @@ class Cluster:
 
         Args:
             fault_type: Any fault type that `onethrone list faults` shows, such as "loss".
-            targets: Hosts, lists of hosts, or selectors such as "leader" and "minority".
+            targets: Hosts, services, lists of them, or selectors such as "leader" and "minority".
             shape: For a network fault, which links it affects. Default: all links between the targets and the rest.
             for_s: The fault's duration in seconds. Ending the fault waits until this time has passed, unless the
                 `with` block raises an exception.
@@ -622,8 +644,9 @@ class Cluster:
         """Forward a host's TCP port to this machine, so that your own clients can connect to it.
 
         Args:
-            host: One of `hosts`.
-            port: The port on the host. Default: the system's client port.
+            host: One of `hosts` or `services`.
+            port: The port on the host. Default: the system's client port. For a service, the only port in its `ports`,
+                or else in its `expose`.
 
         Returns:
             A loopback address, which stays the same while the cluster runs.

@@ -68,6 +68,8 @@ def final_list(table: Table, name: str) -> FinalList | None:
     if not attempts or attempts[-1].type != "ok":
         return None
     answer = attempts[-1]
+    if any(request.invoke.index > answer.index for request in requests(table, name)[-1:]):
+        return None  # it is from a live cluster's checkpoint, after which the traffic went on
     try:
         listed = msgspec.convert(answer.value, _ListValue)
     except msgspec.ValidationError as error:

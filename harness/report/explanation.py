@@ -25,7 +25,16 @@ from onethrone.checker.downtime import ApplicationSummary
 from onethrone.checker.history import Op
 from onethrone.checker.results import DNS_FAULT, ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.causes import applications, circumstances, failovers, leases, servers, services, waits, writes
+from onethrone.harness.report.causes import (
+    applications,
+    circumstances,
+    failovers,
+    leases,
+    servers,
+    services,
+    waits,
+    writes,
+)
 from onethrone.harness.report.causes.lines import LINES_MAX, Diagnosis, ExplanationLine
 from onethrone.harness.report.causes.record import Group, RunEvidence
 from onethrone.harness.report.formatting import sentence, timestamp, visible

@@ -19,6 +19,7 @@ class Endpoints:
     def __init__(self, cluster: ConnectedHosts, system: System) -> None:
         self._system = system
         self._profile = system.profile()
+        self._services = dict(zip(cluster.services, self._profile.services, strict=False))
         self._addresses = cluster.current_addresses
         self._remotes = {name: Remote(name, own.ssh_config, ssh=own.ssh) for name, own in cluster.remotes.items()}
         self._forwarder = Forwarder(self.connect)
@@ -40,7 +41,15 @@ class Endpoints:
         return self._forwarder.endpoint(host, port)
 
     def _default_port(self, host: str) -> int:
-        """Returns the client port of the host's server. Raises UsageError if it has none."""
+        """Returns the client port of the host's server, or the only port of its service. Raises UsageError."""
+        if service := self._services.get(host):
+            if service.client_port:
+                return service.client_port
+            if service.published_ports:
+                problem = f"publishes several ports: {', '.join(map(str, service.published_ports))}"
+            else:
+                problem = "does not publish or expose exactly one port"
+            raise UsageError(f"the service {service.startup.name} {problem}", remedy="Pass port=.")
         if host in self._profile.candidates:
             raise UsageError(
                 f"{host} runs a candidate, not the lock service",

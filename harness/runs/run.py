@@ -65,6 +65,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.rerun import confirm_command
 from onethrone.harness.runs import programs
+from onethrone.harness.runs.application_hint import application_hint
 from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.cluster import ConnectedHosts, open_cluster
@@ -456,6 +457,8 @@ class _Run:
         first_op = recorder.note("controller", "info", "run", self._run_op_value(setup))
         run_op = msgspec.convert(first_op.value, RunOp)
         _announce_run(run_op, self.progress)
+        if not (run_op.applications or self.live) and (hint := application_hint(setup.system, self.host_names)):
+            self.progress.announce(hint)
         monitor = self._create_monitor(setup, recorder, run_op)
         rules = rules_of(setup.system)
         needs_watch = _schedule_of(setup.faults).conditional or run_op.fast_deadlines

@@ -712,6 +712,7 @@ class ServerSpec:
         own_logs: The server's own log files, which are copied into the log that is parsed. Faults never change them.
         hostname: The DNS name that its peers use for it, usually `Node.name`. Empty if they use `Node.address`.
         client_port: Its client port, if that differs from `Profile.client_port`.
+        published_ports: For a service, the ports that it offers to its users, as with `ports` in a Compose file.
         user: The user that runs the server and the commands that poll it, if not root. `isolate-clients` does not block
             this user's connections.
         unsupported_faults: The fault types that do not apply, each with the reason. Random schedules skip them, and
@@ -771,6 +772,7 @@ class ServerSpec:
     own_logs: Sequence[str] = ()
     hostname: str = ""
     client_port: int = 0
+    published_ports: Sequence[int] = ()
     user: str = ""
     unsupported_faults: Mapping[str, str] = field(default_factory=dict)
     events: Mapping[str, EventLines] = field(default_factory=dict)

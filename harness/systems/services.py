@@ -75,7 +75,14 @@ def startup_of(one: Service) -> Startup:
 
 def from_compose(one: Service, directory: str) -> ServerSpec:
     """Returns the entry in `Profile.services` for a Compose service that is not a cluster member."""
-    return replace(service((), directory, startup_of(one)), container=one.container, aliases=(one.name, *one.aliases))
+    ports = one.published_ports or one.ports
+    return replace(
+        service((), directory, startup_of(one)),
+        container=one.container,
+        aliases=(one.name, *one.aliases),
+        client_port=ports[0] if len(ports) == 1 else 0,
+        published_ports=one.published_ports,
+    )
 
 
 def health_check(spec: ServerSpec, trees: Mapping[Program, ProgramTree]) -> HealthCheck | None:

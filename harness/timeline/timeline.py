@@ -271,7 +271,7 @@ class Timeline:
         self.transitions: dict[str, list[ServerTransition]] = {}
         """Each host's transitions, in time order. Candidates come first, and then the hosts in the cluster's order."""
         self.services: dict[str, list[ServerTransition]] = {}
-        """The transitions of each service that is a coordinator, has a health check, has exited or was hit by a fault."""
+        """The transitions of each service that is a coordinator, has a health check, has exited or had a fault."""
         self.health: dict[str, list[HealthChange]] = {}
         """By host, each change in the result of its health check. A timeline with a window keeps only the latest."""
         self._exited: set[str] = set()
@@ -467,10 +467,8 @@ class Timeline:
                 self.lease_leaderships = LeaseLeaderships(self.run.lease)
             self.transitions = {host: [] for host in [*self.run.candidates, *self.run.ensemble]} | self.transitions
             self._update_services(op, self.run.coordinators)
-        elif op.f in ("service-exited", "service-started") and self.run:
-            self._feed_service(self.run, op, typed(fields, ServiceEvent).service)
-        elif op.f == "health":
-            self._feed_health(op, typed(fields, HealthOp))
+        elif op.f in ("service-exited", "service-started", "health") and self.run:
+            self._feed_service(self.run, op, fields)
         elif op.f == "group":
             group = typed(fields, GroupOp)
             self.members[group.group] = group.members
@@ -489,8 +487,12 @@ class Timeline:
             return [self.phases[-1]]
         return []
 
-    def _feed_service(self, run: RunOp, op: Op, name: str) -> None:
-        """Records that the named service exited or started again."""
+    def _feed_service(self, run: RunOp, op: Op, fields: dict[str, Any]) -> None:
+        """Records that a service exited or started again, or the result of a health check."""
+        if op.f == "health":
+            self._feed_health(op, typed(fields, HealthOp))
+            return
+        name = typed(fields, ServiceEvent).service
         hosts = [host for host, entry in run.services.items() if entry.name == name]
         if op.f == "service-exited":
             self._exited.update(hosts)

@@ -1,8 +1,8 @@
 """The controller's side of the requests that a test can make. Each public method of `LiveSession` is a request.
 
 A *checkpoint* checks the run so far, and then lets it continue. The cluster recovers as at the end of a run, the
-clients make their final reads, and the hosts send all pending reports. A copy of the history then gets an `end` op, and
-is saved as an ordinary run folder, `checkpoints/N`, without the servers' logs.
+clients make their final reads, the applications list their values, and the hosts send all pending reports. A copy of
+the history then gets an `end` op, and is saved as an ordinary run folder, `checkpoints/N`, without the servers' logs.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from onethrone.harness.runs import run
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.live.status import ClusterStatus
+from onethrone.harness.runs.phases.applications import finish_applications, stop_traffic
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.finish import stop_clients
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
@@ -57,6 +58,7 @@ class LiveSession:
         return {
             "hosts": list(context.host_names),
             "servers": [host for host in context.host_names if host not in context.run_op.candidates],
+            "services": self._service_names(),
             "members_can_change": has_changing_members(context.plan, context.system),
             "folder": str(context.folder.path.absolute()),
             "seed": context.plan.seed,
@@ -167,6 +169,10 @@ class LiveSession:
         """Returns a local address that forwards to a port on the host, by default the client port."""
         return self._endpoints.endpoint(self._host(host), port)
 
+    def logs(self, host: str) -> list[str]:
+        """Returns the last lines that the server or service on the host has printed. Raises HostError."""
+        return self._context.deployment.files.printed(self._host(host))
+
     def note(self, text: str) -> None:
         """Records a note from the test in the history."""
         self._context.recorder.append_note(text)
@@ -197,16 +203,25 @@ class LiveSession:
         with self._checking:
             self._checkpoints += 1
             path = context.folder.path / CHECKPOINTS / str(self._checkpoints)
+            stop_traffic(context)
             if self._workload:
                 stop_clients(context, self._workload, with_final_reads=True)
             try:
+                finish_applications(context, with_final_reads=True)
                 self._save(RunFolder(path, path.parent, linked=False))
             except OSError as error:
                 raise HarnessError(f"cannot write {path}: {error.strerror}", remedy=run.DISK_FULL_REMEDY) from None
             finally:
-                if self._workload and not self.closing.is_set():
-                    self._workload.start()
+                if not self.closing.is_set():
+                    self._resume_clients()
             return str(path.absolute())
+
+    def _resume_clients(self) -> None:
+        """Starts the built-in clients and the traffic to the applications again, after a checkpoint."""
+        if self._workload:
+            self._workload.start()
+        for traffic in self._context.applications:
+            traffic.start()
 
     def _save(self, folder: RunFolder) -> None:
         """Writes the history so far, the plan and the schedule to `folder`, and the verdict if it can."""
@@ -227,12 +242,18 @@ class LiveSession:
         """Maps the names in the system's Compose file to their hosts."""
         return hosts_of_services(self._context.plan)
 
+    def _service_names(self) -> list[str]:
+        """Returns the names of the supporting services."""
+        return [entry.name or host for host, entry in self._context.run_op.services.items()]
+
     def _host(self, name: str) -> str:
         """Returns the host for a host name or a Compose service name. Raises UsageError if it is unknown."""
         if name in self._context.host_names:
             return name
         if name not in self._services:
             remedy = f"The hosts are {join_names([*self._context.host_names])}."
+            if services := self._service_names():
+                remedy += f" You can also name a service: {', '.join(services)}."
             raise UsageError(f"unknown host {name!r}", remedy=remedy)
         return self._services[name]
 

@@ -316,9 +316,7 @@ class Intake:
     def on_event(self, host: str, event: dict[str, Any]) -> None:
         """Handles an event from a host's injector, such as a server's exit or a lost connection."""
         name = event["event"]
-        if name == "tail-failed" and event.get("stream") == SERVICE_LOG:
-            return
-        if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "silence"):
+        if _is_error(event):
             self.fail(host, _EVENT_ERRORS[name].format(**event))
         if name in ("unsupported", "wait-escaped"):
             self._note_instrument(host, event)
@@ -483,6 +481,13 @@ class Intake:
                 self.refusal = NoEpochs(self._run.system or "the system", str(op.process))
             return str(problem)
         return None
+
+
+def _is_error(event: Mapping[str, Any]) -> bool:
+    """Returns True if an injector's event makes the run incomplete."""
+    if event["event"] == "healed":
+        return event.get("why") == "silence"
+    return event["event"] in _EVENT_ERRORS and event.get("stream") != SERVICE_LOG
 
 
 def _truncate(text: str) -> str:

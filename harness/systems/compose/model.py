@@ -319,6 +319,7 @@ def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mappin
             container=_container(model, name, number, volumes[name], path),
             aliases=tuple(alias for alias in dict.fromkeys(model.aliases_of(name, number)) if alias and alias != own),
             ports=tuple(dict.fromkeys(_ports(entry))),
+            published_ports=_published_ports(entry),
             depends_on={
                 replica: dependency.condition
                 for other, dependency in entry.depends_on.items()
@@ -424,9 +425,14 @@ def target_of(mount: Mount) -> str:
     return posixpath.normpath("/" + mount.target.lstrip("/"))
 
 
+def _published_ports(entry: Entry) -> tuple[int, ...]:
+    """Returns the container's TCP ports from `ports`, once each."""
+    return tuple(dict.fromkeys(port.target for port in entry.ports if port.protocol == "tcp"))
+
+
 def _ports(entry: Entry) -> Iterator[int]:
     """Yields the container's TCP ports from `ports` and `expose`, with ranges expanded."""
-    yield from (port.target for port in entry.ports if port.protocol == "tcp")
+    yield from _published_ports(entry)
     for text in entry.expose:
         if match := re.fullmatch(r"(\d{1,5})(?:-(\d{1,5}))?(?:/tcp)?", text):
             yield from range(int(match[1]), int(match[2] or match[1]) + 1)

@@ -52,7 +52,7 @@ def checked(folder: Path, test: str, **rules: float) -> Iterator[Watched]:
 
 def test_the_first_success_does_not_wait_for_the_interval_and_early_failures_do_not_count(tmp_path: Path) -> None:
     with checked(tmp_path, "test -e up || { touch up; echo not yet; exit 1; }") as watched:
-        assert watched.next_event() == {"status": "starting", "output": "not yet\n"}
+        assert watched.next_event() == {"status": "starting", "passed": False, "code": 1, "output": "not yet\n"}
         assert watched.next_event()["status"] == "healthy"
 
 
@@ -60,7 +60,22 @@ def test_checks_go_on_and_one_that_hangs_has_failed(tmp_path: Path) -> None:
     with checked(tmp_path, "test ! -e hang || sleep 600", interval_s=0.1, timeout_s=0.5) as watched:
         watched.next_event(status="healthy")
         (tmp_path / "hang").touch()
-        watched.next_event(status="unhealthy")
+        assert watched.next_event(status="unhealthy", code=None)["output"].endswith("timed out after 0.5 s")
+
+
+def test_a_failure_is_reported_long_before_the_status_changes(tmp_path: Path) -> None:
+    with checked(tmp_path, "test ! -e broken", interval_s=0.1, retries=1000) as watched:
+        watched.next_event(passed=True)
+        (tmp_path / "broken").touch()
+        assert watched.next_event(passed=False)["status"] == "healthy"
+
+
+def test_a_watched_check_runs_at_once_and_reports_an_unchanged_result(tmp_path: Path) -> None:
+    with checked(tmp_path, "true") as watched:
+        watched.next_event(passed=True)
+        assert watched.server.health
+        watched.server.health.watch(60)
+        watched.next_event(passed=True)
 
 
 def test_failures_in_the_start_period_do_not_count(tmp_path: Path) -> None:
