@@ -507,7 +507,9 @@ class Timeline:
             changes.clear()
         if not changes or changes[-1].health != health:
             changes.append(HealthChange(op.time, health))
-        self._update_services(op, [health.host])
+        if self.run and health.host in self.run.services:  # its first op says when it started
+            self.services.setdefault(health.host, [ServerTransition(health.host, op.time, op.index, RUNNING)])
+        self._update_services(op, ())
 
     # ---- servers -------------------------------------------------------------------------------------------------
 
