@@ -115,6 +115,9 @@ class Values:
         self._add_creates(ops.get("create", []))
         self.commits = dict(self.acknowledged)
         self._all_tried, self._listed = as_ranges(self.tried), Intervals()
+        # An application may store its values in the same key or table as the clients.
+        application_values = (op.value for op in ops.get(clients.APPLICATION_WRITE, ()))
+        self._of_applications = as_ranges(value for value in application_values if type(value) is int)
         self._add_listings(ops.get("read-all", []))
         self._add_reads(ops.get("read", []))
         for invoke, ok, _, lacking in self.listings:
@@ -163,7 +166,7 @@ class Values:
         self.answered += 1
         later = takewhile(lambda value: self.tried[value].index > ok.index, reversed(self.tried))
         tried = self._all_tried - as_ranges(later)
-        genuine, untried = listed & tried, listed - tried
+        genuine, untried = listed & tried, listed - tried - self._of_applications
         for value in _numbers(genuine - self._listed):
             if self.commits.get(value, ok).index >= ok.index:
                 self.commits[value] = ok

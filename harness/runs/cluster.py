@@ -35,7 +35,7 @@ from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import ServerPort
-from onethrone.harness.systems.services import containers_by_host, shared_volumes
+from onethrone.harness.systems.services import containers_by_host, describe_service, shared_volumes
 from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.fault_types.backends import RESOLVER, Backend
 from onethrone.nemesis.formatting import join_names
@@ -161,13 +161,14 @@ def spec_with_services(plan: Plan) -> HostSpec:
     """
     spec = spec_with_spares(plan.hosts)
     if plan.attach.enabled:
+        _refuse_commands(plan)
         return spec
     system = system_of(plan)
     services = system.profile().services
     if registry.is_lab(spec):
         names = (*all_hosts(plan), *service_hosts(plan, system).values())
         return replace(registry.parse(f"{spec.scheme}:{len(names)}"), names=names)
-    needs = [f"a host for the service {service.startup.name}" for service in services]
+    needs = [f"a host for {describe_service(service)}" for service in services]
     for host in spec.names:
         needs += [f"the shared volume {volume.target}" for volume in shared_volumes(system.server(host))]
     for container in containers_by_host(system, spec.names).values():
@@ -179,6 +180,16 @@ def spec_with_services(plan: Plan) -> HostSpec:
             remedy=Message("Use ", Option("hosts", f"lab:{len(spec.names)}"), "."),
         )
     return spec
+
+
+def _refuse_commands(plan: Plan) -> None:
+    """Raises UsageError if an attached run has an application with a command, for which it cannot create a host."""
+    for application in plan.applications or ():
+        if application.command:
+            raise UsageError(
+                f"the application {application.title} needs a host of its own, which an attached run cannot create",
+                remedy="Start the application yourself on one of the hosts, and describe its HTTP requests.",
+            )
 
 
 def check_together(hosts: Hosts, plan: HostsPlan, ports: Sequence[ServerPort]) -> tuple[list[HostReport], Reachability]:

@@ -33,6 +33,7 @@ from onethrone.harness.systems.interface import (
     Node,
     System,
 )
+from onethrone.harness.systems.services import describe_service
 from onethrone.nemesis import grudges
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.formatting import join_names
@@ -160,7 +161,7 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_command
         command = " ".join(service.shell_commands.get("start", "").replace("\\\n", "").split())
         command = f": {command or _one_line(service.argv)}" if with_commands or not spec.provisioned else "."
         what = f": the image {service.container.image}" if service.container else command
-        yield f"An extra host runs the service {service.startup.name}{what}"
+        yield f"An extra host runs {describe_service(service)}{what}"
 
 
 def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:

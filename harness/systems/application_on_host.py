@@ -7,7 +7,7 @@ The injector starts this program as a service, and appends its output to `servic
 supervised. For a client program, we listen on a loopback port. Each connection carries one request (left) and one
 response (right):
 
-    write 700000017     {"answer": "ok"}
+    write 700000017     {"answer": "ok", "surplus": ""}
     read_all            {"answer": "ok 700000017", "surplus": ""}
 
 The rules:

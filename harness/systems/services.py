@@ -68,6 +68,11 @@ def host_of(name: str) -> str:
     return f"{name}-1" if name in ("controller", "nemesis") else name  # these two are processes of every history
 
 
+def describe_service(spec: ServerSpec) -> str:
+    """Returns how messages refer to a service, such as "the service proxy" or "the application shop"."""
+    return f"the {'application' if spec.is_application else 'service'} {spec.startup.name}"
+
+
 def startup_of(one: Service) -> Startup:
     """Returns the `ServerSpec.startup` for a Compose service, whether or not it is a cluster member."""
     return Startup(name=one.name, depends_on=one.depends_on, restart=one.restart)

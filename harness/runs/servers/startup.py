@@ -45,7 +45,7 @@ from onethrone.harness.runs.servers.boot_timeout import BootTimeout, more_time_a
 from onethrone.harness.systems.containers import Condition
 from onethrone.harness.systems.interface import ServerSpec
 from onethrone.harness.systems.logs.log_parsing import exit_reason, last_errors, printable, without_numbers
-from onethrone.harness.systems.services import uses
+from onethrone.harness.systems.services import describe_service, uses
 
 AWAITED: dict[Condition, str] = {
     "service_started": "has started",
@@ -243,7 +243,7 @@ class StartOrder:
                 self._progress[host].started, self._progress[host].up_since_s = True, time.monotonic()
                 self._progress[host].started_at_s = self._advanced_at_s = time.monotonic()
                 if host in self._services:
-                    self._monitor.log(f"starting the service {self._progress[host].name}")
+                    self._monitor.log(f"starting {self._label(host)}")
                 else:
                     self._steps_ns = [time.monotonic_ns()]
 
@@ -434,7 +434,7 @@ class StartOrder:
         """Returns how messages refer to the host: "n1", "db (n1)" or "the service proxy"."""
         name = self._progress[host].name
         if host in self._services:
-            return f"the service {name}"
+            return describe_service(self._specs[host])
         return host if name == host else f"{name} ({host})"
 
     # ---- events ------------------------------------------------------------------------------------------------------

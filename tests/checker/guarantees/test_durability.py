@@ -41,6 +41,14 @@ def test_a_create_may_be_answered_again_with_what_does_not_contradict(answers: l
     assert ("durability" in builder.check(tmp_path).violated) is ("ok" in answers)
 
 
+def test_a_value_that_an_application_wrote_is_not_garbage(tmp_path: Path) -> None:
+    builder = good()
+    builder.add(2_000_000, "invoke", "app-write", 700_000_001, at=3.4, via="app")
+    builder.read_all("n1", [[1, 5], [700_000_001, 700_000_002]], at=8.5)
+    (violation,) = builder.check(tmp_path).violations
+    assert (violation.code, violation.numbers) == ("garbage-read", {"values": 1, "first": 700_000_002})
+
+
 def test_a_huge_range_of_values_that_nobody_wrote_is_counted(tmp_path: Path) -> None:
     builder = good()
     builder.read_all("n1", [[1, 10**30]], at=8.5)

@@ -10,6 +10,7 @@ import pytest
 
 from onethrone.harness import UsageError, masking
 from onethrone.harness.plan.application import ApplicationPlan
+from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, roles_of, system_of
 from onethrone.harness.runs.cluster import spec_with_services
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
@@ -67,5 +68,7 @@ def test_an_isolated_leader_loses_the_application(system: str) -> None:
 
 def test_only_a_lab_has_a_host_for_the_application() -> None:
     assert spec_with_services(plan_for("etcd")).names == ("n1", "n2", "n3", "app")
-    with pytest.raises(UsageError, match=r"only a lab .* app"):
+    with pytest.raises(UsageError, match=r"only a lab .* the application app"):
         spec_with_services(plan_for("etcd").replace(hosts=HostsPlan(names=("a", "b", "c"))))
+    with pytest.raises(UsageError, match="an attached run cannot create"):
+        spec_with_services(plan_for("etcd").replace(attach=AttachPlan(unit="etcd")))
