@@ -311,7 +311,7 @@ def _server_problems(system: System, plan: Plan) -> list[Problem]:
 
     Also validates the system's description of its servers, and raises UsageError for a broken plug-in.
     """
-    conformance.check_servers(system, all_hosts(plan))
+    conformance.check_servers(services.unwrapped(system), all_hosts(plan))
     services.check({host: system.server(host) for host in host_names(plan)}, system.profile().services)
     refused = unsupported_in_every_role(
         system, {host: system.server(host).unsupported_faults for host in host_names(plan)}

@@ -23,7 +23,7 @@ The rules:
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from importlib import resources
 from pathlib import Path
 from typing import Annotated, Any
@@ -51,6 +51,7 @@ HELPER: dict[str, Callable[[], bytes]] = {
 }
 """The module `onethrone.on_host`, which scripts import to find their server, as an entry for `ServerSpec.files`."""
 WORD = re.compile(r"(\w[\w.:,-]{0,99})?", re.ASCII)
+_WITH_PORT = re.compile(r"([^:]+):([0-9]{1,5})")
 
 _Sentence = Annotated[str, Meta(max_length=300)]
 _Sentences = Annotated[tuple[_Sentence, ...], Meta(max_length=32)]
@@ -149,9 +150,10 @@ def combine_answers(
     configured = max((answer.voters for answer in every), default=0)
     if configured != voters and not no_deadlines:
         no_deadlines = f"the cluster is configured with {plural(configured, 'voter')}, but Onethrone found {voters}"
-    named = {name for answer in every for name in answer.coordinators}
-    coordinators = [name for name, answer in answers.items() if answer.decides]
-    coordinators += [name for name, own in (aliases or {}).items() if named & {name, *own}]
+    named = _named_coordinators(every, aliases or {})
+    coordinators = [*(name for name, answer in answers.items() if answer.decides), *named]
+    client_ports = {name: port for name, port in named.items() if port}
+    client_ports |= {name: answer.client_port for name, answer in answers.items() if answer.client_port}
     notes = [warning for answer in every for warning in oldest_releases.warnings(file.oldest_releases, answer.releases)]
     notes += [note for answer in every for note in answer.notes]
     return AssumedTable(
@@ -162,7 +164,7 @@ def combine_answers(
         no_clients=printable(no_deadlines or next((answer.no_clients for answer in every if answer.no_clients), "")),
         no_restart=printable(next((answer.no_restart for answer in every if answer.no_restart), "")),
         ports=tuple(sorted({port for answer in every for port in answer.ports})) or file.ports,
-        client_ports={name: answer.client_port for name, answer in answers.items() if answer.client_port},
+        client_ports=client_ports,
         names={name: tuple(map(printable, answer.names)) for name, answer in answers.items() if answer.names},
         ineligible=tuple(name for name, answer in answers.items() if not answer.eligible),
         ineligible_setting=printable(" or ".join(sorted({answer.ineligible_setting for answer in every} - {""}))),
@@ -174,6 +176,18 @@ def combine_answers(
         unformed=any(answer.unformed for answer in every),
         notes=tuple(dict.fromkeys(map(printable, notes))),
     )
+
+
+def _named_coordinators(answers: Iterable[InForceAnswer], aliases: Mapping[str, Collection[str]]) -> dict[str, int]:
+    """Maps each host that an answer lists in `coordinators` to the port that it gives, or to 0 if it gives none."""
+    ports = {}
+    for endpoint in (endpoint for answer in answers for endpoint in answer.coordinators):
+        match = _WITH_PORT.fullmatch(endpoint)
+        if match and int(match[2]) < 1 << 16:
+            ports[match[1]] = int(match[2])
+        else:
+            ports.setdefault(endpoint, 0)
+    return {host: ports[name] for host, own in aliases.items() for name in (host, *own) if name in ports}
 
 
 def hosts_by_shard(answers: Mapping[str, InForceAnswer]) -> list[list[str]]:

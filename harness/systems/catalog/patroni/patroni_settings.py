@@ -127,10 +127,10 @@ def untested_settings(dynamic: dict[str, Any], local: dict[str, Any]) -> list[st
 
 
 def store_hosts(local: dict[str, Any]) -> list[str]:
-    """Returns the hostnames or addresses of the DCS servers in Patroni's local configuration."""
+    """Returns the DCS servers, as HOST or HOST:PORT, in Patroni's local configuration."""
     keys = [f"{store}.{key}" for store in STORES for key in ("host", "hosts", "url", "partner_addrs")]
-    text = re.sub(r"\w+://|:\d+", " ", " ".join(str(local[key]) for key in keys if key in local))
-    return re.findall(r"\w[\w.-]*", text)[:32]
+    text = re.sub(r"\w+://", " ", " ".join(str(local[key]) for key in keys if key in local))
+    return re.findall(r"\w[\w.-]*(?::\d+)?", text)[:32]
 
 
 def query(sql: str, via: str = "") -> Any:

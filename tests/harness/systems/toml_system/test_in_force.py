@@ -149,9 +149,10 @@ def test_an_attached_timeout_beyond_every_range_is_named(tmp_path: Path) -> None
 
 
 def test_a_coordinator_is_found_by_any_of_its_names() -> None:
-    answers = {"db": InForceAnswer(coordinators=("10.0.0.5", "kv2", "elsewhere"))}
+    answers = {"db": InForceAnswer(coordinators=("10.0.0.5:2379", "kv2", "elsewhere"))}
     assumed = in_force.combine_answers(FILE, answers, {"kv1": ["10.0.0.5"], "kv2": [], "proxy": ["10.0.0.9"]})
     assert assumed.coordinators == ("kv1", "kv2")
+    assert assumed.client_ports == {"kv1": 2379}
 
 
 @pytest.mark.parametrize(
