@@ -500,7 +500,8 @@ class StartOrder:
             what = (
                 "has completed" if succeeded and not (progress.late_exits or stopped.restarts) else stopped.describe()
             )
-            sequel = "; no server depends on it, so the run continues" if is_spared else ""
+            is_dispensable = is_spared and not self._specs[host].is_application
+            sequel = "; no server depends on it, so the run continues" if is_dispensable else ""
             restart = "; its restart policy will restart it" if stopped.restarts else ""
             self._monitor.log(f"{self._label(host)} {what}{restart}{sequel}")
 
