@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, cast
 
@@ -52,11 +53,18 @@ from onethrone.harness.filesystem import provenance
 from onethrone.harness.formats import durations, toml
 from onethrone.harness.formats.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.plan import candidate_options, system_option, trust, warning_policy
+from onethrone.harness.plan import (
+    application_files,
+    application_options,
+    candidate_options,
+    system_option,
+    trust,
+    warning_policy,
+)
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED
 from onethrone.harness.plan.file import copy_system
 from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, Options, TimePlan
-from onethrone.harness.plan.schema import Plan, replica_sizes, usual_hosts
+from onethrone.harness.plan.schema import HostsPlan, Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.process import exit_codes
 from onethrone.harness.results.best_effort import warn_on_error
@@ -146,6 +154,7 @@ class _Options:
     "system file, or a plug-in as MODULE:CLASS. Several systems take turns.",
 )
 @flags(
+    "application",
     *candidate_options.KEYWORDS,
     settings="Change a setting of every --system. To change only one system, write --system NAME/KEY=VALUE.",
 )
@@ -200,6 +209,8 @@ def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
       onethrone campaign --system etcd --for 8h
       # Preview a campaign that tests two systems
       onethrone campaign --system etcd --system ./thing.toml --dry-run
+      # Test your application through the failovers of its database
+      onethrone campaign --system compose.yaml --application shop.toml
       # Test your own program, which holds a lock in etcd
       onethrone campaign --store etcd --candidate ./my-operator --for 1h
       # Save the settings as a plan that you can edit, then run the plan
@@ -208,7 +219,7 @@ def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
       # Continue after Ctrl-C, a crash or a reboot
       onethrone campaign --resume
     """
-    if not options.keys().isdisjoint(candidate_options.KEYWORDS):
+    if candidate_options.keywords_in(options):
         systems = (str(with_system(options | {"system": ",".join(systems)})["system"]),)
     given = _Options(systems=systems, run_options=options, **values)
     _check_options(given)
@@ -232,6 +243,14 @@ def _check_options(options: _Options) -> None:
         raise UsageError(
             "--init cannot be combined with --max-down or --never",
             remedy="Write the plan first, then set max_down and never under [hosts].",
+        )
+    has_applications = "application" in options.run_options
+    if options.resume and has_applications:
+        raise UsageError("--resume cannot change a campaign's applications", remedy="Remove --application.")
+    if has_applications and not options.systems:
+        raise UsageError(
+            "--application needs --system",
+            remedy='In a plan, add applications = [{ file = "shop.toml" }] to a [[targets]] table instead.',
         )
     if options.resume and (options.systems or options.changes or shaping):
         raise UsageError(
@@ -281,6 +300,8 @@ def _start(options: _Options) -> int:
     progress = Progress(quiet=options.quiet)
     progress.hold_clock()  # times count from the start of the campaign itself
     progress.announce(_opening(plan))
+    for notice in dict.fromkeys(chain(*(application_options.notices(target.applications) for target in plan.targets))):
+        progress.announce(notice)
     for line in speeds:
         progress.log(line)
     for target in expected.targets:
@@ -433,6 +454,11 @@ def _document(options: _Options) -> Document:
     name = f"{label}-campaign" if len(label) <= 30 else "campaign"
     targets = [_target_table(run, sorted({len(spec.names) for spec in specs})) for run in runs]
     targets = [target | options.target_limits for target in targets]
+    if applications := application_options.applications_of(options.run_options):
+        for run, target in zip(runs, targets, strict=True):
+            hosts_plan = HostsPlan(make=f"lab:{min(target['servers'])}")
+            application_options.check_given(run.replace(applications=applications, hosts=hosts_plan))
+            target["applications"] = [application.original for application in applications]
     keys |= msgspec.to_builtins(warning_policy.overridden(NO_POLICY, options.run_options))
     return {"name": name, "length": "8h", "seed": seed, **keys, "hosts": hosts, "targets": targets}
 
@@ -479,10 +505,12 @@ def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans
 
 
 def _with_copy(target: plans.Target, folder: Path) -> plans.Target:
-    """Copies a lock test's or Compose target's files into `folder`, and returns the target that uses them.
+    """Copies the user's files of a target into `folder`, and returns the target that uses the copies.
 
-    Any other target is returned unchanged. Raises OSError.
+    These are the files of applications, lock tests and Compose systems. Raises OSError.
     """
+    applications = application_files.with_copies(target.applications, folder, relative=False)
+    target = msgspec.structs.replace(target, applications=applications)
     copy = copy_system(target.system, target.system_settings, folder)
     if copy == target.system:
         return target
@@ -576,6 +604,9 @@ def _init(options: _Options) -> int:
         plan = plans.from_document(document, limit_is_option="time_limit_s" in options.run_options)
         plan, _ = fast_targets.with_fast_variants(plan, _speedup(plan, options))
         forecast.refuse_if_too_short(forecast.forecast(plan, plan.length_s))
+        for target in document["targets"]:
+            if entries := target.get("applications"):
+                target["applications"] = [application_files.relative_to(path.parent, entry) for entry in entries]
         text = short_plan(document, str(path))
     try:
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644)

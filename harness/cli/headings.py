@@ -13,7 +13,6 @@ Headings = Mapping[str, Sequence[str]]
 SHARED: Headings = {
     "System under test": [
         "--system",
-        "--application",
         "--set",
         "--plan",
         "--start-timeout",
@@ -21,6 +20,7 @@ SHARED: Headings = {
         "--low-thresholds",
         "--bug",
     ],
+    "Your application": ["--application"],
     "Hosts": ["--hosts", "--spares", "--ssh-config", "--ssh", "--scheduler", "--keep"],
     "Faults": ["--faults", "--time-limit", "--seed", "--schedule", "--repeat", "--latency"],
     "Clients and checks": [
@@ -39,9 +39,8 @@ SHARED: Headings = {
         "--stores",
         "--lease-time",
         "--probe",
-        "--pypi",
-        "--upload",
     ],
+    "Files and packages for your program": ["--pypi", "--upload"],
     "Safety": [
         "--dry-run",
         "--yes-i-own-these-hosts",

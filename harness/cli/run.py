@@ -56,6 +56,8 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
       onethrone run --system etcd --hosts lab:3
       # Test the cluster in your Compose file, with only two fault types
       onethrone run --system compose.yaml --faults kill,pause
+      # Also test your application through the failovers of its database
+      onethrone run --system compose.yaml --application shop.toml
       # Test your own program, which holds a lock in Kubernetes
       onethrone run --store kubernetes --candidate ./my-operator
       # Test on your own hosts, over SSH

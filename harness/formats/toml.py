@@ -482,7 +482,7 @@ def line_of(text: str, key_path: KeyPath) -> int | None:
 def _key_lines(text: str) -> Iterator[tuple[KeyPath, int]]:
     """Yields the key path and the line number of each table header and key in TOML text. Skips multi-line strings."""
     table: KeyPath = ()
-    counts: dict[str, int] = {}
+    counts: dict[KeyPath, int] = {}
     quote = ""
     for number, line in enumerate(text.splitlines(), 1):
         if quote:
@@ -490,17 +490,23 @@ def _key_lines(text: str) -> Iterator[tuple[KeyPath, int]]:
             continue
         header, key = _HEADER.match(line), _KEY.match(line)
         if header is not None:
-            names = _split(header[2])
+            *parents, name = _split(header[2])
+            table = ()
+            for parent in parents:
+                table = _numbered((*table, parent), counts)
             if header[1] == "[[":
-                counts[names[0]] = counts.get(names[0], 0) + 1
-                yield names, number  # the array as a whole
-            if names[0] in counts:
-                names = (f"{names[0]} {counts[names[0]]}", *names[1:])
-            table = names
+                counts[(*table, name)] = counts.get((*table, name), 0) + 1
+                yield (*table, name), number  # the array as a whole
+            table = _numbered((*table, name), counts)
             yield table, number
         elif key is not None:
             yield (*table, *_split(key[1])), number
             quote = next((q for q in _QUOTES if key[2].count(q) == 1), "")
+
+
+def _numbered(table: KeyPath, counts: Mapping[KeyPath, int]) -> KeyPath:
+    """Returns the path of a table. For an array of tables in `counts`, that is the path of its latest element."""
+    return (*table[:-1], f"{table[-1]} {counts[table]}") if table in counts else table
 
 
 def _split(dotted: str) -> KeyPath:

@@ -19,6 +19,7 @@ import os
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import unquote
@@ -30,6 +31,7 @@ from onethrone.harness.filesystem import files
 from onethrone.harness.formats import toml
 from onethrone.harness.pack import detection
 from onethrone.harness.plan import left_out, original_system, supplies
+from onethrone.harness.plan.application import COPIES, VARIABLE
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, SECRET, Item
 from onethrone.harness.results import shrink_file
 from onethrone.harness.systems import notation
@@ -40,6 +42,7 @@ from onethrone.harness.systems.toml_system import placeholders, programs, source
 PLAN = "plan.toml"
 _PATTERN_TABLES = ("patterns", "imports", "events", "guarantees", "refusals")
 """The tables of a system file that describe logs, where `token=` is followed by a regular expression."""
+_LOGIN_HEADER = re.compile(r"[\w-]*Authorization: (?:\w+ )?(?P<secret>.+)", re.IGNORECASE)
 _SECRETS_PER_ITEM_MAX = 1000
 """Each one slows down the search through the logs.  A private key has up to 50 lines."""
 _TEST_OPTION = re.compile(r"^(SETTINGS = |    guarantees=|    promises=|    workload=)(.*?)(,?)$", re.MULTILINE)
@@ -126,6 +129,10 @@ class Inputs:
                 self._inputs[name] = _Input(path, "plan", toml.read(path))
             elif re.fullmatch(rf"{shrink_file.TEST}/test_\w+\.py", name):
                 self._inputs[name] = _Input(path, "test", sources.text_of(path))
+            elif fnmatchcase(name, f"{shrink_file.TEST}/{left_out.TEST_APPLICATIONS}"):
+                self._inputs[name] = _Input(path, "plan", toml.read(path, noun="application file"))
+            elif name.removeprefix(f"{shrink_file.TEST}/").startswith(f"{COPIES}/") and name not in self._inputs:
+                self._inputs[name] = _Input(path, "file", sources.text_of(path))
 
     def _read_copy(self, path: Path, system: Path) -> None:
         """Loads a file that the run copied for `system` as an input, or drops it if it is a note about the original."""
@@ -157,6 +164,8 @@ class Inputs:
             _choose_tables(system.data, settings)
             self._mark_secret_files(system, settings)
             self._mark_uploads(system, settings)
+        for plan in self._of_kind("plan"):
+            self._mark_application_files(plan)
         for compose in self._of_kind("compose"):
             for path in copies.mounts_left_behind(compose.path):
                 if not MARKER.search(path):
@@ -236,6 +245,18 @@ class Inputs:
                 else:
                     document["programs"][name] = unversioned["programs"].get(name, {}) | {key: item.marker}
 
+    def _mark_application_files(self, plan: _Input) -> None:
+        """Leaves out each file of a plan's applications that has no copy in the run, or whose copy looks secret."""
+        for application in _applications_in(plan):
+            application.pop("original", None)  # it points at the sender's disk
+            for name, source in left_out.files_in(application).items():
+                path = plan.path.parent / source
+                if path not in self._names:
+                    application["files"][name] = self._file_item(path, name).marker
+                elif _is_secret_copy(path, name, name):
+                    self.dropped.add(self._names[path])
+                    application["files"][name] = self._file_item(Path(name), name, path).marker
+
     def _original_folder(self, system: Path) -> Path:
         """Returns the folder to which a system file's paths were relative before the run copied the file.
 
@@ -307,10 +328,14 @@ class Inputs:
             if input_file.kind != "system" or input_file.path in self._systems:
                 _change_settings(input_file, self._marked_settings)
         for input_file in self._of_kind("plan", "system"):
-            input_file.data = {
-                key: nested if key in _PATTERN_TABLES else self._marked(key, nested)
-                for key, nested in input_file.data.items()
-            }
+            applications = _applications_in(input_file)
+            for application in applications:
+                self._mark_application_secrets(application)
+            if input_file.data not in applications:
+                input_file.data = {
+                    key: nested if key in (*_PATTERN_TABLES, "applications") else self._marked(key, nested)
+                    for key, nested in input_file.data.items()
+                }
         for input_file in self._of_kind("compose"):
             for table in input_file.data.keys() & {"services", "configs"}:
                 input_file.data[table] = self._marked(table, input_file.data[table], is_compose=True)
@@ -318,6 +343,15 @@ class Inputs:
             file_name = input_file.path.name
             is_code = Path(unquote(file_name)).suffix in sources.SOURCE_CODE and not file_name.endswith(".sh")
             input_file.data = self._marked_text(input_file.data, detection.WELL_KNOWN, is_code=is_code)
+
+    def _mark_application_secrets(self, application: dict[str, Any]) -> None:
+        """Replaces the secrets in an application's table with markers, in place. The keys of `files` name no secret."""
+        headers = application.get("headers")
+        for name, value in headers.items() if isinstance(headers, dict) else ():
+            login = _LOGIN_HEADER.fullmatch(f"{name}: {value}")
+            if login and not (VARIABLE.search(value) or MARKER.search(value)):
+                headers[name] = value.removesuffix(login["secret"]) + self._secret_item(name, login["secret"]).marker
+        application |= {key: self._marked(key, value) for key, value in application.items() if key != "files"}
 
     def _marked_settings(self, settings: dict[str, Any]) -> dict[str, Any]:
         """Returns the settings with markers in place of their secrets.
@@ -461,6 +495,13 @@ def _settings_of(plan: dict[str, Any]) -> dict[str, Any]:
     system = plan.get("system")
     tables = system.values() if isinstance(system, dict) else ()
     return next((table for table in tables if isinstance(table, dict)), {})
+
+
+def _applications_in(input_file: _Input) -> list[dict[str, Any]]:
+    """Returns the tables of the applications in a plan, or the whole document of a generated test's application."""
+    if input_file.path.match(left_out.TEST_APPLICATIONS):
+        return [input_file.data]
+    return left_out.applications_of(input_file.data)
 
 
 def _choose_tables(document: dict[str, Any], settings: dict[str, Any]) -> None:

@@ -12,6 +12,7 @@ Onethrone starts the HTTP service itself.
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -21,6 +22,10 @@ from onethrone.checker.schema import ApplicationEntry, RuledOut
 from onethrone.harness.workloads.http_client import HttpRequest
 
 DEFAULT_NAME = "app"
+COPIES = "applications.files"
+"""The folder, next to a saved plan, with the copies of the applications' files (`harness.plan.application_files`)."""
+VARIABLE = re.compile(r"\$\{(\w+)\}")
+"""A reference to an environment variable."""
 
 
 class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -63,6 +68,12 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
     """The longest downtime that is acceptable for one failover. A longer one fails the run."""
     rules_out: tuple[RuledOut, ...] = ()
     """What fails the run instead of being a warning: "lost-writes", "duplicate-writes" or both."""
+    file: str = ""
+    """In a plan: an application file to take the other keys from."""
+    folder: str = ""
+    """Where the relative paths in `command` and `upload` start. Default: the folder of the file that has these keys."""
+    original: dict[str, Any] = {}
+    """What the user wrote, with absolute paths. Onethrone fills it in, so that a generated test runs the same files."""
 
     @property
     def kind(self) -> Literal["http", "program"]:

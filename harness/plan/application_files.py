@@ -1,45 +1,218 @@
-"""Finds the files on this machine that an application's command needs.
+"""Loads an application as the user wrote it, finds the files that its command needs, and copies them into a run.
 
-The user names a command, and perhaps some uploads. `with_files` turns both into `ApplicationPlan.files`, by the same
-rules as for `--candidate` (`harness.systems.lease.required_files`). For `node client.js` in /srv/shop, that is:
+The user writes an *entry*: a table in a plan, or a value of --application. `loaded` reads the application file that an
+entry may name, and finds the command's files by the same rules as for `--candidate`
+(`harness.systems.lease.required_files`). `with_copies` then saves the small files. For `node client.js` in /srv/shop, a
+run's plan has:
 
     [applications.files]
-    "client.js" = "/srv/shop/client.js"
-    node_modules = "/srv/shop/node_modules"
+    "client.js" = "applications.files/app%2Fclient.js"     # a rerun uses this copy
+    node_modules = "/srv/shop/node_modules"                # too large to copy, and left out of a pack
+
+    [applications.original]                                # a generated test uses this entry, so a fix makes it pass
+    command = "node client.js"
+    folder = "/srv/shop"
+
+An untrusted plan loses `original` (`harness.plan.trust`), so that its sender cannot choose which files a test runs.
 """
 
 from __future__ import annotations
 
 import os
+import shutil
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
+from urllib.parse import quote
 
 import msgspec
+from msgspec.structs import replace
 
-from onethrone.harness import UsageError, joined
-from onethrone.harness.formats.toml import Problem
-from onethrone.harness.plan.application import ApplicationPlan
+from onethrone.harness import Message, Option, UsageError, joined, masking
+from onethrone.harness.filesystem import files
+from onethrone.harness.formats import toml
+from onethrone.harness.formats.toml import Document, Problem
+from onethrone.harness.plan.application import COPIES, ApplicationPlan
 from onethrone.harness.systems.lease.from_options import split_scripts_and_uploads
 from onethrone.harness.systems.lease.required_files import RequiredFiles
+from onethrone.harness.systems.toml_system import sources
+from onethrone.harness.systems.toml_system.schema import is_application_file
+
+Applications = tuple[ApplicationPlan, ...]
+
+_NAME_BYTES_MAX = 240
+_KEYS_OF_OTHER_FILES = {
+    "system file": ("start", "patterns", "compose", "store", "poll"),
+    "plan": ("system", "hosts", "nemesis", "applications", "targets"),
+}
 
 
-def with_files(application: ApplicationPlan, folder: Path, problems: list[Problem], at: str = "") -> ApplicationPlan:
-    """Returns the application with everything that its command needs in `files`, and nothing left in `upload`.
+# ---- loading ---------------------------------------------------------------------------------------------------------
 
-    Relative paths start in `folder`. Mistakes are appended to `problems`, for the table `at`. If the application
-    already has `files`, as in a saved run, its command is not searched again.
+
+def all_loaded(
+    entries: Applications | None, folder: Path, problems: list[Problem], within: str = ""
+) -> Applications | None:
+    """Loads the `[[applications]]` of a plan in `folder`. `within` names the campaign target that they belong to."""
+    mistakes: list[Problem] = []
+    applications = [
+        loaded(entry, folder, mistakes, f"applications {number}") for number, entry in enumerate(entries or (), 1)
+    ]
+    problems += [mistake._replace(within=within) for mistake in mistakes]
+    return tuple(applications) or None
+
+
+def loaded(entry: ApplicationPlan, folder: Path, problems: list[Problem], at: str = "") -> ApplicationPlan:
+    """Returns the complete application for an entry whose relative paths start in `folder`.
+
+    The entry's mistakes are appended to `problems`, for the table `at`. Raises UsageError for mistakes in the
+    application file that it names.
     """
-    if not application.command:
+    folder = Path(_absolute(entry.folder, folder.resolve()))
+    if entry.original or entry.files:  # it was loaded before, and comes from a saved plan
+        return _with_absolute_files(entry, folder)
+    entry = replace(entry, folder="", upload=tuple(_absolute(path, folder) for path in entry.upload))
+    if not entry.file:
+        entry = replace(entry, folder=str(folder) if entry.command else "")
+        return replace(_with_files(entry, folder, problems, at), original=msgspec.to_builtins(entry))
+
+    path = Path(_absolute(entry.file, folder))
+    shown, original = Path(os.path.relpath(path)), replace(entry, file=str(path))
+    base = _read(shown)
+    if base.files:  # a generated test has such a file, next to its copies
+        return _with_absolute_files(base, path.parent)
+    in_file: list[Problem] = []
+    application = _with_files(_merged(base, entry), Path(_absolute(base.folder, path.parent)), in_file, "")
+    toml.raise_problems(shown, in_file)
+    return replace(application, original=msgspec.to_builtins(original))
+
+
+def _absolute(path: str, folder: Path) -> str:
+    """Returns a normalized absolute path, with `~` expanded. A relative path starts in `folder`."""
+    return os.path.normpath(folder / os.path.expanduser(path))
+
+
+def _with_absolute_files(application: ApplicationPlan, folder: Path) -> ApplicationPlan:
+    """Returns a saved application with absolute paths to its copies, which are in `folder`."""
+    return replace(application, files={name: _absolute(path, folder) for name, path in application.files.items()})
+
+
+def _read(path: Path) -> ApplicationPlan:
+    """Reads an application file. Raises UsageError."""
+    document = toml.read(path, noun="application file")
+    for noun, keys in _KEYS_OF_OTHER_FILES.items():
+        if any(key in document for key in keys) and not is_application_file(document):
+            option = Option("plan" if noun == "plan" else "system", str(path))
+            remedy = Message("Pass it as ", option, ".")
+            raise UsageError(f"this is a {noun}, not an application file", where=str(path), remedy=remedy)
+    problems: list[Problem] = []
+    application = toml.decode(document, ApplicationPlan, problems)
+    if application.file:
+        problems.append(Problem("", "file", "an application file cannot include another one; remove this key"))
+    toml.raise_problems(path, problems)
+    return application
+
+
+def _merged(base: ApplicationPlan, entry: ApplicationPlan) -> ApplicationPlan:
+    """Returns the application of a file, overridden by the other keys of the entry that names the file."""
+    changes: dict[str, Any] = {key: getattr(entry, key) for key in msgspec.to_builtins(entry)}
+    changes |= {
+        "file": "",
+        "upload": (*base.upload, *entry.upload),
+        "pypi": tuple(dict.fromkeys([*base.pypi, *entry.pypi])),
+        "headers": base.headers | entry.headers,
+        "env": base.env | entry.env,
+    }
+    return replace(base, **changes)
+
+
+def _with_files(application: ApplicationPlan, folder: Path, problems: list[Problem], at: str) -> ApplicationPlan:
+    """Returns the application with everything that its command needs in `files`, and nothing left in `upload`."""
+    if not application.command or "\0" in application.command:
         return application
-    folder = folder.resolve()
-    needs, command, key = RequiredFiles(folder), application.command, "command"
-    try:
-        if not application.files:
-            command = needs.add_command(command)
-        key = "upload"
-        for path in application.upload:
-            needs.add_path(path)
-    except UsageError as error:
+    needs, command = RequiredFiles(folder), application.command
+
+    def note(key: str, error: UsageError) -> None:
         problems.append(Problem(at, key, joined(". ", [error.texts["message"], error.texts["remedy"]])))
+
+    try:
+        command = needs.add_command(command)
+    except UsageError as error:
+        note("command", error)
+    for path in application.upload:
+        try:
+            needs.add_path(path)
+        except UsageError as error:
+            note("upload", error)
     scripts, uploads = split_scripts_and_uploads(needs.paths)
-    files = {name: os.path.normpath(folder / path) for name, path in (application.files | scripts | uploads).items()}
-    return msgspec.structs.replace(application, command=command, upload=(), files=files)
+    paths = {name: str(path) for name, path in (scripts | uploads).items()}
+    return replace(application, command=command, folder="", upload=(), files=paths)
+
+
+def relative_to(folder: Path, original: Document) -> Document:
+    """Returns an application's `original` with paths relative to `folder`, for a plan that is written there."""
+    entry, start = dict(original), original.get("folder", folder.resolve())
+    if "upload" in entry:
+        entry["upload"] = [os.path.relpath(path, start) for path in entry["upload"]]
+    for key in entry.keys() & {"file", "folder"}:
+        entry[key] = os.path.relpath(entry[key], folder.resolve())
+    return {key: value for key, value in entry.items() if (key, value) != ("folder", ".")}
+
+
+# ---- copies ----------------------------------------------------------------------------------------------------------
+
+
+def with_copies(applications: Applications | None, folder: Path, *, relative: bool = True) -> Applications | None:
+    """Copies the applications' small files into `folder`, and returns applications that use the copies.
+
+    Binaries, large folders and files that may hold a secret stay where they are. With `relative`, the paths of the
+    copies start in `folder`, so that it can be moved. Raises OSError.
+    """
+    prefix = Path() if relative else folder.resolve()
+    return tuple(_with_copies(application, folder, prefix) for application in applications or ()) or None
+
+
+def _with_copies(application: ApplicationPlan, folder: Path, prefix: Path) -> ApplicationPlan:
+    """Copies one application's small files into `folder`. In the result, their paths start with `prefix`."""
+    scripts, uploads = split_scripts_and_uploads({name: Path(path) for name, path in application.files.items()})
+    paths = scripts | uploads
+    for name, script in scripts.items():
+        # A flat name with a prefix is safe in an archive, and keeps pytest from loading a `conftest.py` in a pack.
+        copy = Path(COPIES, quote(f"{application.title}/{name}", safe="", errors="replace"))
+        if len(copy.name) > _NAME_BYTES_MAX or masking.has_secret(files.read(script, sources.BYTES_MAX)):
+            continue
+        (folder / COPIES).mkdir(parents=True, exist_ok=True)
+        if not ((folder / copy).exists() and script.samefile(folder / copy)):
+            (folder / copy).unlink(missing_ok=True)  # an earlier copy may be read-only
+            shutil.copy(script, folder / copy)
+        paths[name] = prefix / copy
+    return replace(application, files={name: str(path) for name, path in paths.items()})
+
+
+def is_copy(path: str) -> bool:
+    """Returns True if a path in an application's `files` is that of a saved copy."""
+    return Path(path).parent.name == COPIES
+
+
+def original_files(application: ApplicationPlan) -> list[Path]:
+    """Returns the user's application file, or else the files that the original command names.
+
+    Files that these only import are left out, because a fix may well remove such a module.
+    """
+    original = application.original
+    if "file" in original:
+        return [Path(original["file"])]
+    named = [name for name in application.files if name != "." and name in original.get("command", "")]
+    paths = [Path(original["folder"], name) for name in named if "folder" in original]
+    return [path for path in paths if path.exists()]
+
+
+def changed_files(applications: Sequence[ApplicationPlan]) -> Iterator[str]:
+    """Yields the names of the user's files that have changed since the applications' copies were made."""
+    for application in applications:
+        original = application.original
+        folder = os.path.dirname(original["file"]) if "file" in original else original.get("folder")
+        for name, path in application.files.items():
+            current = sources.text_of(Path(folder, name)) if folder and is_copy(path) else ""
+            if current and current != sources.text_of(Path(path)):
+                yield name

@@ -20,7 +20,16 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import is_lab
-from onethrone.harness.plan import attach, custom, latency, left_out, speedup, thresholds, warning_policy
+from onethrone.harness.plan import (
+    application_checks,
+    attach,
+    custom,
+    latency,
+    left_out,
+    speedup,
+    thresholds,
+    warning_policy,
+)
 from onethrone.harness.plan.hosts import address_problems, host_spec
 from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
@@ -59,7 +68,7 @@ def _left_out_problems(plan: Plan) -> list[Problem]:
     That happens if the user names a pack's system file directly.
     """
     settings = msgspec.structs.astuple(plan.system_settings) if plan.system_settings else ()
-    values = [settings, plan.attach.start, plan.hosts.power_command]
+    values = [settings, plan.attach.start, plan.hosts.power_command, msgspec.to_builtins(plan.applications)]
     items = left_out.items_in(values, [Path(plan.system)] if notation.is_file(plan.system) else [])
     if not items:
         return []
@@ -106,6 +115,10 @@ def problems(plan: Plan) -> list[Problem]:
             if key or not registry.is_lease(plan.system)  # which counts its hosts itself
         ]
     result += [*_attach_problems(plan), *_compose_problems(plan)]
+    if mistakes := application_checks.problems(plan):  # the system cannot be created with an invalid application
+        result += mistakes
+        plan = plan.replace(applications=None)
+    plan = application_checks.completed(plan)
     try:
         system = system_of(plan)
     except UsageError as error:

@@ -53,12 +53,7 @@ def load(
     admitted = trust.admit(path, parsed, trusted, of_run=of_run, also=also, resumed=resumed)
     admitted = supplies.completed_plan(admitted, path.parent, supplied)
     plan = toml_document.decode(admitted, Plan, problems)
-    if plan.applications:
-        applications = (
-            application_files.with_files(application, path.parent, problems, f"applications {number}")
-            for number, application in enumerate(plan.applications, 1)
-        )
-        plan = plan.replace(applications=tuple(applications))
+    plan = plan.replace(applications=application_files.all_loaded(plan.applications, path.parent, problems))
     if problems:
         others = independent_problems(problems, checks.problems(plan))
         toml.raise_problems(
@@ -81,7 +76,7 @@ def _with_paths(plan: Plan, path: Path) -> Plan:
 
 
 def save(plan: Plan, path: Path) -> None:
-    """Writes a plan, and copies its system file next to it, so that the folder is self-contained.
+    """Writes a plan, and copies the files of its system and applications next to it, so the folder is self-contained.
 
     The plan is sealed, so it is trusted for this user from now on (`trust.write`). Raises OSError.
     """
@@ -97,6 +92,7 @@ def save(plan: Plan, path: Path) -> None:
         }
         hosts = msgspec.structs.replace(plan.hosts, systems=by_host)
         plan = plan.replace(system=copy.name, system_settings=settings, hosts=hosts)
+    plan = plan.replace(applications=application_files.with_copies(plan.applications, path.parent))
     trust.write(path, plan.to_toml())
 
 

@@ -1,7 +1,7 @@
 """The markers that replace the files and secrets that `onethrone pack` left out of a pack.
 
-A run's *inputs* are what is needed to repeat it: the plan, the copy of the system file with its files, and
-the generated test.  In a pack, an input has a marker wherever something is missing:
+A run's *inputs* are what is needed to repeat it: the plan, the copies of the files of its system and
+applications, and the generated test.  In a pack, an input has a marker wherever something is missing:
 
     settings.password = "<left-out secret password>"
     programs.node_modules.upload = "<left-out file node_modules>"
@@ -24,12 +24,15 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.harness.filesystem import files
+from onethrone.harness.plan.application import COPIES
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.toml_system import sources
 
 FILE, SECRET, NUMBER = "file", "secret", "number"
 """The kinds of item.  FILE includes folders, and NUMBER is a secret setting that is not a string."""
 MARKER = re.compile(r'<left-out (file(?= )|(?:secret|number)(?= [a-z0-9_]+>)) ([^<>"\\\x00-\x1f]{1,300})>')
+TEST_APPLICATIONS = "application-*.toml"
+"""The application files next to a generated test that runs saved copies."""
 DEPTH_MAX = 12
 """The nesting depth at which searches stop. Our own inputs are never deeper, but a hostile one may be."""
 
@@ -85,6 +88,35 @@ def systems_of(plan: dict[str, Any]) -> list[Path]:
     system = plan.get("system")
     names = list(system) if isinstance(system, dict) else [system]
     return [Path(file) for name in names if isinstance(name, str) and (file := notation.file_in(name))]
+
+
+def applications_of(plan: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the `[[applications]]` tables of a plan or a campaign's target. The document may be invalid."""
+    tables = plan.get("applications")
+    return [table for table in tables if isinstance(table, dict)] if isinstance(tables, list) else []
+
+
+def files_in(application: dict[str, Any]) -> dict[str, str]:
+    """Returns the entries in an application's `files` table that are paths, and not markers."""
+    table = application.get("files")
+    entries = table.items() if isinstance(table, dict) else ()
+    return {name: path for name, path in entries if isinstance(path, str) and not MARKER.search(path)}
+
+
+def make_files_absolute(application: dict[str, Any], folder: Path) -> None:
+    """Resolves the paths in an application's `files` table against `folder`, in place."""
+    for name, path in files_in(application).items():
+        application["files"][name] = os.path.normpath(folder.resolve() / path)
+
+
+def owners_of_copies(plan: dict[str, Any]) -> list[Path]:
+    """Returns the plan's system files, and a stand-in for its applications, all of which `files_of` accepts.
+
+    The applications' copies are in `applications.files`, as if they belonged to a system file `applications.toml`.
+    """
+    folders = [Path(path).parent for table in applications_of(plan) for path in files_in(table).values()]
+    stand_ins = [folder.with_suffix(notation.FILE) for folder in folders if folder.name == COPIES]
+    return list(dict.fromkeys([*systems_of(plan), *stand_ins]))
 
 
 def files_of(system: Path) -> list[Path]:

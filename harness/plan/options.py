@@ -47,6 +47,7 @@ Latency = Annotated[float, Meta(ge=0.001, le=60)]
 Jitter = Annotated[float, Meta(ge=0, le=60)]
 Speedup = Annotated[float, Meta(ge=1, le=1000)]
 StrPath = str | PathLike[str]
+ApplicationSpec = StrPath | Mapping[str, Any]
 ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
 
@@ -417,7 +418,7 @@ class RunOptions(TypedDict, total=False):
         ),
     ]
     application: Annotated[
-        StrPath | Sequence[StrPath],
+        ApplicationSpec | Sequence[ApplicationSpec],
         Flag(
             "Also test your own application through the failovers: a URL to request, a TOML file that describes its "
             "requests, or the command of a client program. `none` removes the applications of a plan or a saved run.",
@@ -470,16 +471,16 @@ class RunOptions(TypedDict, total=False):
     pypi: Annotated[
         Sequence[str],
         Flag(
-            "Install this Python package for your program. If you list several, `onethrone bisect` tries the "
-            "releases of the first package.",
+            "Install this Python package for the command in --candidate or --application. For a candidate, `onethrone "
+            "bisect` tries the releases of the first package.",
             "NAME[==VERSION]",
         ),
     ]
     upload: Annotated[
         Sequence[StrPath],
         Flag(
-            "Copy this file or folder to your program's working directory. When you repeat a packed run, this supplies "
-            "a file that `onethrone pack` left out."
+            "Copy this file or folder to the working directory of the command in --candidate or --application. When "
+            "you repeat a packed run, this supplies a file that `onethrone pack` left out."
         ),
     ]
     probe: Annotated[
@@ -516,8 +517,8 @@ class Options(RunOptions, total=False):
 
     Some also accept Python objects: `settings` takes a dict, `hosts` and `faults` take a list, `schedule` takes a list
     of faults or a whole schedule as a dict, and `guarantees` takes functions. `workload` takes a subclass of `Client`,
-    or None for no clients. Without `hosts`, Onethrone creates a lab (local test hosts made of Linux namespaces) of the
-    right size.
+    or None for no clients. `application` takes one value or a list, and also a dict with the keys of an application
+    file. Without `hosts`, Onethrone creates a lab (local test hosts made of Linux namespaces) of the right size.
     """
 
     system: Annotated[

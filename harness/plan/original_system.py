@@ -30,7 +30,7 @@ import msgspec
 from onethrone.checker.plural import join_with_and
 from onethrone.harness import Message, Option, Text, joined, masking
 from onethrone.harness.filesystem import files, provenance
-from onethrone.harness.plan import custom
+from onethrone.harness.plan import application_files, custom
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.compose import file as compose_file
@@ -178,6 +178,16 @@ def notices(plan: Plan) -> Iterator[Text]:
         system = system_of(plan)
         for host in host_names(plan):
             live += [program.upload for program in system.server(host).needed_programs if program.upload]
+    paths = [path for application in plan.applications or () for path in application.files.values()]
+    if any(map(application_files.is_copy, paths)):
+        yield "using the saved copy of the application's files"
+        live += [path for path in paths if not application_files.is_copy(path)]
+    if changed := list(application_files.changed_files(plan.applications or ())):
+        yield Message(
+            f"warning: the saved copy does not include your changes to {join_with_and(changed)}; ",
+            "to test them, repeat the run with ",
+            Option("application"),
+        )
     if live:
         yield f"using the current version of {join_with_and(list(dict.fromkeys(live)))}, because the run saved no copy"
 

@@ -27,7 +27,7 @@ import tomli_w
 from onethrone.harness import Option, UsageError
 from onethrone.harness.filesystem import files, provenance
 from onethrone.harness.formats import toml
-from onethrone.harness.plan import left_out
+from onethrone.harness.plan import application_options, left_out
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, Item
 from onethrone.harness.process.embedding import notify
 from onethrone.harness.systems import notation
@@ -59,7 +59,9 @@ class Supplies(NamedTuple):
         """Extracts the supplies from a run's options. Uploads that belong to --candidate or --application are
         ignored.
         """
-        paths = () if options.get("candidate") or options.get("application") else options.get("upload") or ()
+        paths = options.get("upload") or ()
+        if paths and (options.get("candidate") or application_options.has_command(options)):
+            paths = ()
         return cls([os.fspath(path) for path in paths], options.get("settings", ()) if settings is None else settings)
 
 
@@ -71,7 +73,7 @@ def completed_plan(document: dict[str, Any], folder: Path, supplies: Supplies) -
 
     Raises UsageError if something is missing.
     """
-    systems, system = left_out.systems_of(document), document.get("system")
+    systems, system = left_out.owners_of_copies(document), document.get("system")
     if isinstance(system, dict):
         replaced = {change.partition("=")[0] for change in supplies.settings}
         document = document | {"system": {name: _without_replaced(table, replaced) for name, table in system.items()}}
@@ -99,14 +101,28 @@ def completed_test(options: dict[str, Any], folder: Path, upload: Sequence[str])
     """
     marked = {key: value for key, value in options.items() if key in ("system", "settings", "guarantees", "workload")}
     systems = [Path(name) for name in notation.files_in(str(options.get("system") or ""))]
+    if applications := _saved_applications(options, folder):
+        marked["application"] = applications
+        systems += left_out.owners_of_copies({"applications": applications})
     if not left_out.items_in(marked, systems):
         return options
     return options | _completed(marked, systems, folder, Supplies(upload, is_test=True))[0]
 
 
+def _saved_applications(options: dict[str, Any], folder: Path) -> list[dict[str, Any]]:
+    """Reads the application files that were generated with the test in `folder`, if the test uses only those."""
+    paths = [Path(spec) for spec in application_options.specs_of(options) if isinstance(spec, str)]
+    if not all(path.parent == folder and path.match(left_out.TEST_APPLICATIONS) for path in paths):
+        return []
+    applications = [toml.read(path, noun="application file") for path in paths]
+    for application in applications:
+        left_out.make_files_absolute(application, folder)
+    return applications
+
+
 def other_settings(changes: Sequence[str], plan: dict[str, Any], own: Sequence[str]) -> list[str]:
     """Returns the `--set` values except those that only supply a left-out secret. `own` names the system's settings."""
-    secrets = {item.name for item in left_out.items_in(plan, left_out.systems_of(plan)) if item.kind != FILE}
+    secrets = {item.name for item in left_out.items_in(plan, left_out.owners_of_copies(plan)) if item.kind != FILE}
     return [change for change in changes if change.partition("=")[0] not in secrets - set(own)]
 
 
@@ -115,7 +131,7 @@ def refuse_other_settings(changes: Sequence[str], plan_file: Path) -> None:
     if not changes:
         return
     plan = toml.read(plan_file) if plan_file.is_file() else {}
-    items = left_out.items_in(plan, [plan_file.parent / system for system in left_out.systems_of(plan)])
+    items = left_out.items_in(plan, [plan_file.parent / system for system in left_out.owners_of_copies(plan)])
     names = [item.name for item in items if item.kind != FILE]
     for name in (change.partition("=")[0] for change in changes):
         if name not in names:
@@ -147,7 +163,7 @@ def _completed(
 ) -> tuple[dict[str, Any], dict[str, str]]:
     """Fills in the markers in `data` and in the system files. Raises UsageError if an item is not supplied.
 
-    Returns the completed data, and a mapping from the path of each incomplete system file to its completed copy.
+    Returns the completed data, and a mapping from the path of each incomplete file or folder to its completed copy.
     """
     items = left_out.items_in(data, systems)
     values = _files(items, folder, supplies) | _secrets(items, supplies)
@@ -155,7 +171,11 @@ def _completed(
         raise _missing_items_error(missing, systems, folder, supplies)
     if not items:
         return data, {}
-    moved = {str(path): str(_completed_system(path, values)) for path in systems if left_out.items_in(None, [path])}
+    moved = {}
+    for path in systems:
+        if left_out.items_in(None, [path]):
+            copy = _completed_system(path, values)
+            moved |= {str(path): str(copy), str(sources.folder_of(path)): str(sources.folder_of(copy))}
     return left_out.map_texts(data, lambda text: _filled(_with_moved(text, moved), values)), moved
 
 

@@ -18,7 +18,9 @@ import tomli_w
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.formats import toml
 from onethrone.harness.formats.toml import Document, Problem, Table
+from onethrone.harness.plan import left_out
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.toml_system.schema import refuse_application_file
 
 SYSTEM, SETTINGS, ENSEMBLE = "system", "system_settings", "ensemble"
 TARGETS = "targets"
@@ -40,6 +42,7 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
         raise UsageError(
             f"{path}: this is a system file, not a plan", remedy=Message("Pass it as ", Option("system"), f" {path}")
         )
+    refuse_application_file(document, path, "plan")
     _refuse_old_plan(document, path)
     for table in (document, document.get("nemesis")):
         if isinstance(table, dict):
@@ -79,10 +82,12 @@ def rename_systems(document: Document, rename: Callable[[str], str]) -> None:
 
 
 def with_absolute_paths(document: Document, folder: Path) -> Document:
-    """Resolves the paths of system files, guarantees and workloads against `folder`, in place. Returns the document."""
+    """Resolves the paths of the files that a plan names against `folder`, in place. Returns the document."""
     rename_systems(document, lambda text: _absolute(text, folder))
     for table in system_tables(document):
         _make_references_absolute(table, folder)
+        for application in left_out.applications_of(table):
+            left_out.make_files_absolute(application, folder)
         for owner in (table, table.get("hosts")):
             if isinstance(owner, dict) and isinstance(by_host := owner.get("systems"), dict):
                 by_host |= {host: _absolute(text, folder) for host, text in by_host.items() if isinstance(text, str)}

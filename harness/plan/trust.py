@@ -67,6 +67,10 @@ _DATA = {
     "*_s": r"[\d. smhd]+",
     "fast_variant_of": ANY_TEXT,
     "workload.writes": ANY_TEXT,
+    "applications.name": r"\w[\w.-]*",
+    "applications.restart": r"[\w:-]+",
+    "applications.rules_out": ANY_TEXT,
+    "applications.original.*": ANY_TEXT,  # an untrusted plan loses it
     "images": ANY_TEXT,  # only a digest is taken from it, for an image that the system names
     **dict.fromkeys(("length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), ANY_TEXT),
     **dict.fromkeys(("hosts.network", "hosts.addresses.*", "hosts.never", "hosts.unsupported_faults"), ANY_TEXT),
@@ -88,6 +92,13 @@ _EFFECTS = {
     "notify.url": "results are sent to this URL, along with the value of any environment variable that it names",
     "install": "this command runs on this machine",
     **dict.fromkeys(("guarantees", "workload.client"), "this Python code runs on this machine"),
+    "applications.command": "this command runs on the application's host",
+    "applications.files.*": "this file or folder is sent from this machine to the application's host",
+    "applications.pypi": "pip may run the build scripts of this package and its dependencies on this machine",
+    **dict.fromkeys(
+        ("applications.write", "applications.list", "applications.read"),
+        "this request is sent to the cluster, along with the value of any environment variable that it names",
+    ),
     "link": "files are written and deleted through this symlink",
     "system.*": "this setting is passed to the system, which may execute what it refers to",
 }
@@ -123,6 +134,11 @@ class UnsafeValue(NamedTuple):
         return self.is_system and bool(notation.file_in(self.value))
 
     @property
+    def is_application_file(self) -> bool:
+        """True if the value is the path of a file or folder that is sent to an application's host."""
+        return self.key.startswith("applications.files.")
+
+    @property
     def reaches_plug_in(self) -> bool:
         """True if merely creating the system under test, as a dry run does, might execute the value or read a user's
         file.
@@ -131,7 +147,7 @@ class UnsafeValue(NamedTuple):
             description = Path(notation.file_in(self.value))
             checks = (_depends_on_settings, _configures_plug_in, _names_your_files, _needs_compose)
             return any(check(description) for check in checks)
-        return self.is_system or _matches(self.key, ("system.*", "ensemble.*", _LEFT_OUT))
+        return self.is_system or _matches(self.key, ("system.*", "ensemble.*", "applications.*", _LEFT_OUT))
 
 
 class Trust(NamedTuple):
@@ -192,6 +208,9 @@ def admit(
     keys = {item.key for item in unsafe_values(document)}
     unused = [key for key in trust.replaced if key in keys or any(other.startswith(f"{key}.") for other in keys)]
     admitted = _without(document, {*CONSENT, *unused})
+    for table in system_tables(admitted):
+        for application in left_out.applications_of(table):
+            application.pop("original", None)  # the sender must not choose which of your files a generated test runs
     if not trust.granted:
         links = _links_out(resumed) if resumed else ()
         if unsafe := [*unsafe_values(admitted), *_left_out(admitted, path.parent), *also, *links]:
@@ -260,6 +279,8 @@ def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
             inside = [line for file in notation.files_in(item.value) for line in _system_file_lines(Path(file))]
         elif item.key == "hosts.ssh_config":
             inside = _ssh_lines(folder / item.value)
+        elif item.is_application_file and not left_out.items_in(item.value):
+            inside = [_text(folder / item.value)]
         lines += _indented(f"{item.key} = {item.value}", 2)
         if effect:
             lines.append(f"    ({effect})")
@@ -386,7 +407,7 @@ def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
 
 def _left_out(document: dict[str, Any], folder: Path) -> Iterator[UnsafeValue]:
     """Yields an entry for each file or secret that a pack left out, saying where on this machine it would come from."""
-    for item in left_out.items_in(document, left_out.systems_of(document)):
+    for item in left_out.items_in(document, left_out.owners_of_copies(document)):
         yield UnsafeValue(_LEFT_OUT, supplies.describe(item, folder))
 
 
@@ -407,14 +428,14 @@ def _links_out(folder: Path) -> Iterator[UnsafeValue]:
 def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue], *, with_old_keys: bool = False) -> str:
     """Returns the HMAC of a plan's path, unsafe values and consent, or "" if it has no unsafe values and no consent.
 
-    The seal also covers the content of system files and SSH configs in the plan's folder. `with_old_keys` computes the
-    seal as release 0.5 did.
+    The seal also covers the content of system files, applications' files and SSH configs in the plan's folder.
+    `with_old_keys` computes the seal as release 0.5 did.
     """
     unsafe, consent = [*unsafe_values(document), *also], _consent(document)
     if not unsafe and not consent:
         return ""
     folder = Path(os.path.realpath(path.parent))  # not of the file: it may be a link to a plan of yours
-    named = [folder / item.value for item in unsafe if item.key == "hosts.ssh_config"]
+    named = [folder / item.value for item in unsafe if item.key == "hosts.ssh_config" or item.is_application_file]
     for description in (folder / notation.file_in(item.value) for item in unsafe if item.is_description):
         named += [description, *_copies(description)]
     contents = [hashlib.sha256(_content(file)).hexdigest() for file in named if file.is_relative_to(folder)]

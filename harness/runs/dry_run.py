@@ -18,6 +18,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.lab import PROVISIONER
 from onethrone.harness.plan import generated_schedule, run_length, trust
+from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, roles_of, system_of
@@ -79,11 +80,13 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     assumed = {name: "" for name, backend in BACKENDS.items() if backend.common or backend in asked_for}
     capabilities = run_schedule.usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, assumed), system, plan)
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
-    unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), is_untrusted)
+    listed = plan if is_untrusted else plan.replace(applications=None)  # your own get a shorter description below
+    unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(listed.to_toml())), Path(), is_untrusted)
     if registry.is_compose(plan.system) and not is_untrusted:
         unsafe = []  # it would only list the system file that Onethrone generated
     is_whole = verbose or is_untrusted
     lines = [*unsafe, *_describe_hosts(plan, system, ensemble, is_whole)]
+    lines += [line for application in plan.applications or () for line in _describe_application(application)]
     if is_whole or not host_spec(plan.hosts).provisioned:
         lines += [*_describe_each_host(plan, system, ensemble, directory), ""]
     lines += _describe_schedule(schedule) if is_whole or fixed_schedule else [_sum_up(schedule)]
@@ -162,6 +165,20 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_command
         command = f": {command or _one_line(service.argv)}" if with_commands or not spec.provisioned else "."
         what = f": the image {service.container.image}" if service.container else command
         yield f"An extra host runs {describe_service(service)}{what}"
+
+
+def _describe_application(application: ApplicationPlan) -> Iterator[str]:
+    """Yields lines about how the run would start an application, and which requests it would send."""
+    yield f"Tests the application {application.title} with up to {application.rate_per_s:g} requests per second:"
+    if application.command:
+        yield f"  runs on a host of its own: {application.command}"
+    if needs := [*application.files, *application.pypi]:
+        yield f"  sends to that host: {', '.join(needs)}"
+    for verb, request in (("writes", application.write), ("lists", application.list), ("reads", application.read)):
+        if request:
+            yield f"  {verb} with: {request}"
+    if application.kind == "http" and not application.list:
+        yield "  measures only downtime; counting lost and duplicate writes takes `write` and `list`"
 
 
 def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:

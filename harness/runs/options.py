@@ -26,10 +26,13 @@ import msgspec
 from onethrone.checker.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.filesystem import files, provenance
+from onethrone.harness.formats import toml
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan import (
+    application_checks,
+    application_files,
     application_options,
     candidate_options,
     checks,
@@ -98,7 +101,8 @@ def plan_of(
     plan = system_option.apply(plan, system) if system else plan
     plan = _with_compose_file(plan, options | {"settings": changes}, resources, dry_run)
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
-    plan = _checked(with_settings(_with_service_names(plan), changes), source.plan or "")
+    plan = _with_complete_applications(with_settings(plan, changes), options)
+    plan = _checked(_with_service_names(plan), source.plan or "")
     if source.plan_file and plan.time.speedup != saved_speedup:
         plan = _rescale_to_speedup(saved_speedup, plan, options, resources)
     plan = _with_spares(plan, source.plan or "")
@@ -111,6 +115,7 @@ def plan_of(
         plan = with_consent(plan, options)
         if source.plan_file and provenance.in_run(source.plan_file):
             notices += original_system.notices(plan)
+    notices += application_options.notices(plan.applications)
     return plan, [*notices, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 
 
@@ -153,7 +158,7 @@ def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
     if not options.get("trust") and (error := untrusted_error(options)):
         raise error
     folders.check_writable(results_of(options))
-    plan = read(source.plan_file) if source.plan_file else plans.Plan()
+    plan = _read_before_boot(source.plan_file) if source.plan_file else plans.Plan()
     lab = with_host_spec(
         msgspec.structs.replace(plan.hosts, systems={}), provisioners.parse(default_hosts(str(guessed)))
     )
@@ -164,6 +169,7 @@ def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
     plan = overridden(plan, cast(Options, {**options, "schedule": source.schedule}))
     unknown_yet = {"never": (), "latency_s": None, "jitter_s": None}
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, **unknown_yet))
+    plan = _with_complete_applications(plan, options)
     checks.check(plan, source.plan or "")
     services = plans.hosts_of_services(plan)
     possible_members = set(services.values())
@@ -176,6 +182,22 @@ def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
     if not has_schedule:
         _check_schedule_can_be_generated(plan, options)
     return plan
+
+
+def _read_before_boot(path: Path) -> plans.Plan:
+    """Reads a plan with its applications. Those of a saved run are skipped, since a pack may lack parts of them."""
+    plan, problems = read(path), list[toml.Problem]()
+    entries = None if provenance.in_run(path) else plan.applications
+    plan = plan.replace(applications=application_files.all_loaded(entries, path.parent, problems))
+    toml.raise_problems(path, problems)
+    return plan
+
+
+def _with_complete_applications(plan: plans.Plan, options: Options) -> plans.Plan:
+    """Returns the plan with its applications' defaults filled in. Raises UsageError for a mistake in --application."""
+    if options.get("application"):
+        application_options.check_given(plan)
+    return application_checks.completed(plan)
 
 
 def _check_schedule_can_be_generated(plan: plans.Plan, options: Options) -> None:

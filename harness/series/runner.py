@@ -339,7 +339,8 @@ def program_hash(plan: Plan) -> str:
     custom = () if plan.workload.is_default else (plan.workload.client,)
     fast = (plan.time.speedup,) if plan.time.speedup > 1 else ()
     policy = (warning_policy.of_plan(plan),) if plan.fail_on or plan.accept else ()
-    return hashlib.sha256(msgspec.json.encode(tested + custom + fast + policy)).hexdigest()[:16]
+    applications = plan.applications or ()
+    return hashlib.sha256(msgspec.json.encode(tested + custom + fast + policy + applications)).hexdigest()[:16]
 
 
 def _length_s(plan: Plan) -> float:

@@ -182,6 +182,7 @@ class Service:
         aliases: Its other names: `container_name`, `hostname`, and the aliases of its networks.
         ports: The container's ports that the file publishes or exposes.  None of them is published in a lab.
         published_ports: Those of `ports` that the file publishes.
+        port_mapping: Maps each port that Compose would publish on the user's machine to the container's port.
         depends_on: What has to be true of other services before it first starts.
         restart: Compose's policy: `no`, `always`, `on-failure`, `on-failure:COUNT` or `unless-stopped`.
         built_from: The same for all services whose images are built from one Dockerfile.  Empty without a `build`.
@@ -192,6 +193,7 @@ class Service:
     aliases: Sequence[str] = ()
     ports: Sequence[int] = ()
     published_ports: Sequence[int] = ()
+    port_mapping: Mapping[int, int] = field(default_factory=dict)
     depends_on: Mapping[str, Condition] = field(default_factory=dict)
     restart: str = "no"
     built_from: str = ""

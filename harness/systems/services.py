@@ -28,7 +28,7 @@ from onethrone.nemesis.faults import FAULT_TYPES
 LOG = "service.log"
 ONLY_SERVERS = "this fault type can only target a server, not a supporting service"
 _NAME = re.compile(r"\w[\w.-]{0,199}", re.ASCII)
-_RESTART = re.compile(r"no|always|unless-stopped|on-failure(:[0-9]{1,9})?")
+RESTART_POLICY = re.compile(r"no|always|unless-stopped|on-failure(:[0-9]{1,9})?")
 
 
 class _Unparsed:
@@ -157,7 +157,7 @@ def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> 
             raise UsageError(
                 f"{name!r} is already in use, or is not a valid name for a server or service", remedy=remedy
             )
-        if not _RESTART.fullmatch(startup.restart):
+        if not RESTART_POLICY.fullmatch(startup.restart):
             remedy = "Use no, always, unless-stopped, on-failure or on-failure:COUNT."
             raise UsageError(f"{name}: unknown restart policy {startup.restart!r}", remedy=remedy)
         for other, condition in startup.depends_on.items():

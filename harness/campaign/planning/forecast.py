@@ -60,6 +60,8 @@ class TargetForecast(msgspec.Struct, frozen=True):
     """The fault types in its fault sets that need something that most hosts do not have, such as a power command."""
     per_lab: bool = False
     """True if `runs` is per lab, because the number of parallel labs depends on what the machine can handle."""
+    applications: list[str] = []
+    """The names of the user's applications that its runs test."""
 
 
 class Forecast(msgspec.Struct, frozen=True):
@@ -141,6 +143,7 @@ def _forecast_target(
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
         uncommon=_uncommon_fault_types(run, set().union(*fault_sets.values())) if run else [],
         per_lab=not plan.hosts.jobs and any(sizes[ensemble] for ensemble in plans.local_ensembles(plan)),
+        applications=[application.title for application in target.applications or ()],
     )
 
 
@@ -230,6 +233,8 @@ def _describe_target(target: TargetForecast, verbose: bool) -> Iterator[str]:
         size = f"{sizes} candidates, {plural(target.stores, 'lock server')}"
     faults = plural(len(set().union(*target.fault_sets.values())), "fault type")
     yield f"{size}, {faults}, {plural(len(target.checked), 'guarantee')}"
+    if target.applications:
+        yield f"applications: {', '.join(target.applications)}"
     if target.uncommon:
         yield f"faults that many hosts do not support, and that are skipped there: {', '.join(target.uncommon)}"
     if verbose:

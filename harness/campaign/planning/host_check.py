@@ -102,7 +102,8 @@ def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None])
         for target in plan.targets:
             if target.name in with_fast_variant:  # checking its fast variant is enough
                 continue
-            if runs_on(plan, target, ensemble) and not registry.is_simulated(target.system_name):
+            may_not_start = target.applications or not registry.is_simulated(target.system_name)
+            if runs_on(plan, target, ensemble) and may_not_start:
                 log(f"checking that {target.name} starts on {ensemble}")
                 try:
                     with _scratch_folder(results) as folder, working("checking that the servers start"):

@@ -41,7 +41,18 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, custom, generated_schedule, run_length, toml_document, trust, warning_policy
+from onethrone.harness.plan import (
+    application_checks,
+    application_files,
+    checks,
+    custom,
+    generated_schedule,
+    run_length,
+    toml_document,
+    trust,
+    warning_policy,
+)
+from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.file import independent_problems
 from onethrone.harness.plan.hosts import address_problems, with_host_spec
 from onethrone.harness.plan.options import (
@@ -163,6 +174,8 @@ class Target(msgspec.Struct, frozen=True):
     workload: WorkloadPlan = WorkloadPlan()
     guarantees: tuple[str, ...] | None = None
     """Custom guarantees to check."""
+    applications: tuple[ApplicationPlan, ...] | None = None
+    """The user's applications, which get requests throughout each run."""
     known_limits: tuple[KnownLimit, ...] | None = None
     deadlines: DeadlinesPlan = DeadlinesPlan()
     limits: LimitsPlan = LimitsPlan()
@@ -392,6 +405,7 @@ def from_document(document: Document, path: Path | None = None, *, limit_is_opti
     plan = toml_document.decode(document, CampaignPlan, unreadable)
     if path and plan.hosts.ssh_config:
         plan = with_hosts(plan, ssh_config=str(path.resolve().parent / plan.hosts.ssh_config))
+    plan = _with_applications(plan, path.parent if path else Path(), unreadable)
     plan = _with_defaults(plan, document)
     toml.raise_problems(path or "", [*unreadable, *independent_problems(unreadable, _problems(plan))])
     toml.raise_problems(path or "", list(_too_slow(plan)))
@@ -402,6 +416,15 @@ def from_document(document: Document, path: Path | None = None, *, limit_is_opti
         path or "", [problem for target in plan.targets for problem in _too_short(plan, target, limit_is_option)]
     )
     return plan
+
+
+def _with_applications(plan: CampaignPlan, folder: Path, problems: list[Problem]) -> CampaignPlan:
+    """Returns the plan with its targets' applications loaded, from paths that start in `folder`. Raises UsageError."""
+    targets = []
+    for number, target in enumerate(plan.targets, 1):
+        applications = application_files.all_loaded(target.applications, folder, problems, f"targets {number}")
+        targets.append(msgspec.structs.replace(target, applications=applications))
+    return msgspec.structs.replace(plan, targets=tuple(targets))
 
 
 def with_hosts(plan: CampaignPlan, **keys: object) -> CampaignPlan:
@@ -565,6 +588,7 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         ),
         workload=target.workload,
         guarantees=target.guarantees,
+        applications=target.applications,
         known_limits=target.known_limits,
         fail_on=plan.fail_on,
         accept=plan.accept,
@@ -591,13 +615,21 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
     for index, (target, table) in enumerate(zip(plan.targets, tables, strict=False)):
         name = _default_name(target, targets) if "system" in table and "name" not in table else target.name
         servers = target.servers if "servers" in table else _default_sizes(plan, target)
-        targets[index] = msgspec.structs.replace(target, name=name, servers=servers)
+        targets[index] = _with_complete_applications(plan, msgspec.structs.replace(target, name=name, servers=servers))
     offered = [plan.fault_sets if "fault_sets" in document else _default_fault_sets(target) for target in targets]
     plan = msgspec.structs.replace(
         plan, fault_sets=plan.fault_sets | {name: own[name] for own in offered for name in own}
     )
     fitted = tuple(_with_useful_fault_sets(plan, each, own) for each, own in zip(targets, offered, strict=True))
     return msgspec.structs.replace(plan, targets=fitted)
+
+
+def _with_complete_applications(plan: CampaignPlan, target: Target) -> Target:
+    """Returns the target with the defaults of its applications filled in, such as their names."""
+    with suppress(UsageError):  # `_problems` reports this error
+        if target.applications and (run := any_run(plan, target)):
+            return msgspec.structs.replace(target, applications=application_checks.completed(run).applications)
+    return target
 
 
 def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:

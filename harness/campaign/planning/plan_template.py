@@ -111,6 +111,7 @@ max_notification_interval_ms = 1000
 #
 # [[targets]]
 # system = "zookeeper"                                        # a real system; see docs/systems.md
+# applications = [{{ file = "shop.toml" }}]                   # your application; see docs/applications.md
 # limit_s = 600.0                                             # the length of its runs; overrides [time] limit_s
 
 [time]                        # timing of each run

@@ -59,7 +59,9 @@ def uploads_of(plan: CampaignPlan) -> set[Path]:
     """Returns the files and folders that the plan's labs upload from the user's disk."""
     servers = [system_of(run).server(host) for run in _sample_runs(plan) for host in host_names(run)]
     servers += [service for run in _sample_runs(plan) for service in system_of(run).profile().services]
-    return {_absolute(each.upload) for server in servers for each in server.needed_programs if each.upload}
+    paths = [each.upload for server in servers for each in server.needed_programs if each.upload]
+    paths += [path for run in _sample_runs(plan) for each in run.applications or () for path in each.files.values()]
+    return set(map(_absolute, paths))
 
 
 def with_schedule_in(folder: Path, run: Plan) -> Plan:

@@ -3,6 +3,7 @@
     test/test_pysyncobj_durability.py      the system, its release and settings, and the faults as data
     test/test_pysyncobj_durability.toml    only if the plan has other options, such as observers or deadlines
     test/thing.toml, thing.files/          only for a system file whose original is not on this machine
+    test/application-NAME.toml             likewise for an application, with its files in applications.files/
     .packed-test/                          a variant for packs, if the test needs the user's files. It runs a copy.
 
 The rules:
@@ -36,7 +37,7 @@ import msgspec
 import tomli_w
 
 from onethrone.checker.plural import plural
-from onethrone.harness.plan import custom, original_system, trust
+from onethrone.harness.plan import application_files, custom, left_out, original_system, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.original_system import Original
 from onethrone.harness.plan.schema import Plan
@@ -140,6 +141,10 @@ _WARN_OF_COPY = """\
         remedy = "To test your current code, pass its system file to --onethrone-system."
         warnings.warn(f"This test runs a saved copy of the code, in {HERE}. {remedy}", stacklevel=1)
 """
+_WARN_OF_APPLICATION_COPY = """\
+    remedy = "To test your current code, change `application` in this test's marker."
+    warnings.warn(f"This test runs a saved copy of the application, in {HERE}. {remedy}", stacklevel=1)
+"""
 
 
 def runs_needed(failures: int, runs: int) -> int:
@@ -171,8 +176,8 @@ def write(plan: Plan, schedule: Schedule, case: ShrunkCase, explanation: str, ou
         if notation.is_file(plan.system)
         else None
     )
-    if original or _find_user_code(plan, None, _setting_values(plan), out).files:
-        _write(plan, schedule, case, explanation, out / PACKED_TEST, None)
+    if original or plan.applications or _find_user_code(plan, None, _setting_values(plan), out).files:
+        _write(_without_original_applications(plan), schedule, case, explanation, out / PACKED_TEST, None)
     return _write(plan, schedule, case, explanation, out / TEST, original)
 
 
@@ -203,6 +208,8 @@ def _write(
         definitions.append(
             f"SYSTEM = {code.literal(','.join([str(notation.SystemSpec(plan.system, release)), *by_host]))}"
         )
+    if plan.applications:
+        keywords.append(f"application={_application_source(plan, code, folder)},")
     if rest := _rest_of_plan(plan):
         trust.write(file.with_suffix(".toml"), tomli_w.dumps(rest))
         keywords.append(f"plan=HERE / {_literal(file.with_suffix('.toml').name)},")
@@ -230,7 +237,7 @@ def _write(
         keywords=textwrap.indent("\n".join(keywords), "    "),
         name=_identifier(f"no_{warning}") if warning else f"{_identifier(subject)}_holds",
         fixtures="onethrone_options" + (", monkeypatch" if code.files else ""),
-        preparation=code.preparation(),
+        preparation=code.preparation() + (_WARN_OF_APPLICATION_COPY if _has_saved_applications(plan) else ""),
     )
     file.write_text(text, encoding="utf-8")
     return file
@@ -324,11 +331,15 @@ def _find_user_code(plan: Plan, original: Original | None, settings: dict[str, A
     modules = [sys.modules.get(name.partition(":")[0]) for name in systems if ":" in name]
     plug_ins = [Path(module.__file__) for module in modules if module and module.__file__ and _is_local(module)]
     needed = [Path(os.path.normpath(Path(original.folder, name))) for name in original.needed] if original else []
+    applications = () if _has_saved_applications(plan) else plan.applications or ()
+    needed += [path for application in applications for path in application_files.original_files(application)]
     needed += [*plug_ins, *custom.files_of(plan)]
     needed += [Path(name) for name in systems if notation.is_file(name) and name != plan.system]
     needed += _paths_in_working_directory([plan.hosts.ssh_config, *settings.values()])
     if original:
         project = Path(original.folder)
+    elif applications and "folder" in applications[0].original:
+        project = Path(applications[0].original["folder"])
     elif needed and not plug_ins:
         project = needed[0].parent
     else:
@@ -362,6 +373,33 @@ def _paths_in_working_directory(values: list[Any]) -> list[Path]:
         else:
             items.append(value)
     return [Path(item) for item in items if str(item).startswith(f"{Path.cwd()}/") and os.path.exists(item)]
+
+
+# ---- the applications ------------------------------------------------------------------------------------------------
+
+
+def _has_saved_applications(plan: Plan) -> bool:
+    """Returns True if the test has to run copies of the applications, because their originals are not known."""
+    return not all(application.original for application in plan.applications or ())
+
+
+def _without_original_applications(plan: Plan) -> Plan:
+    """Returns the plan for the test in a pack, whose recipient does not have the user's application."""
+    applications = [msgspec.structs.replace(application, original={}) for application in plan.applications or ()]
+    return plan.replace(applications=tuple(applications) or None)
+
+
+def _application_source(plan: Plan, code: _UserCode, folder: Path) -> str:
+    """Returns the source of the marker's `application`. If the test runs copies, writes them into `folder`."""
+    if not _has_saved_applications(plan):
+        entries = [application.original for application in plan.applications or ()]
+        return code.literal([entry["file"] if entry.keys() == {"file"} else entry for entry in entries])
+    sources = []
+    for application in application_files.with_copies(_without_original_applications(plan).applications, folder) or ():
+        name = left_out.TEST_APPLICATIONS.replace("*", _identifier(application.title))
+        (folder / name).write_text(tomli_w.dumps(msgspec.to_builtins(application)), encoding="utf-8")
+        sources.append(f'f"{{HERE}}/{name}"')
+    return f"[{', '.join(sources)}]"
 
 
 # ---- the plan --------------------------------------------------------------------------------------------------------

@@ -128,6 +128,7 @@ class _Port(_Table, frozen=True):
 
     target: int
     protocol: str = "tcp"
+    published: int | str = ""
 
 
 class _Limit(_Table, frozen=True):
@@ -320,6 +321,7 @@ def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mappin
             aliases=tuple(alias for alias in dict.fromkeys(model.aliases_of(name, number)) if alias and alias != own),
             ports=tuple(dict.fromkeys(_ports(entry))),
             published_ports=_published_ports(entry),
+            port_mapping=dict(_port_mapping(entry)),
             depends_on={
                 replica: dependency.condition
                 for other, dependency in entry.depends_on.items()
@@ -436,6 +438,13 @@ def _ports(entry: Entry) -> Iterator[int]:
     for text in entry.expose:
         if match := re.fullmatch(r"(\d{1,5})(?:-(\d{1,5}))?(?:/tcp)?", text):
             yield from range(int(match[1]), int(match[2] or match[1]) + 1)
+
+
+def _port_mapping(entry: Entry) -> Iterator[tuple[int, int]]:
+    """Yields each single TCP port that Compose would publish on the user's machine, with the container's port."""
+    for port in entry.ports:
+        if port.protocol == "tcp" and re.fullmatch(r"[0-9]{1,5}", str(port.published)):
+            yield int(port.published), port.target
 
 
 def _restart(entry: Entry) -> str:

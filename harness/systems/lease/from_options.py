@@ -75,7 +75,7 @@ def document(options: CandidateOptions, folder: Path) -> Document:
     scripts, builds = split_scripts_and_uploads(needs.paths)
     uploads = {_upload_key(name, number): (name, path) for number, (name, path) in enumerate(builds.items(), 1)}
     links = [_link_command(label, name) for label, (name, _) in uploads.items()]
-    packages, version = _packages(options.pypi)
+    packages, version = pypi_programs(options.pypi)
     if image and packages:
         raise UsageError(
             "cannot be used when the candidate is a container image; install the package in the image instead",
@@ -239,7 +239,7 @@ def _link_command(label: str, name: str) -> str:
     return f"{mkdir}ln -sfn -- {{programs}}/{label} {shlex.quote(name)}"
 
 
-def _packages(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], dict[str, str | float]]:
+def pypi_programs(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], dict[str, str | float]]:
     """Converts `--pypi` requirements to (entries of `[programs]`, settings). Raises UsageError for an invalid one.
 
     The version of the first package becomes the setting `version`.

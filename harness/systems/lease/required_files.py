@@ -109,7 +109,7 @@ class RequiredFiles:
         path = self._resolve(word)
         if re.fullmatch(r"python[\d.]*", path.name) and os.path.isfile(path.parent.parent / "pyvenv.cfg"):
             remedy = Message(
-                "Use python3 instead, and list the packages that the candidate imports with ", Option("pypi"), "."
+                "Use python3 instead, and list the packages that your program imports with ", Option("pypi"), "."
             )
             raise UsageError(
                 f"{word} is part of a virtual environment, which only works on this machine", remedy=remedy
@@ -147,7 +147,7 @@ class RequiredFiles:
         """
         path = self._resolve(text)
         if Path(os.path.realpath(os.path.expanduser("~"))).is_relative_to(os.path.realpath(path)):
-            remedy = "Move the candidate's files into a folder of their own."
+            remedy = "Move your program's files into a folder of their own."
             raise UsageError(f"{text} would send your whole home directory to the hosts", remedy=remedy)
         is_inside = path.is_relative_to(self._folder)
         name = str(path.relative_to(self._folder)) if is_inside else path.name

@@ -25,7 +25,7 @@ import tomli_w
 from msgspec import Meta
 
 from onethrone.checker import catalog, synonyms
-from onethrone.harness import UsageError
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.filesystem import provenance
 from onethrone.harness.formats import toml
 from onethrone.harness.formats.toml import Problem, out_of_range
@@ -70,7 +70,30 @@ def document_of(path: Path) -> toml.Document:
     """
     if is_compose_file(path):
         return {"compose": path.name, "name": _name_of_compose_file(path)}
-    return toml.read(path, noun="system file")
+    document = toml.read(path, noun="system file")
+    refuse_application_file(document, path, "system file")
+    return document
+
+
+def is_application_file(document: toml.Document) -> bool:
+    """Returns True if a document has the top-level keys of an application file (`harness.plan.application`)."""
+    is_system_or_plan = any(key in document for key in ("start", "compose", "patterns", "system", "hosts"))
+    return not is_system_or_plan and any(isinstance(document.get(key), str) for key in ("write", "read", "command"))
+
+
+def refuse_application_file(document: toml.Document, path: Path, noun: str) -> None:
+    """Raises UsageError if what should be a `noun` is an application file, or has an `[application]` table."""
+    if is_application_file(document):
+        remedy = Message("Pass it as ", Option("application", str(path)), ".")
+        raise UsageError(f"this is an application file, not a {noun}", where=str(path), remedy=remedy)
+    for key in ("application",) if noun == "plan" else ("application", "applications"):
+        if isinstance(document.get(key), dict | list):
+            remedy = Message(
+                "Move its keys into a file of their own, and pass that file to ",
+                Option("application"),
+                ". In a plan, call the table [[applications]].",
+            )
+            raise UsageError(f"a {noun} cannot have the table [{key}]", where=str(path), remedy=remedy)
 
 
 def compose_file_of(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> Path | None:
