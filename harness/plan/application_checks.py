@@ -247,10 +247,13 @@ def _variable_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str]
     """Yields (key, message) for each `${NAME}` that is not set in the environment."""
     texts = [(key, getattr(application, key)) for key in (*REQUESTS, "body")]
     texts += [("headers", value) for value in application.headers.values()]
+    texts += [("env", value) for value in application.env.values()]
     for key, text in texts:
         for name in VARIABLE.findall(text):
             if name == "value":
                 yield key, f"write {VALUE} without the $, which is for environment variables"
+            elif key == "env" and name.startswith("ONETHRONE_"):  # the run sets these on the application's host
+                continue
             elif name not in os.environ:
                 yield key, f"the environment variable {name} is not set; export it first"
 
