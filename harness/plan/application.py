@@ -92,6 +92,11 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
         """The name that identifies the application in the history and the results."""
         return self.name or self.service
 
+    def given_keys(self) -> dict[str, Any]:
+        """Returns the keys that differ from their defaults, as plain data for a TOML table."""
+        defaults = msgspec.structs.asdict(ApplicationPlan())
+        return {key: value for key, value in msgspec.structs.asdict(self).items() if value != defaults[key]}
+
     def entry(self, host: str) -> dict[str, Any]:
         """Returns the application's entry in the `run` op, given the host that it runs on."""
         entry = ApplicationEntry(

@@ -149,18 +149,18 @@ def own_problems(application: ApplicationPlan) -> Iterator[Problem]:
 
 def _combination_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str]]:
     """Yields (key, message) for each key that is missing, or that would have no effect."""
-    given = msgspec.to_builtins(application)
+    given = application.given_keys()
     if not (application.write or application.read or application.command):
         yield "", 'the application needs `write` and `list`, or `read`, or `command`, as in read = "http://api:8080/"'
         return
     if application.write and application.read:
         yield "read", "cannot be combined with `write`; remove it, or describe a second application"
     for key, needed in _NEEDS.items():
-        if given.get(key) and needed not in given:
+        if key in given and needed not in given:
             yield key, f"has no effect without `{needed}`; add that key, or remove this one"
     if application.kind == "program":
         for key in ("headers", "timeout_s"):
-            if given.get(key):
+            if key in given:
                 yield key, "applies only to HTTP requests, and a client program gets none; remove this key"
     elif application.rules_out and not application.list:
         yield "rules_out", "lost and duplicate writes are counted only with `write` and `list`; add these keys"

@@ -22,10 +22,8 @@ import os
 import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
 from urllib.parse import quote
 
-import msgspec
 from msgspec.structs import replace
 
 from onethrone.harness import Message, Option, UsageError, joined, masking
@@ -74,7 +72,7 @@ def loaded(entry: ApplicationPlan, folder: Path, problems: list[Problem], at: st
     entry = replace(entry, folder="", upload=tuple(_absolute(path, folder) for path in entry.upload))
     if not entry.file:
         entry = replace(entry, folder=str(folder) if entry.command else "")
-        return replace(_with_files(entry, folder, problems, at), original=msgspec.to_builtins(entry))
+        return replace(_with_files(entry, folder, problems, at), original=entry.given_keys())
 
     path = Path(_absolute(entry.file, folder))
     shown, original = Path(os.path.relpath(path)), replace(entry, file=str(path))
@@ -84,7 +82,7 @@ def loaded(entry: ApplicationPlan, folder: Path, problems: list[Problem], at: st
     in_file: list[Problem] = []
     application = _with_files(_merged(base, entry), Path(_absolute(base.folder, path.parent)), in_file, "")
     toml.raise_problems(shown, in_file)
-    return replace(application, original=msgspec.to_builtins(original))
+    return replace(application, original=original.given_keys())
 
 
 def _absolute(path: str, folder: Path) -> str:
@@ -115,8 +113,7 @@ def _read(path: Path) -> ApplicationPlan:
 
 def _merged(base: ApplicationPlan, entry: ApplicationPlan) -> ApplicationPlan:
     """Returns the application of a file, overridden by the other keys of the entry that names the file."""
-    changes: dict[str, Any] = {key: getattr(entry, key) for key in msgspec.to_builtins(entry)}
-    changes |= {
+    changes = entry.given_keys() | {
         "file": "",
         "upload": (*base.upload, *entry.upload),
         "pypi": tuple(dict.fromkeys([*base.pypi, *entry.pypi])),
@@ -195,16 +192,18 @@ def is_copy(path: str) -> bool:
 
 
 def original_files(application: ApplicationPlan) -> list[Path]:
-    """Returns the user's application file, or else the files that the original command names.
+    """Returns the files that the user's entry names: an application file, uploads, and the files in its command.
 
     Files that these only import are left out, because a fix may well remove such a module.
     """
     original = application.original
-    if "file" in original:
-        return [Path(original["file"])]
-    named = [name for name in application.files if name != "." and name in original.get("command", "")]
-    paths = [Path(original["folder"], name) for name in named if "folder" in original]
-    return [path for path in paths if path.exists()]
+    paths = [Path(path) for path in (original.get("file"), *original.get("upload", ())) if path]
+    if folder := original.get("folder"):
+        named = [
+            Path(folder, name) for name in application.files if name != "." and name in original.get("command", "")
+        ]
+        paths += [path for path in named if path.exists()] or [Path(folder)]
+    return paths
 
 
 def changed_files(applications: Sequence[ApplicationPlan]) -> Iterator[str]:

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 
 from onethrone.harness import UsageError, masking
-from onethrone.harness.plan.application import ApplicationPlan
+from onethrone.harness.plan.application import VARIABLE, ApplicationPlan
 from onethrone.harness.systems import application_on_host
 from onethrone.harness.systems.interface import Ensemble, Profile, Program, ServerSpec, Startup, System
 from onethrone.harness.systems.services import WithMoreServices, host_of, service
@@ -28,7 +28,6 @@ from onethrone.harness.systems.toml_system.placeholders import fill
 
 USER = "nobody"
 CONFIGURATION = "commands.json"
-_VARIABLE = re.compile(r"\$\{(\w+)\}")
 
 
 def with_applications(system: System, applications: Iterable[ApplicationPlan], ensemble: Ensemble) -> System:
@@ -128,4 +127,4 @@ def with_variables(text: str, ours: Mapping[str, str] | None = None) -> str:
         masking.hide([value])
         return value
 
-    return _VARIABLE.sub(value_of, text)
+    return VARIABLE.sub(value_of, text)

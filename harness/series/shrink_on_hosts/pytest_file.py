@@ -346,6 +346,8 @@ def _find_user_code(plan: Plan, original: Original | None, settings: dict[str, A
         project = Path.cwd()
     relative = {str(path): os.path.relpath(path, project) for path in needed}
     paths = {path: ("PROJECT", name) for path, name in relative.items()}
+    for folder in filter(None, (application.original.get("folder") for application in applications)):
+        paths[folder] = ("PROJECT", os.path.relpath(folder, project))
     if needed and project != project.parent:
         paths[str(project)] = ("PROJECT", ".")
     if is_copy := notation.is_file(plan.system) and not original:
@@ -397,7 +399,7 @@ def _application_source(plan: Plan, code: _UserCode, folder: Path) -> str:
     sources = []
     for application in application_files.with_copies(_without_original_applications(plan).applications, folder) or ():
         name = left_out.TEST_APPLICATIONS.replace("*", _identifier(application.title))
-        (folder / name).write_text(tomli_w.dumps(msgspec.to_builtins(application)), encoding="utf-8")
+        (folder / name).write_text(tomli_w.dumps(application.given_keys()), encoding="utf-8")
         sources.append(f'f"{{HERE}}/{name}"')
     return f"[{', '.join(sources)}]"
 
