@@ -167,7 +167,7 @@ def test_a_mistake_is_located_in_the_application_file(text: str, message: str) -
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ("run --hosts lab:3 --system web/shop.toml", "Pass it as --application web/shop.toml"),
+        ("run --hosts lab:3 --system web/shop.toml", "this is an application file, not a system file"),
         ("run --plan web/shop.toml", "Pass it as --application web/shop.toml"),
         ("run --hosts lab:3 --system table.toml", "cannot have the table [application]"),
         ("run --store none --candidate true --application true", "a lock test cannot have applications"),
