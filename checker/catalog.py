@@ -95,6 +95,11 @@ def guarantees_of(election: ElectionKind) -> Mapping[str, Guarantee]:
     return {name: guarantees()[name] for name in names}
 
 
+def cluster_guarantees_of(election: ElectionKind) -> Mapping[str, Guarantee]:
+    """Returns `guarantees_of(election)` without the guarantees about the user's applications and services."""
+    return {name: guarantee for name, guarantee in guarantees_of(election).items() if guarantee.is_about_cluster}
+
+
 def election_of(names: Iterable[str]) -> ElectionKind:
     """Returns a run's kind of election, given the names of the guarantees that it has results for."""
     return AMONG_SERVERS if guarantees_of(THROUGH_LEASE).keys().isdisjoint(names) else THROUGH_LEASE

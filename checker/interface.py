@@ -117,6 +117,7 @@ class Guarantee:
             is inconclusive.
         declared_with: Another guarantee whose deadline it shares. Either both are enforced or neither is.
         needs_faults: Whether it can only be checked if the faults are known, which they are not in imported logs.
+        is_about_cluster: False for a guarantee about the user's applications or services. No system declares it.
         election: The kind of election that it applies to.
         per_group: Whether `check` is called with the table of each group. Otherwise it gets the table of the whole run.
         deadline: Its deadline, if systems state one.
@@ -138,6 +139,7 @@ class Guarantee:
     presumed: bool = False
     declared_with: str = ""
     needs_faults: bool = True
+    is_about_cluster: bool = True
     election: ElectionKind = AMONG_SERVERS
     per_group: bool = True
     deadline: DeadlineSpec | None = None

@@ -320,6 +320,7 @@ GUARANTEE = Guarantee(
     violation_types=(LOST_WRITE, DUPLICATE_WRITE, LOST_BY_CLUSTER, REFUSED_WRITE_APPLIED),
     applies_to=lambda run: any(entry.lists for entry in run.applications.values()),
     presumed=True,
+    is_about_cluster=False,
     per_group=False,
     stat_labels={"acknowledged": "writes acknowledged by applications"},
 )

@@ -235,6 +235,7 @@ GUARANTEE = Guarantee(
     violation_types=(UNHEALTHY, STAYED_DOWN),
     applies_to=lambda run: bool(_hosts(run)),
     presumed=True,
+    is_about_cluster=False,
     per_group=False,
     stat_labels={"services": "supporting services"},
 )

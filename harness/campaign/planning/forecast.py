@@ -126,7 +126,7 @@ def _forecast_target(
     election = THROUGH_LEASE if has_lease else AMONG_SERVERS
     fault_sets, left_out = _fault_sets(plan, target, run)
     unchecked = run_schedule.untestable(run, system_of(run), ensemble_of(run)).guarantees if run else {}
-    checked = [guarantee for guarantee in catalog.guarantees_of(election) if guarantee not in unchecked]
+    checked = [guarantee for guarantee in catalog.cluster_guarantees_of(election) if guarantee not in unchecked]
     if not (run and system_of(run).profile().replication):  # Only a primary has failover settings to check.
         checked = [guarantee for guarantee in checked if guarantee != "settings"]
     return TargetForecast(

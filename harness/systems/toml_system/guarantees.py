@@ -38,7 +38,7 @@ def specs_of(file: SystemFile) -> tuple[GuaranteeSpec, ...]:
     """Returns a `GuaranteeSpec` for each guarantee of an election among servers that can apply, declared or not."""
     return tuple(
         spec_of(file, name)
-        for name, guarantee in catalog.guarantees_of(AMONG_SERVERS).items()
+        for name, guarantee in catalog.cluster_guarantees_of(AMONG_SERVERS).items()
         if catalog.declared_as(name) == name
         if file.replication is not None or name in file.guarantees or "replication" not in guarantee.needs
     )
@@ -91,7 +91,7 @@ def problems(file: SystemFile) -> Iterator[Problem]:
                 name,
                 f"is part of the guarantee {whole}; remove this key, and list any exceptions in known_limits",
             )
-        elif name in catalog.guarantees_of(AMONG_SERVERS) and name not in declarable:
+        elif name in catalog.cluster_guarantees_of(AMONG_SERVERS) and name not in declarable:
             yield Problem(
                 "guarantees", name, "needs a Python plug-in, because patterns cannot provide the data to check it"
             )
@@ -119,7 +119,7 @@ def missing_requirements(file: SystemFile) -> dict[str, str | None]:
 
 def _declarable() -> dict[str, Guarantee]:
     """Returns the guarantees that a system file can declare, by name: those that need no server internals."""
-    guarantees = catalog.guarantees_of(AMONG_SERVERS)
+    guarantees = catalog.cluster_guarantees_of(AMONG_SERVERS)
     return {
         name: guarantee
         for name, guarantee in guarantees.items()
