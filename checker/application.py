@@ -1,157 +1,339 @@
-"""Decides when the application's client must be able to write (docs/checking.md, "availability").
+"""Decides when an application had to recover from an outage (docs/checking.md, "application-recovery").
 
-The application's client does not talk to a fixed server. It writes `via` a proxy, or asks the coordinators for the
-primary. Its *route* consists of the proxy and the services that the proxy uses, or else of the coordinators.
-The `availability` guarantee checks this client, and `checker.waits` measures its waits:
+An application is either one of the user's (`checker.facts.applications`), or the *automatic client*, which Onethrone
+runs through a proxy or the Sentinels. Its *route* consists of its own host, the services that it uses, and the
+coordinators. It is *required* to work while a healthy majority has a leader that accepts writes, and no fault or exit
+affects the route, that leader, or the links between them. A fault on the old leader is no excuse.
 
-    required    while the servers accept writes, and no fault or exit affects the route or its links to the primary
-    satisfied   when one of the client's writes is acknowledged
+    cluster       ok ok  x  x  x  ok ok ok ok ok ok ok ok ok ok ok ok ok
+    application   ok ok  x  x  x  x  x  x  x  x  x  x  x  x  x  x  x  ok
+    deadline             |<- failover deadline ->|<----- 60 s ----->|
 
-    writes to servers   ok ok  x  x  x  ok ok ok ok ok ok ok ok ok ok
-    through the proxy   ok ok  x  x  x  x  x  x  x  x  x  x  x  x  ok
-    wait                                |<------------------------>|
+An outage has two kinds of timers, which `checker.waits` measures:
+
+    overall   counts all the time in which the application was required to work
+    strict    runs only while nothing can excuse the application, and restarts whenever the healthy majority changes
 
 The rules:
 
-1.  Nothing is required before the client's first acknowledged write, because a setting or a password may be missing.
-    If none of its writes is ever acknowledged, the run is inconclusive.
-2.  In the best case, the timer restarts whenever the healthy majority changes, and after each fault on the route.
-    In the worst case, it only pauses.
-3.  A proxy that a fault hit directly may not have recovered properly, so the rest of that wait is uncertain.
-4.  If the harness only inferred that the port is a proxy for the primary, a missed deadline is a warning.
+1.  For the user's applications, no timer runs until one failover deadline after the outage began.
+2.  Their strict timers need all faults to be healed, or only servers to be down that refuse connections, among them
+    the old leader. After a fault that dropped packets, they pause while TCP may still be backing off.
+3.  The automatic client has short timeouts and a single connection. So its strict timers run whenever it is required to
+    work, and one success ends its outage.
+4.  An application that has stopped getting requests cannot show that it has recovered, so that time is uncertain. A
+    program that hangs on one request is still trying.
+5.  A proxy that a fault hit directly may not have recovered properly, so the rest of the automatic client's outage is
+    uncertain.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
-from typing import Final
+from itertools import pairwise
+from typing import Final, NamedTuple
 
-from onethrone.checker.facts import replicas, services, writes
-from onethrone.checker.facts.conditions import certain_majority
-from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS, Uncertainty
-from onethrone.checker.facts.intervals import FOREVER, Intervals, union
+from onethrone.checker.facts import applications, clients, outages, services, writes
+from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, leaders
+from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, ON_LINKS, Extent, Uncertainty
+from onethrone.checker.facts.faults import RecordedFault
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, StepFunction, union
+from onethrone.checker.facts.outages import Outage
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.plural import plural
+from onethrone.checker.history import Op
 from onethrone.checker.results import Reason
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty
 
 DEADLINE_MIN_NS: Final = 60_000_000_000
-"""The minimum deadline. A proxy's health check interval is unknown, so this allows three checks 20 s apart."""
+"""How long an application may take. A proxy's health check interval is unknown, so this allows three 20 s apart."""
+TCP_BACKOFF_MAX_NS: Final = 120_000_000_000
+"""The longest time between two retransmissions on Linux (TCP_RTO_MAX)."""
+ROLE_LAG_NS: Final = 3_000_000_000
+"""How far apart an outage and the change of roles that caused it may appear, since roles and requests are sampled."""
+REFUSING_FAULTS: Final = ("kill", "stop")
+"""The fault types that close a server's connections, and make its host refuse new ones."""
+
 PROXY_HIT: Final = Reason("service-faulted", "the application's proxy had exited or been hit by a fault")
 FEW_TRIES: Final = Reason("few-tries", "the application did not keep trying")
-INTERRUPTED: Final = Reason("uncertain", "faults came too often to give the application enough uninterrupted time")
 
 
-def deadline_ns(run: RunOp) -> int:
-    """Returns how long the application's client may take to find a primary that accepts writes."""
-    return max(DEADLINE_MIN_NS, run.convergence_ns + run.client_timeout_ns)
+class Application(NamedTuple):
+    """One of the user's applications, or the automatic client."""
+
+    via: str
+    """Its `Op.via`: the name of the user's application, or what the automatic client connects through."""
+    host: str = ""
+    """The host that it runs on. The automatic client has none."""
+    is_program: bool = False
+    """Whether it gets its next request only after it has answered."""
+
+    @property
+    def is_automatic(self) -> bool:
+        """Whether this is the automatic client."""
+        return not self.host
 
 
-def advice_on_guess(run: RunOp) -> str | None:
-    """Returns how to confirm the application's proxy if it is only a guess, or else None."""
-    if "via" not in run.inferred:
-        return None
-    return (
-        f"Onethrone only inferred that this port is a proxy for the {run.words.leader}. "
-        f"If it is one, add {run.inferred['via']} to [settings] in a system file, and an outage there fails the run"
-    )
+class Timers(NamedTuple):
+    """The timers of one outage."""
+
+    overall: Duty
+    strict: list[Duty]
 
 
-def certain_duties(table: Table, via: str) -> Iterator[Duty]:
-    """Yields a duty for each period in which a healthy, writable primary was certainly reachable through `via`.
-
-    `via` is the proxy or the coordinators that the application's client uses, as recorded in `Op.via`.
-    """
-    route = _route(table, via)
-    for since, until, majority in certain_majority(table).within(table.started_at, _checked_until(table)):
-        if majority and majority.primary in majority.hosts and not (majority.is_read_only or majority.is_gray):
-            for span in _route_affected(table, route, majority.primary).gaps(since, until):
-                yield Duty(route | {majority.primary}, *span, deadline_ns(table.run))
+def of_user(run: RunOp) -> list[Application]:
+    """Returns the user's applications."""
+    return [Application(name, entry.host, entry.kind == "program") for name, entry in run.applications.items()]
 
 
-def duties(table: Table) -> tuple[list[Duty], list[Duty]]:
-    """Returns the periods in which the application's client had to be able to write, as (best case, worst case).
-
-    Both lists are empty if none of the client's writes was ever acknowledged.
-    """
-    if not (acknowledged := [op for op in writes.acknowledgements(table) if op.via]):
-        return [], []
-    via, first_at, timeout_ns = str(acknowledged[0].via), acknowledged[0].time, table.run.client_timeout_ns
-    met = Intervals([(-FOREVER, first_at), *((op.time, op.time + 1) for op in acknowledged)])
-    serving = Intervals((op.time, op.time + timeout_ns) for op in writes.acknowledgements(table))
-    idle, route = Intervals(serving.gaps(-FOREVER, FOREVER)), _route(table, via)
-    uncertainties = [
-        uncertainty
-        for gap in met.gaps(first_at, _checked_until(table))
-        for uncertainty in _uncertainties(table, route, *gap)
-    ]
-    best_case = [
-        duty._replace(met=met, paused=idle, uncertainties=uncertainties) for duty in certain_duties(table, via)
-    ]
-    blocked = union(
-        _route_affected(table, route, host).within(*span) for *span, host in replicas.primaries(table) if host
-    )
-    whole = Duty(route, first_at, _checked_until(table), deadline_ns(table.run), met, idle | blocked)
-    return best_case, [whole._replace(uncertainties=[*uncertainties, Uncertainty(INTERRUPTED, ("wait",))])]
+@derived
+def automatic_client(table: Table) -> Application | None:
+    """Returns the automatic client, or None if no such client tried to write."""
+    vias = (op.via for op in table.record.clients if op.via and op.f not in clients.OF_APPLICATIONS)
+    return next((Application(via) for via in vias), None)
 
 
-def why_never_served(table: Table) -> Reason | None:
-    """Returns an inconclusive reason if the application's client tried to write and never succeeded, or else None."""
-    if any(op.via for op in writes.acknowledgements(table)):
-        return None
-    if not (failures := failed_attempts(table, -FOREVER, FOREVER)):
-        return None
-    errors = Counter(answer.error for _, answer in failures if answer and answer.error)
-    quoted = "".join(f"; it got {error[:200]!r} ({plural(count, 'time')})" for error, count in errors.most_common(1))
-    message = f"none of the application's writes through {failures[0].invoke.via} succeeded{quoted}"
-    advice = "check that address, the client's credentials and the proxy's configuration"
-    return Reason("no-application-writes", f"{message}; {advice}")
+def deadline_ns(run: RunOp, application: Application) -> int:
+    """Returns how long the timers of an application may run."""
+    if application.is_automatic:
+        return max(DEADLINE_MIN_NS, run.convergence_ns + run.client_timeout_ns)
+    return DEADLINE_MIN_NS
 
 
-def failed_attempts(table: Table, since: int, until: int) -> list[writes.Attempt]:
-    """Returns the application client's unsuccessful writes that began between two times, in ns."""
+def longest_proof_ns(run: RunOp) -> int:
+    """Returns how long it can take to prove that any application has missed its deadline, if no timer restarts."""
+    if run.applications:
+        return DEADLINE_MIN_NS + max(run.convergence_ns + run.client_timeout_ns, TCP_BACKOFF_MAX_NS)
+    return deadline_ns(run, Application(""))
+
+
+# ---- what happened to it ---------------------------------------------------------------------------------------------
+
+
+@derived
+def outages_of(table: Table, application: Application) -> list[Outage]:
+    """Returns an application's outages after its first success, by time, given the table of a finished run."""
+    if application.is_automatic:
+        return list(_outages_of_automatic_client(table))
+    requests = applications.requests(table, application.via)
+    normal = outages.baseline(requests, min((fault.since for fault in table.faults), default=FOREVER))
+    return outages.find(requests, normal, steps_at(table), observed_until(table, application))
+
+
+def _outages_of_automatic_client(table: Table) -> Iterator[Outage]:
+    """Yields each gap after an acknowledged write of the automatic client that is not far below its deadline."""
+    acknowledged_at = sorted(op.time for op in writes.acknowledgements(table) if op.via)
+    for since, until in pairwise([*acknowledged_at, FOREVER]):
+        if 3 * (until - since) >= DEADLINE_MIN_NS:
+            yield Outage(since + 1, until, automatic_attempts(table, since, until))
+
+
+def automatic_attempts(table: Table, since: int, until: int) -> list[writes.Attempt]:
+    """Returns the automatic client's unsuccessful writes that began between two times, in ns."""
     return [attempt for attempt in writes.attempts(table, since, until) if attempt.invoke.via and not attempt.is_ok]
+
+
+@derived
+def observed_until(table: Table, application: Application) -> int:
+    """Returns the last time, in ns, at which a finished run's history shows how one of the user's applications was."""
+    requests = applications.requests(table, application.via)
+    if not requests:
+        return 0
+    invoke, answer = requests[-1]
+    if not application.is_program:
+        return invoke.time + 1  # a later timeout says nothing about how a later request would have fared
+    return answer.time if answer else max(invoke.time, _checked_until(table))
+
+
+@derived
+def steps_at(table: Table) -> list[int]:
+    """Returns the sorted times of all ops of the faults, in ns."""
+    return sorted(op.time for fault in table.faults for op in fault.ops)
+
+
+def exits(table: Table, application: Application) -> list[Op]:
+    """Returns the `service-exited` ops of an application, except those that a fault on its own host explains."""
+    service = table.run.services.get(application.host)
+    if service is None:
+        return []
+    hit = table.when(*ON_HOSTS, "unknown", of=application.host).may
+    named = (op for op in table.ops("service-exited") if op.value.service == (service.name or application.host))
+    return [op for op in named if not hit.touches(op.time - ROLE_LAG_NS, op.time)]
+
+
+def final_exit(table: Table, application: Application) -> Op | None:
+    """Returns the exit after which an application was not restarted, and will not be, or None if there is none."""
+    is_down = FOREVER - 1 in table.when("service-down", of=application.host).sure
+    for op in exits(table, application)[-1:]:
+        if is_down and not (op.value.exit and op.value.exit.restarts):
+            return op
+    return None
+
+
+# ---- its route -------------------------------------------------------------------------------------------------------
+
+
+@derived
+def proxies(table: Table, application: Application) -> frozenset[str]:
+    """Returns the services that an application goes through or uses, other than the coordinators."""
+    hosts = table.run.services
+    if application.is_automatic:
+        name = application.via.partition(":")[0]
+        users = {host for host, service in hosts.items() if (service.name or host) == name}
+    else:
+        users = {application.host}
+    used = frozenset(host for host in hosts if users & services.users(table, host))
+    return used.difference(table.run.coordinators, [application.host])
+
+
+@derived
+def route(table: Table, application: Application) -> frozenset[str]:
+    """Returns the hosts that an application needs besides the leader."""
+    coordinators = table.run.coordinators
+    if application.is_automatic:
+        return proxies(table, application) or frozenset(coordinators)
+    # A coordinator may share its host with the old leader. The healthy majority already requires enough of them.
+    return proxies(table, application).union([application.host], table.run.services.keys() & coordinators)
+
+
+@derived
+def route_affected(table: Table, application: Application, leader: str) -> Extent:
+    """Returns when a fault or an exit affected the route, the leader, or a link between those hosts.
+
+    With "" as the leader, only the route counts. The application's own exits are no excuse for it.
+    """
+    hosts = route(table, application) | {leader}
+    links = [extent for fact, extent in table.rows(*ON_LINKS) if {fact.host, fact.peer} <= hosts]
+    exited = table.when("service-down", of=hosts - {application.host})
+    return Extent.union([*links, exited, table.when(*ON_HOSTS, "unknown", "no-clients", "stopped", of=hosts)])
+
+
+# ---- when it had to work ---------------------------------------------------------------------------------------------
+
+
+@derived
+def writable(table: Table) -> StepFunction[tuple[HealthyMajority, str] | None]:
+    """Returns the healthy majority and its leader at each instant at which they certainly could accept writes."""
+
+    def with_leader(majority: HealthyMajority | None, leading: frozenset[str]) -> tuple[HealthyMajority, str] | None:
+        if majority is None or majority.is_read_only or majority.is_gray:
+            return None
+        hosts = leading & majority.hosts
+        if majority.primary:
+            hosts &= {majority.primary}
+        return (majority, min(hosts)) if hosts else None
+
+    return certain_majority(table).combine(leaders(table), with_leader)
+
+
+@derived
+def accepting_writes(table: Table) -> Intervals:
+    """Returns when the acknowledgements in a finished run's history allow that the cluster accepted writes.
+
+    Without built-in clients that is always, and only the servers' roles count.
+    """
+    if not (acknowledgements := writes.acknowledgements(table)) or table.run.workload:
+        return ALWAYS
+    return Intervals((op.time, op.time + table.run.client_timeout_ns) for op in acknowledgements)
+
+
+def required(table: Table, application: Application, since: int, until: int) -> Iterator[tuple[int, int, str]]:
+    """Yields each period between two times in which an application was required to work, with the leader."""
+    for start, end, state in writable(table).within(max(since, table.started_at), min(until, _checked_until(table))):
+        if state:
+            _, leader = state
+            for span in route_affected(table, application, leader).may.gaps(start, end):
+                yield *span, leader
+
+
+def timers(table: Table, application: Application, outage: Outage, accepting: Intervals, now_ns: int) -> Timers:
+    """Returns the timers of an outage, up to `now_ns`. `accepting` is as returned by `accepting_writes`."""
+    since, until = outage.since, min(outage.until, now_ns, _checked_until(table))
+    periods = list(required(table, application, since, until))
+    paused = Intervals(accepting.gaps(since, until))
+    if not application.is_automatic:
+        paused |= Intervals([(since, since + table.run.convergence_ns)])
+    own = frozenset([application.host])
+    # The table's uncertainties about the application's own host come from its exits, which are no excuse.
+    hosts = (route(table, application) - own).union(leader for _, _, leader in periods)
+    overall = Duty(
+        hosts,
+        since,
+        until,
+        deadline_ns(table.run, application),
+        paused=paused | (ALWAYS - Intervals((start, end) for start, end, _ in periods)),
+        uncertainties=list(_uncertainties(table, application, outage, until)),
+        askers=hosts | own,
+        depends_on=own,
+    )
+    excused = NEVER
+    if not application.is_automatic:
+        excused = _excused(table, since)
+        paused |= _tcp_backoff(table, since)
+    strict = [
+        overall._replace(hosts=route(table, application) - own | {leader}, since=first, until=last, paused=paused)
+        for start, end, leader in periods
+        for first, last in excused.gaps(start, end)
+    ]
+    return Timers(overall, strict)
+
+
+def old_leaders(table: Table, since: int, until: int) -> frozenset[str]:
+    """Returns the servers that led shortly before or during the period from `since` to `until`, but not at its end."""
+    return frozenset(table.hosts("leads", since - ROLE_LAG_NS, until)) - leaders(table).at(until - 1)
+
+
+def _effect_times(fault: RecordedFault) -> Intervals:
+    """Returns the times at which a fault may have had any effect."""
+    return union(extent.may for extent in fault.effects.values())
+
+
+def _excused(table: Table, since: int) -> Intervals:
+    """Returns when a fault may keep a correct application from recovering, in an outage that began at `since`."""
+    faults = [fault for fault in table.faults if fault.until > since]
+    others = union(_effect_times(fault) for fault in faults if fault.f not in REFUSING_FAULTS)
+    old_leader_down = Intervals(
+        (start, end)
+        for fact, extent in table.rows("down")
+        for start, end in extent.sure.overlapping(since, FOREVER)
+        if table.when("leads", of=fact.host).may.overlapping(since - ROLE_LAG_NS, start)
+    )
+    return others | (table.when(*EFFECTS).may - old_leader_down)
+
+
+def silent_faults(table: Table, since: int, until: int) -> list[RecordedFault]:
+    """Returns the faults between two times that may have left a connection open without an answer."""
+    near = (fault for fault in table.faults if fault.since < until and since < fault.until)
+    return [fault for fault in near if fault.effects and fault.f not in REFUSING_FAULTS]
+
+
+def _tcp_backoff(table: Table, since: int) -> Intervals:
+    """Returns when TCP may not yet have retried a packet that a fault dropped in an outage that began at `since`.
+
+    TCP doubles the time between its retries, so the next one may take as long as the silence has lasted.
+    """
+    faults = (fault for fault in silent_faults(table, since, FOREVER) if fault.until < FOREVER)
+    dropping = (fault for fault in faults if any(fact.kind != "paused" for fact in fault.effects))
+    return Intervals(
+        (fault.until, fault.until + min(TCP_BACKOFF_MAX_NS, fault.until - max(since, fault.since)))
+        for fault in dropping
+    )
+
+
+def _uncertainties(table: Table, application: Application, outage: Outage, until: int) -> Iterator[Uncertainty]:
+    """Yields the reasons why an outage that is timed up to `until` may have lasted through no fault of the route."""
+    if application.is_automatic:
+        hits = table.when(*ON_HOSTS, "unknown", "service-down", of=proxies(table, application)).may
+        if (hit_at := hits.first_from(outage.since)) < until:
+            yield Uncertainty(PROXY_HIT, ("wait",), hit_at, until)
+    tries = Intervals((request.invoke.time, request.invoke.time + 1) for request in outage.requests)
+    if application.is_program:
+        tries |= Intervals((invoke.time, answer.time if answer else FOREVER) for invoke, answer in outage.requests)
+    for start, end in tries.gaps(outage.since, until):
+        if 3 * (end - start) > deadline_ns(table.run, application):
+            yield Uncertainty(FEW_TRIES, ("wait",), start, end)
 
 
 def _checked_until(table: Table) -> int:
     """Returns when Onethrone began to shut the cluster down, in ns. Nothing is required after that."""
     return min(table.shutdown_at, table.stopping_at)
-
-
-@derived
-def _route(table: Table, via: str) -> frozenset[str]:
-    """Returns the hosts that the client needs besides the primary.
-
-    These are the proxy named in `via` and the services that it uses, or the coordinators if `via` names no service.
-    """
-    hosts = table.run.services
-    proxies = {host for host, service in hosts.items() if (service.name or host) == via.partition(":")[0]}
-    if not proxies:
-        return frozenset(table.run.coordinators)
-    return frozenset(host for host in hosts if proxies & services.users(table, host))
-
-
-@derived
-def _route_affected(table: Table, route: frozenset[str], primary: str) -> Intervals:
-    """Returns when a fault or an exit may have affected the route, the primary, or a link between those hosts."""
-    hosts = route | {primary}
-    links = (extent.may for fact, extent in table.rows(*ON_LINKS) if {fact.host, fact.peer} <= hosts)
-    return union([*links, table.when(*ON_HOSTS, "unknown", "no-clients", "service-down", of=hosts).may])
-
-
-def _uncertainties(table: Table, route: frozenset[str], since: int, until: int) -> Iterator[Uncertainty]:
-    """Yields the reasons why a period without an acknowledged write, in ns, may not be the system's fault.
-
-    Either the proxy was hit by a fault, or the client stopped trying for more than a third of the deadline. Yields
-    nothing for a period within the deadline.
-    """
-    if until - since <= deadline_ns(table.run):
-        return
-    hits = table.when(*ON_HOSTS, "unknown", "service-down", of=route.difference(table.run.coordinators)).may
-    if (hit_at := hits.first_from(since)) < until:
-        yield Uncertainty(PROXY_HIT, ("wait",), hit_at, until)
-    tries = Intervals((failed.invoke.time, failed.invoke.time + 1) for failed in failed_attempts(table, since, until))
-    pauses = (gap for gap in tries.gaps(since, until) if 3 * (gap[1] - gap[0]) > deadline_ns(table.run))
-    yield from (Uncertainty(FEW_TRIES, ("wait",), *gap) for gap in pauses)

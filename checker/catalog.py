@@ -41,6 +41,7 @@ MODULES = (
     "guarantees.gray_failures",
     "guarantees.stepping_down",
     "guarantees.availability",
+    "guarantees.application_recovery",
     "guarantees.catch_up",
     "guarantees.stability",
     "guarantees.service_recovery",

@@ -1,7 +1,8 @@
 """Measures each application's downtime next to the cluster's (docs/applications.md).
 
-An *outage* is a time in which requests were sent to an application, and none succeeded. The cluster has *recovered*
-once it accepts the writes of Onethrone's own clients again:
+An *outage* is a time in which an application's requests hung, or failed far more often than before the first fault
+(`checker.facts.outages`). The cluster has *recovered* once it has a leader again, and accepts the writes of
+Onethrone's own clients if there are any:
 
     cluster        ok ok  x  x  x  x  ok ok ok ok ok ok ok ok ok ok
     application    ok ok  x  x  x  x  x  x  x  x  x  x  x  x  ok ok
@@ -10,36 +11,34 @@ once it accepts the writes of Onethrone's own clients again:
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
-from typing import Final
-
 import msgspec
 
-from onethrone.checker.facts import applications, writes
-from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.facts.writes import Attempt
+from onethrone.checker import application as rules
+from onethrone.checker.application import Application
+from onethrone.checker.cluster_share import cluster_recovered_at, failovers
+from onethrone.checker.facts import applications
+from onethrone.checker.facts.outages import OUTAGE_MIN_NS, Outage, commonest_error, sent
+from onethrone.checker.facts.table import Table
 from onethrone.checker.guarantees import application_writes
-
-OUTAGE_MIN_NS: Final = 1_000_000_000
-"""A shorter time without a successful request is not listed as an outage."""
 
 
 class ApplicationOutage(msgspec.Struct, frozen=True):
-    """A time in which no request to an application succeeded. Times are in ns since the start of the run."""
+    """A time in which an application did not work. Times are in ns since the start of the run."""
 
     since: int
     until: int
     is_over: bool
     """False if the application had not recovered when the run ended."""
     cluster_recovered_at: int
-    """From when the cluster was serving. It equals `since` if the cluster had no outage, and is at most `until`."""
+    """When the cluster first served steadily again. It is `since` if the cluster had no outage, and at most `until`."""
     is_failover: bool
     """Whether another server became the leader during the outage."""
     faults: tuple[str, ...]
-    """The ids of the faults that were active when it began."""
+    """The ids of the faults that were active when it began, latest first, or else of the one that had just ended."""
     error: str
     """The most common error of its requests, or "" if they only hung."""
+    failed_share: float = 1.0
+    """The share of its requests that failed after the cluster had recovered. It is 1 unless some succeeded."""
 
 
 class ApplicationSummary(msgspec.Struct, frozen=True):
@@ -57,12 +56,13 @@ class ApplicationSummary(msgspec.Struct, frozen=True):
 
 def summaries(table: Table) -> list[ApplicationSummary]:
     """Returns a summary of each of the run's applications."""
-    return [_summary(table, name) for name in table.run.applications]
+    return [_summary(table, application) for application in rules.of_user(table.run)]
 
 
-def _summary(table: Table, name: str) -> ApplicationSummary:
+def _summary(table: Table, application: Application) -> ApplicationSummary:
     """Counts an application's requests by outcome, and lists its outages."""
-    requests = applications.requests(table, name)
+    name, written = application.via, table.written
+    requests = sent(applications.requests(table, name))
     succeeded = sum(1 for request in requests if request.is_ok)
     lost, duplicated = application_writes.lost_writes(table, name), application_writes.duplicate_writes(table, name)
     return ApplicationSummary(
@@ -71,39 +71,33 @@ def _summary(table: Table, name: str) -> ApplicationSummary:
         len(requests) - succeeded,
         None if lost is None else len(lost),
         None if duplicated is None else len(duplicated),
-        outages(table, name),
+        [_describe(written, application, outage) for outage in rules.outages_of(written, application)],
     )
 
 
-@derived
-def outages(table: Table, name: str) -> list[ApplicationOutage]:
-    """Returns an application's outages after its first successful request, by time."""
-    requests = applications.requests(table, name)
-    found = []
-    for since, until, is_over in _gaps(requests):
-        served = writes.served(table.written)
-        unserved = [gap for gap in served.gaps(since, until) if gap[1] - gap[0] >= OUTAGE_MIN_NS]
-        answers = [one.answer for one in requests if since <= one.invoke.time < until and one.answer]
-        errors = Counter(answer.error for answer in answers if answer.error)
-        outage = ApplicationOutage(
-            since,
-            until,
-            is_over,
-            cluster_recovered_at=unserved[-1][1] if unserved else since,
-            is_failover=len(table.hosts("leads", since - OUTAGE_MIN_NS, until)) > 1,
-            faults=tuple(fault.name for fault in table.faults_at(since + OUTAGE_MIN_NS // 2)),
-            error=next((error for error, _ in errors.most_common(1)), ""),
-        )
-        found.append(outage)
-    return found
+def _describe(table: Table, application: Application, outage: Outage) -> ApplicationOutage:
+    """Returns an outage with the cluster's share of it, and its causes."""
+    since, until = outage.since, outage.until if outage.is_over else rules.observed_until(table, application)
+    recovered_at = cluster_recovered_at(table, since, until)
+    later = [request for request in outage.requests if request.invoke.time >= recovered_at]
+    is_partial = any(one.answer and one.is_ok and one.answer.time < until for one in later)
+    failed = sum(1 for request in later if not request.is_ok)
+    return ApplicationOutage(
+        since,
+        until,
+        outage.is_over,
+        recovered_at,
+        is_failover=bool(failovers(table, since, until)),
+        faults=_causes(table, since),
+        error=commonest_error(later)[0] or commonest_error(outage.requests)[0],
+        failed_share=round(failed / len(later), 2) if is_partial and failed else 1.0,
+    )
 
 
-def _gaps(requests: Sequence[Attempt]) -> Iterator[tuple[int, int, bool]]:
-    """Yields the start and end of each long time without a success, and whether a success ended it."""
-    successes = sorted(request.answer.time for request in requests if request.answer and request.is_ok)
-    if not successes:
-        return
-    end = max((request.answer or request.invoke).time for request in requests)
-    for number, (since, until) in enumerate(zip(successes, [*successes[1:], end], strict=True), 1):
-        if until - since >= OUTAGE_MIN_NS:
-            yield since, until, number < len(successes)
+def _causes(table: Table, since: int) -> tuple[str, ...]:
+    """Returns the ids of the faults that may have caused an outage that began at `since`, the most likely first."""
+    # A fault can hit a request that was sent just before it.
+    begun = [fault for fault in table.faults if fault.since <= since + OUTAGE_MIN_NS // 2 and not fault.had_no_effect]
+    active = [fault for fault in reversed(begun) if fault.until > since]
+    ended = sorted((fault for fault in begun if since - fault.until < table.run.convergence_ns), key=lambda f: f.until)
+    return tuple(fault.name for fault in active or ended[-1:])

@@ -11,7 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from onethrone.checker.downtime import OUTAGE_MIN_NS, ApplicationOutage, ApplicationSummary
+from onethrone.checker.downtime import ApplicationOutage, ApplicationSummary
+from onethrone.checker.facts.outages import OUTAGE_MIN_NS
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import format_duration, seconds
 from onethrone.checker.wording import describe_cluster

@@ -112,6 +112,7 @@ class Guarantee:
         violation_types: The ways in which it can be violated.
         needs: What a system must provide for it. System files and attached servers cannot provide everything.
         applies_to: Returns False for a run that has nothing for it to check. Such a run has no result for it.
+        applies_to_history: The same, for a guarantee that can tell only from the ops after the `run` op.
         opt_in: Whether it is only enforced for a system that declares it. Otherwise a system has to opt out.
         presumed: Whether it is enforced for every system file without being declared. A run that checks nothing else
             is inconclusive.
@@ -135,6 +136,7 @@ class Guarantee:
     violation_types: tuple[ViolationType, ...]
     needs: tuple[Need, ...] = ()
     applies_to: Callable[[RunOp], bool] = lambda _: True
+    applies_to_history: Callable[[Table], bool] = lambda _: True
     opt_in: bool = False
     presumed: bool = False
     declared_with: str = ""

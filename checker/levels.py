@@ -46,6 +46,7 @@ HARMLESS_UNLESS_RULED_OUT: Final = Levels("failure", "statistic")
 LEVELS: Final[Mapping[str, Levels]] = {
     # No system guarantees that these never happen, but an operator wants to know about them.
     "application-refused-write-applied": ALWAYS_WARNING,
+    "application-restarted": ALWAYS_WARNING,
     "did-not-rejoin": ALWAYS_WARNING,
     "restart-loop": ALWAYS_WARNING,
     "service-stayed-down": ALWAYS_WARNING,

@@ -9,8 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from onethrone.checker import application
+from onethrone.checker.application import Application
+from onethrone.checker.application_watch import ApplicationWatch
 from onethrone.checker.facts import clients, dns, restarts, writes
-from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.facts.table import Table, last_until
 from onethrone.checker.history import Op
@@ -40,7 +43,7 @@ class LiveTable:
         tried_at: Maps each server to the time of the latest attempt to write to it.
         written_through: Maps each server to the time of the latest write that it acknowledged.
         before_faults: Which members forwarded writes before the first fault, or None until that fault.
-        application_write: The latest acknowledged write of the application's client.
+        applications: Follows the requests of the user's applications and of the automatic client.
     """
 
     def __init__(self) -> None:
@@ -51,7 +54,8 @@ class LiveTable:
         self.tried_at: dict[str | None, int] = {}
         self.written_through: dict[str | None, int] = {}
         self.before_faults: writes.BeforeFaults | None = None
-        self.application_write: Op | None = None
+        self.applications: dict[Application, ApplicationWatch] = {}
+        self._accepting: list[Span] = []
         self._record: HistoryRecord | None = None
         self._table: Table | None = None
         self._roles: dict[object, dict[object, list[object]]] = {}
@@ -69,6 +73,11 @@ class LiveTable:
         if self._table is None:
             self._table = tabulate(self._record, self._record.run)
         return self._table
+
+    @property
+    def accepting_writes(self) -> Intervals:
+        """What `checker.application.accepting_writes` will return for the acknowledgements so far."""
+        return Intervals(self._accepting) if self._accepting and not self.table.run.workload else ALWAYS
 
     def extend(self, ops: Iterable[Op]) -> None:
         """Adds the next ops of the history without modifying them. A malformed op sets `is_malformed`."""
@@ -91,6 +100,8 @@ class LiveTable:
 
         Other ops are ignored, unless they show that a server without a role has not opened its port yet.
         """
+        if op.via:
+            self._add_request(record.run, op)
         if restarts.found_port_closed(op) and self._lacks_role(op.server):
             record.clients.append(op)
             self._table = None
@@ -107,7 +118,24 @@ class LiveTable:
         if op.type == "ok":
             self.written_at = max(self.written_at, op.time)
             self.written_through[op.server] = op.time
-            self.application_write = op if op.via else self.application_write
+            self._add_acknowledgement(op.time, op.time + record.run.client_timeout_ns)
+
+    def _add_acknowledgement(self, since: int, until: int) -> None:
+        """Adds a span to `accepting_writes`. Overlapping spans are merged at once, so that the list stays short."""
+        if self._accepting and since <= self._accepting[-1][1]:
+            since, _ = self._accepting.pop()
+        self._accepting.append((since, until))
+
+    def _add_request(self, run: RunOp, op: Op) -> None:
+        """Passes an op with `via` to the watch of its application, unless the op only reads values back."""
+        if op.f in (clients.APPLICATION_WRITE, clients.APPLICATION_READ):
+            owners = [one for one in application.of_user(run) if one.via == op.via]
+        else:
+            owners = [Application(str(op.via))] if clients.class_of(op.f, run) in ("write", "connect") else []
+        for owner in owners:
+            if owner not in self.applications:
+                self.applications[owner] = ApplicationWatch(owner)
+            self.applications[owner].add(op)
 
     def _lacks_role(self, host: str | None) -> bool:
         """Returns True if a server has reported a state since it started, and that state has no role."""
@@ -158,7 +186,9 @@ class LiveTable:
                 self.elected_at = max(self.elected_at, op.earliest)
 
     def _needs_past(self, table: Table) -> bool:
-        """Returns True if the writes before the first fault are yet to be evaluated, or a server is still rejoining."""
+        """Returns True if the writes before the first fault are yet to be evaluated, or a recovery is ongoing."""
+        if any(watch.needs_past for watch in self.applications.values()):
+            return True
         if self.before_faults is None:
             return bool(self.tried_at)
         if "convergence" in table.run.unchecked:  # it may never report that it follows
@@ -172,7 +202,8 @@ class LiveTable:
         Call this only while no wait is being timed, because that wait may depend on the dropped ops.
         """
         table, record, then = self.table, self.table.record, self.table.last_time - memory_ns
-        record.cpu_waits = [op for op in record.cpu_waits if op.time > then]
+        if not any(watch.needs_past for watch in self.applications.values()):
+            record.cpu_waits = [op for op in record.cpu_waits if op.time > then]
         if self._needs_past(table):
             return
         record.clients = [op for op in record.clients if not restarts.found_port_closed(op)][-1:] or record.clients[-1:]

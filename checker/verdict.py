@@ -407,7 +407,7 @@ def check_guarantees(
     table: Table, guarantees: Iterable[Guarantee]
 ) -> tuple[dict[str, Result], dict[str | None, dict[str, Result]]]:
     """Checks these built-in guarantees, and returns (merged results by name, results by group and name)."""
-    guarantees = [guarantee for guarantee in guarantees if guarantee.applies_to(table.run)]
+    guarantees = [one for one in guarantees if one.applies_to(table.run) and one.applies_to_history(table)]
     by_group: dict[str | None, dict[str, Result]] = {group: {} for group in [None, *table.groups]}
     for guarantee in guarantees:
         if guarantee.per_group:

@@ -21,9 +21,7 @@ does. After that, the wait ends as `CONVERGED` once every group has been stable:
 3.  until a client's write was acknowledged after the last step and under the new leader, or for `WRITE_WAIT_NS`;
 4.  in a recovery phase, until `convergence` has seen that recovery;
 5.  with a primary, until its replicas have followed for `settle_s`, and a diverged member has had time to rejoin;
-6.  until the application's client, if it has ever written, has written again. Once it has missed its deadline, later
-    waits ignore it;
-7.  in full recovery, until a write through each member has succeeded, if followers forwarded writes before the faults.
+6.  in full recovery, until a write through each member has succeeded, if followers forwarded writes before the faults.
 
 Full recovery also waits for the health checks of supporting services (`checker.guarantees.service_recovery`).
 
@@ -34,6 +32,8 @@ the state of a healthy voter is only `assumed`, because a server that hangs has 
 Otherwise the wait ends as `DEADLINE_PASSED`. It always ends, at the latest after 4/3 of the boot deadline plus four
 times the longer of the failover and step-down deadlines. The allowance for DNS faults (`checker.facts.dns`) is added to
 all these times.
+
+Once the cluster needs no more time, the wait continues for the applications (`checker.application_watch`).
 
 With shortened timeouts, the normal deadlines apply (`checker.shortened_timeouts`). The cluster `is_late` from when a
 timer passes the shortened deadline until that timer stops or runs out. No fault starts or stops during that time.
@@ -51,6 +51,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from onethrone.checker import application, forwarding, recovery
+from onethrone.checker.application_watch import ApplicationWatch
 from onethrone.checker.facts import dns, restarts
 from onethrone.checker.facts.conditions import certain_majority, conditions, converged, parties
 from onethrone.checker.facts.fact import EFFECTS
@@ -80,6 +81,8 @@ WRITE_WAIT_NS: Final = 2_500_000_000
 """How long to wait for an acknowledged write. It exceeds a client's default timeout for an unresponsive server."""
 IN_FLIGHT_NS: Final = 50_000_000
 """How long an acknowledgement may take to reach its client."""
+APPLICATION_POLL_NS: Final = 400_000_000
+"""How often to go through the requests of a user's application that has not recovered."""
 LAST: Final = FOREVER - 1
 """An instant after all ops so far, whatever their clock errors."""
 
@@ -96,9 +99,19 @@ def longest_wait_ns(run: RunOp) -> float:
     return PAST_DEADLINE * run.boot_deadline_ns + 3 * longest_clock_ns(run)
 
 
+def longest_application_wait_ns(run: RunOp) -> int:
+    """Returns how much longer a wait may last because of applications, however often their timers pause or restart."""
+    return 2 * application.longest_proof_ns(run)
+
+
 def _forwarding_wait_ns(run: RunOp) -> int:
     """Returns how long to wait for a write through a member, including a boot and the backoff of its writer."""
     return max(run.boot_deadline_ns, recovery.deadline_ns(run)) + forwarding.RETRY_NS
+
+
+def _names(watches: Iterable[ApplicationWatch]) -> list[str]:
+    """Returns the names of the user's applications that these watches follow."""
+    return [watch.application.via for watch in watches if not watch.application.is_automatic]
 
 
 class Watch(ABC):
@@ -115,6 +128,10 @@ class Watch(ABC):
         self._live = LiveTable()
         self._waiting_ns: int | None = None
         """When the current wait began."""
+        self.awaited_applications: list[str] = []
+        """The user's applications that are the only reason why the current wait continues, by name."""
+        self.late_applications: list[str] = []
+        """The user's applications that missed their deadline during the wait that ended last."""
 
     def feed(self, ops: Iterable[Op]) -> None:
         """Adds the next ops of the history, with unparsed values. The ops are not modified."""
@@ -137,9 +154,19 @@ class Watch(ABC):
             if outcome and self._awaits_services(run, now_ns):
                 outcome = ""
         self._waiting_ns = None if outcome else waiting_ns
+        if outcome:
+            self._end_wait_for_applications()
         if outcome == CONVERGED:
             self._live.forget_past(self.memory_ns)
         return outcome
+
+    def _end_wait_for_applications(self) -> None:
+        """Notes which applications the wait gave up on, and prepares their watches for the next wait."""
+        watches = self._live.applications.values()
+        self.awaited_applications = []
+        self.late_applications = _names(watch for watch in watches if watch.has_just_missed)
+        for watch in watches:
+            watch.end_wait()
 
     def is_late(self, now_ns: int) -> bool:
         """Returns True if the cluster has missed a deadline for shortened timeouts, but not yet the normal deadline.
@@ -200,16 +227,16 @@ class ConvergenceWatch(Watch):
         self._lag_ns = round(lag_s * 1e9)
         self._stayed_leaderless = False
         """Whether any wait for a leader has lasted past the failover deadline."""
-        self._missed_reconnect_deadline = False
-        """Whether the application's client has missed its deadline. Later waits then ignore that client."""
+        self._applications_due_at = 0
+        """When to ask again whether the applications need more time."""
 
     def describe_deadline(self) -> str:
         """Returns a generic message that the cluster did not recover. The verdict gives the details later."""
         return "the cluster did not recover in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
-        """Returns the maximum length of a wait, with extra time for the application's client and for forwarding."""
-        more_ns = PAST_DEADLINE * application.deadline_ns(run) if self._live.application_write else 0
+        """Returns the maximum length of a wait, with extra time for applications and for forwarding."""
+        more_ns = float(longest_application_wait_ns(run) if self._live.applications else 0)
         if self._live.phase == "everyone" and self._live.written_through:
             more_ns += PAST_DEADLINE * _forwarding_wait_ns(run)
         if self._live.phase == "everyone" and run.services:
@@ -247,6 +274,17 @@ class ConvergenceWatch(Watch):
         return now_ns - max(live.step_at, live.joined_at) >= share * self._detect_ns
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
+        """Returns the outcome for the cluster once no application needs more time either, or "" to keep waiting."""
+        if now_ns < self._applications_due_at:
+            return ""
+        outcome = self._answer_for_cluster(run, now_ns)
+        awaited = self._recovering_applications(run, now_ns) if outcome else []
+        self.awaited_applications = _names(awaited)
+        if self.awaited_applications:
+            self._applications_due_at = now_ns + APPLICATION_POLL_NS
+        return "" if awaited else outcome
+
+    def _answer_for_cluster(self, run: RunOp, now_ns: int) -> str:
         """Returns `CONVERGED` if all groups are stable, `DEADLINE_PASSED` if time is up, or "" to keep waiting."""
         if self._is_too_early(run, now_ns):
             return ""
@@ -262,7 +300,7 @@ class ConvergenceWatch(Watch):
         if is_joining or any(has_time_left(group, duty, now_ns) for group, duty in duties):
             return ""
         if self._has_stayed_stable(groups, now_ns):
-            if not duties and (self._awaits_application(run, now_ns) or self._awaits_members(run, now_ns)):
+            if not duties and self._awaits_members(run, now_ns):
                 return ""
             return DEADLINE_PASSED if duties or boots or is_changing else CONVERGED
         return self._outcome_while_unstable(run, groups, now_ns)
@@ -294,26 +332,20 @@ class ConvergenceWatch(Watch):
         is_unwritten = live.tried_at and live.written_at < self._changed_at() and _has_leader(live.table.written)
         return not is_unwritten or now_ns - max(live.step_at, live.joined_at) >= WRITE_WAIT_NS
 
-    def _awaits_application(self, run: RunOp, now_ns: int) -> bool:
-        """Returns True if the application's client has not written since the last change, and still has time.
-
-        If its deadline has passed, this records that, so that later waits ignore the client.
-        """
-        last, table = self._live.application_write, self._live.table.written
-        if (
-            last is None
-            or last.time >= self._changed_at()
-            or self._missed_reconnect_deadline
-            or "availability" in run.unchecked
-        ):
-            return False
-        for duty in application.certain_duties(table, str(last.via)):
-            if duty.until == FOREVER:
-                self._missed_reconnect_deadline = not has_time_left(
-                    table, duty._replace(since=max(duty.since, last.time)), now_ns
-                )
-                return not self._missed_reconnect_deadline
-        return False
+    def _recovering_applications(self, run: RunOp, now_ns: int) -> list[ApplicationWatch]:
+        """Returns the watches of the applications that have not recovered, and still have time."""
+        live, recovering = self._live, []
+        if live.before_faults is None:
+            return []
+        for watch in live.applications.values():
+            changed_at = self._changed_at()
+            if not watch.application.is_automatic:
+                changed_at = max(changed_at, live.joined_at)  # it may have been writing to a primary that has rejoined
+            elif "availability" in run.unchecked:
+                continue
+            if watch.needs_time(live.table.written, live.accepting_writes, changed_at, now_ns):
+                recovering.append(watch)
+        return recovering
 
     def _awaits_members(self, run: RunOp, now_ns: int) -> bool:
         """Returns True if a member that clients are trying in full recovery still has time to accept a write."""

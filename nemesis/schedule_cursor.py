@@ -17,6 +17,7 @@ The rules:
     always runs. So does a round that begins during the warm-up, at the same time as the previous round, or during a
     fault that cannot be shortened.
 3.  To estimate the remaining time, future waits count as average, plus one that is as long as the longest so far.
+4.  The driver may exempt part of a wait from the limit, such as the time in which only an application was recovering.
 
 Example: a kill lasts 1.5 s longer than its minimum, and the recovery phases move with it.
 
@@ -120,7 +121,7 @@ class ScheduleCursor:
         self._schedule = schedule
         self._entries = entries(schedule)
         self._index = 0
-        self._delay_s = self._lost_s = 0.0
+        self._delay_s = self._lost_s = self._exempt_s = 0.0
         self._waited_s: dict[str, float] = {}
         self._longest_wait_s = 0.0
         self._permanent_at_s = [fault.at_s for fault in schedule.faults if fault.for_s is None]
@@ -128,14 +129,18 @@ class ScheduleCursor:
         self.next = self._delayed()
         """The next entry, delayed by the waits so far; None at the end."""
 
-    def advance(self, waited_s: float = 0.0) -> None:
-        """Moves past `next`, and ends the fault phase early if time is short. `waited_s` is how long a wait took."""
+    def advance(self, waited_s: float = 0.0, exempt_s: float = 0.0) -> None:
+        """Moves past `next`, and ends the fault phase early if time is short.
+
+        `waited_s` is how long a wait took, and `exempt_s` how much of that does not count against the time limit.
+        """
         entry = self._entries[self._index]
         self._index += 1
         if entry.step == WAIT:
             waited_s = self._waited_s[entry.wait] = round(waited_s, 3)
             self._delay_s += waited_s
-            self._longest_wait_s = max(self._longest_wait_s, waited_s)
+            self._exempt_s += exempt_s
+            self._longest_wait_s = max(self._longest_wait_s, waited_s - exempt_s)
             if entry.begins_round:
                 self._rounds += 1
         if self._rounds and self._index < len(self._entries) and not self._has_time() and self._may_end_fault_phase():
@@ -180,10 +185,9 @@ class ScheduleCursor:
                 break
             if entry.step == WAIT:
                 waits += 1
-        rest_s = (
-            schedule.duration_s - fault_phase_end_s + self._longest_wait_s + waits * self._delay_s / len(self._waited_s)
-        )
-        return self._delay_s + end_s + rest_s <= schedule.limit_s - self._lost_s
+        delay_s = self._delay_s - self._exempt_s
+        rest_s = schedule.duration_s - fault_phase_end_s + self._longest_wait_s + waits * delay_s / len(self._waited_s)
+        return delay_s + end_s + rest_s <= schedule.limit_s - self._lost_s
 
     def _may_end_fault_phase(self) -> bool:
         """Returns True if the fault phase can end at the next entry and still leave a repeatable schedule."""

@@ -20,8 +20,7 @@ The rules:
     the run inconclusive only if two attempts through one server failed after the failover deadline had passed.
 5.  The timer restarts when a leader steps down on request, but not when it loses leadership on its own or stays leader.
 6.  There is no duty while a primary may have fewer replicas than its settings require.
-7.  The application's client has its own duty and deadline (`checker.application`).
-8.  If followers forwarded writes before the faults, each member has a duty of its own (`checker.forwarding`).
+7.  If followers forwarded writes before the faults, each member has a duty of its own (`checker.forwarding`).
 """
 
 from __future__ import annotations
@@ -30,8 +29,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from onethrone.checker import application, dns_outages, forwarding, gray_faults
-from onethrone.checker.facts import clients, dns, members, replicas, writes
+from onethrone.checker import dns_outages, forwarding, gray_faults
+from onethrone.checker.facts import clients, dns, members, writes
 from onethrone.checker.facts.conditions import (
     NOBODY,
     HealthyMajority,
@@ -41,7 +40,7 @@ from onethrone.checker.facts.conditions import (
     parties,
 )
 from onethrone.checker.facts.fact import EFFECTS, Uncertainty, View
-from onethrone.checker.facts.intervals import FOREVER, Intervals, StepFunction, union
+from onethrone.checker.facts.intervals import Intervals, StepFunction, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees import convergence
@@ -49,7 +48,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import plural
-from onethrone.checker.results import DNS_FAULT, Reason, Result, ViolationRecord, format_duration, not_reported, seconds
+from onethrone.checker.results import DNS_FAULT, Reason, Result, ViolationRecord, not_reported, seconds
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty, DutyWait, measure
 from onethrone.checker.wording import Phrases
@@ -110,52 +109,12 @@ def check(table: Table) -> Result:
     untested = uncertainties[0][0].message if uncertainties and not reasons else None
     if not uncertainties and not table.phases.where(RECOVERY_NAMES.get) & certain_majority(table).where():
         untested = "no recovery phase had a healthy majority"
-    reasons += _check_application(table, findings)
     reasons += _check_members(table, findings)
     _check_dns_faults(table, findings, waits.overdue)
     gaps_ns = [until - since for duty in duties for since, until in duty.met.gaps(duty.since, duty.until)]
     result = findings.result(stats | {"longest_gap_s": seconds(max(gaps_ns, default=0))}, reasons, untested)
     result.dns_outages = [outage for duty in duties for outage in _dns_outages(table, duty)]
     return result
-
-
-def _check_application(table: Table, findings: Findings) -> list[Reason]:
-    """Adds a violation for each time the application could not write although the primary accepted writes.
-
-    Returns the inconclusive reasons for the waits that only possibly missed the application's deadline.
-    """
-    waits, advice = measure(table, *application.duties(table)), application.advice_on_guess(table.run)
-    if GUARANTEE.name not in table.run.unchecked and (reason := application.why_never_served(table)):
-        if not advice:
-            return [reason]
-        _report_wrong_guess(table, findings, reason.message, advice)
-        return []
-    for wait in waits.overdue:
-        ops = [answer or invoke for invoke, answer in application.failed_attempts(table, wait.since, wait.until)]
-        failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
-        message = (
-            f"no write through {ops[0].via} succeeded for {wait.describe_length()} "
-            f"({wait.describe_deadline()}), although {replicas.primaries(table).at(wait.since)} was accepting writes "
-            f"and no fault affected that route{_describe_error(failures)}"
-        )
-        findings.add_wait(
-            DID_NOT_RECONNECT, message, _proof(failures), wait, advice=advice or "", is_tolerated=bool(advice)
-        )
-    if not waits.overdue:
-        _check_slow_reconnects(table, findings)
-    if advice and not findings.would_fail(DID_NOT_RECONNECT, is_tolerated=True):
-        return []
-    return findings.undecided(waits.reasons("did not serve any of the application's writes"), DID_NOT_RECONNECT)
-
-
-def _report_wrong_guess(table: Table, findings: Findings, message: str, advice: str) -> None:
-    """Adds a warning that no write ever succeeded through an inferred proxy, which may be tied to one replica."""
-    ops = [answer or invoke for invoke, answer in application.failed_attempts(table, -FOREVER, FOREVER)]
-    since, until = ops[0].time, ops[-1].time
-    proof = [ops[0].index, ops[-1].index]
-    finding = findings.new(DID_NOT_RECONNECT, message, proof, [], since, duration_s=seconds(until - since))
-    finding.since, finding.until, finding.advice = since, until, advice
-    findings.append(finding, ["presence"], is_tolerated=True)
 
 
 def _check_members(table: Table, findings: Findings) -> list[Reason]:
@@ -180,25 +139,6 @@ def _check_members(table: Table, findings: Findings) -> list[Reason]:
             message = f"writes through {host} were still failing when the run ended, although all faults were healed"
             reasons.append(Reason("no-recovery", message, (host,)))
     return reasons
-
-
-def _check_slow_reconnects(table: Table, findings: Findings) -> None:
-    """Adds a finding for each write outage of the application in which other clients wrote for a failover deadline."""
-    served, failover_ns = writes.served(table), table.run.convergence_ns
-    for since, until in writes.waits_of_application(table):
-        if served.within(since, until).length_ns <= failover_ns:
-            continue
-        ops = [answer or invoke for invoke, answer in application.failed_attempts(table, since, until)]
-        failures = [FailedAttempt(op.time, op.time, op, counts=True) for op in ops]
-        message = (
-            f"the application could not write for {format_duration(seconds(until - since))}, "
-            f"although the {table.run.words.leader} accepted writes from other clients{_describe_error(failures)}"
-        )
-        finding = findings.new(SLOW_RECONNECT, message, _proof(failures), [], since, duration_s=seconds(until - since))
-        finding.since, finding.until = since, until
-        usual_advice = f"Check how the application finds the {table.run.words.leader}"
-        finding.advice = application.advice_on_guess(table.run) or usual_advice
-        findings.append(finding, ["presence"])
 
 
 # ---- the best and the worst case -------------------------------------------------------------------------------------
@@ -461,34 +401,13 @@ NOT_FORWARDING = ViolationType(
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
 )
-DID_NOT_RECONNECT = ViolationType(
-    code="did-not-reconnect",
-    severity="medium",
-    title="the application did not reconnect to the primary",
-    impact=lambda of: (
-        f"The application could not write for {of.duration}, although the {of.words.leader} accepted writes"
-    ),
-    rank=19,
-    extent=by_number("duration_s"),
-    data_fault_rule="refusal",
-)
-SLOW_RECONNECT = ViolationType(
-    code="slow-reconnect",
-    severity="medium",
-    title="the application was slow to find the new primary",
-    impact=DID_NOT_RECONNECT.impact,
-    rank=25,
-    extent=by_number("duration_s"),
-    data_fault_rule="refusal",
-)
-
 
 GUARANTEE = Guarantee(
     name="availability",
     statement="A majority that is up, not paused and fully connected acknowledges a write within the deadline.",
     category="liveness",
     check=check,
-    violation_types=(NOT_SERVING, NOT_FORWARDING, DID_NOT_RECONNECT, SLOW_RECONNECT),
+    violation_types=(NOT_SERVING, NOT_FORWARDING),
     needs=("clients", "deadlines"),
     declared_with="convergence",
     stat_labels={"deadline_s": "deadline", "longest_gap_s": "longest time without a write despite a healthy majority"},

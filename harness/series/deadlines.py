@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from onethrone.checker.facts.dns import allowance_ns
 from onethrone.checker.schema import BOOT_S
-from onethrone.checker.watch import PAST_DEADLINE, longest_wait_ns
+from onethrone.checker.watch import PAST_DEADLINE, longest_application_wait_ns, longest_wait_ns
 from onethrone.harness.plan.options import START_S
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_of
@@ -118,13 +118,15 @@ class PhaseTimer:
 def _extra_wait_s(history: Path) -> float:
     """Returns the extra seconds that a run's schedule may spend waiting for the cluster.
 
-    This covers slow restarts, recovery from DNS faults, and a run with shortened timeouts that waits for the normal
-    deadline after missing the short one.
+    This covers slow restarts, recovery from DNS faults, applications, and a run with shortened timeouts that waits for
+    the normal deadline after missing the short one.
     """
     if (run := run_of(history)) is None:
         return 0.0
     hold_s = allowance_ns(None, run.lookup_times) / 1e9
     hold_s += 2 * PAST_DEADLINE * max(0.0, run.boot_ns / 1e9 - BOOT_S)  # one restart in each recovery phase
+    if run.applications:
+        hold_s += 2 * longest_application_wait_ns(run) / 1e9  # the recovery phases may have no step between them
     if run.fast_deadlines is None:
         return hold_s
     lease_wait_s = 3 * PAST_DEADLINE * run.lease.failover_deadline_s if run.lease else 0.0

@@ -23,6 +23,7 @@ from onethrone.checker.guarantees.application_writes import EVIDENCE, LOST_BY_CL
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import ViolationRecord
+from onethrone.harness.report.causes import waits
 from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, elected_line, in_quotes
 from onethrone.harness.report.causes.own_words import QUOTE_MAX, quote
 from onethrone.harness.report.causes.record import SLACK_NS, Group
@@ -168,10 +169,10 @@ def outage(group: Group, name: str, measured: ApplicationOutage) -> Diagnosis:
     ending = f"After {duration(until - since)}, a request to {name} succeeds again"
     if not measured.is_over:
         ending = f"{name} is still down after {duration(until - since)}. The run ends here"
-    lines: list[ExplanationLine | None] = [
-        ExplanationLine(since, f"The outage of {name} begins"),
-        ExplanationLine(until, ending),
-    ]
+    start = f"The outage of {name} begins"
+    if measured.failed_share < 1:
+        start += f". Later, {measured.failed_share:.0%} of its requests keep failing"
+    lines: list[ExplanationLine | None] = [ExplanationLine(since, start), ExplanationLine(until, ending)]
     if since < recovered_at < until:
         text = f"After {duration(downtime_text.shares_ns(measured)[0])}, the cluster accepts writes again"
         lines.append(ExplanationLine(recovered_at, text))
@@ -183,6 +184,36 @@ def outage(group: Group, name: str, measured: ApplicationOutage) -> Diagnosis:
     why += f". {_describe_failures(group, name, stuck_since, until)}"
     scope = _scope(group, since - LOOK_BACK_NS, max(recovered_at, since + LOOK_BACK_NS))
     return Diagnosis(why, lines, (since, until), scope=scope)
+
+
+def long_outage(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains an outage that missed its deadline or exceeded its limit."""
+    if not violation.application:
+        return waits.did_not_reconnect(group, violation, proof)
+    since, until, numbers = violation.since or 0, violation.until or 0, violation.numbers
+    measured = ApplicationOutage(
+        since,
+        until,
+        is_over="recovered_s" in numbers,
+        cluster_recovered_at=min(until, since + round(numbers["cluster_s"] * 1e9)),
+        is_failover=False,
+        faults=(),
+        error="",
+        failed_share=numbers.get("failed_percent", 100) / 100,
+    )
+    return outage(group, violation.application, measured)
+
+
+def exited(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains an exit of an application, with the first trouble that it logged shortly before."""
+    name, time = violation.application, violation.time
+    sequel = "Its restart policy restarts it" if "exits" in violation.numbers else "Nothing restarts it"
+    since = time - max(LOOK_BACK_NS, group.run.convergence_ns)
+    lines = [
+        ExplanationLine(time, f"{name} exits. {sequel}", proof[0].index),
+        _own_words(group, name, time - LOOK_BACK_NS, time),
+    ]
+    return Diagnosis(violation.message, lines, (time, time), scope=_scope(group, since, time))
 
 
 def _describe_failures(group: Group, name: str, since: int, until: int) -> str:

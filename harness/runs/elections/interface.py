@@ -69,6 +69,16 @@ class RunWatch:
         """Returns what is still wrong, for a wait that has just ended as `DEADLINE_PASSED`."""
         return self._watch.describe_deadline()
 
+    @property
+    def awaited_applications(self) -> list[str]:
+        """The names of the applications that are the only reason why the current wait continues."""
+        return self._watch.awaited_applications
+
+    @property
+    def late_applications(self) -> list[str]:
+        """The names of the applications that missed their deadline during the wait that ended last."""
+        return self._watch.late_applications
+
 
 class ElectionRules(Protocol):
     """The steps of a run that depend on the kind of election, for one system."""

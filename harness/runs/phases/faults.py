@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Callable, Sequence
 
 from onethrone.harness.filesystem import files
+from onethrone.harness.plan.schema import time_limit_s
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.phases.context import RunContext
@@ -98,7 +99,14 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         watch=watch,
         election=context.run_op.election,
         objection=lambda: context.rules.objection(context.deployment, context.monitor, context.folder.history),
+        extends_for_applications=_has_default_time_limit(context),
     )
+
+
+def _has_default_time_limit(context: RunContext) -> bool:
+    """Returns True unless the user chose the length of the run. By now, the plan has a limit in either case."""
+    default_s = time_limit_s(context.plan.with_key("time.limit_s", None), context.system)
+    return context.plan.time.limit_s in (None, default_s)
 
 
 def _log_untried_faults(context: RunContext, schedule: Schedule, already_logged: str = "") -> str:

@@ -78,6 +78,8 @@ LOG = logging.getLogger("onethrone.nemesis")
 STEPS_AT_ONCE = 6
 LONG_WAIT, LONG_WAIT_MIN_S = 3, 3.0
 """A wait between two rounds is logged if it exceeds both this multiple of `detect_s` and this many seconds."""
+APPLICATION_NOTICE_S = 10.0
+"""Seconds of waiting only for an application after which the user is told why nothing is happening."""
 POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
 EVENT_POLL_S = 0.005
@@ -111,6 +113,7 @@ class NemesisDriver:
         watch: RunWatch | None = None,
         election: ElectionKind = AMONG_SERVERS,
         objection: Callable[[], str | None] = lambda: None,
+        extends_for_applications: bool = False,
     ) -> None:
         """Prepares to execute `schedule`.
 
@@ -122,6 +125,8 @@ class NemesisDriver:
             rejoin_s: The maximum wait for servers to rejoin before a fault.
             watch: Reports when the cluster has converged. Required if the schedule has conditions.
             objection: Called before each fault until the first one starts. If it returns a reason, the schedule ends.
+            extends_for_applications: Whether the time in which only applications are recovering is added to the
+                schedule's time limit.
         """
         self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
@@ -129,6 +134,7 @@ class NemesisDriver:
         self._watch = watch
         self._election = election
         self._objection = objection
+        self._extends_for_applications = extends_for_applications
         self._send_all = send_all
         self._arm = arm
         self._timed = sum(map(_keeps_thread, schedule.faults))
@@ -187,7 +193,7 @@ class NemesisDriver:
                 self._wait_while(partial(self._scheduler.is_armed, entry.awaited_trigger), EVENT_POLL_S)
                 cursor.advance(max(0.0, time.monotonic() - started - entry.at_s))
             elif entry.step == WAIT:
-                cursor.advance(self._await_condition(entry, started + entry.at_s))
+                cursor.advance(*self._await_condition(entry, started + entry.at_s))
             else:
                 self._on_due(pool, entry)
                 cursor.advance()
@@ -271,25 +277,48 @@ class NemesisDriver:
                 self._watch.catch_up()
         return False
 
-    def _await_condition(self, entry: TimelineEntry, due: float) -> float:
-        """Waits until the cluster converges or its deadline passes. Returns the seconds since it was `due`."""
+    def _await_condition(self, entry: TimelineEntry, due: float) -> tuple[float, float]:
+        """Waits until the cluster and the applications have recovered, or their deadlines have passed.
+
+        Returns the seconds since the entry was `due`, and how many of them do not count against the time limit.
+        """
         assert self._watch is not None
-        while self._awaits_change(entry) or not (outcome := self._watch.outcome()):
-            if self._ends_within(POLL_S):
-                return time.monotonic() - due
+        outcome, for_applications_s = self._await_outcome(entry, self._watch)
+        waited_s = max(0.0, time.monotonic() - due)
+        exempt_s = min(waited_s, for_applications_s) if self._extends_for_applications else 0.0
+        if not outcome:
+            return waited_s, exempt_s
         with self._lock:
             self._scheduler.on_waited(entry, outcome)
-        waited_s = max(0.0, time.monotonic() - due)
+        if late := self._watch.late_applications:
+            self._progress.announce(f"{join_names(late)} did not recover in time; continuing")
         if outcome == DEADLINE_PASSED and not entry.holds:
             self._progress.log(f"{self._watch.describe_deadline()}; continuing")
-        elif entry.begins_round and waited_s > max(LONG_WAIT * self._detect_s, LONG_WAIT_MIN_S):
+        elif entry.begins_round and waited_s - for_applications_s > max(LONG_WAIT * self._detect_s, LONG_WAIT_MIN_S):
             advice = (
                 ", so the run has time for fewer faults; raise --time-limit to fit more"
                 if self._schedule.limit_s
                 else ""
             )
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
-        return waited_s
+        return waited_s, exempt_s
+
+    def _await_outcome(self, entry: TimelineEntry, watch: RunWatch) -> tuple[str, float]:
+        """Polls the watch until the wait is over, and tells the user if an application makes it long.
+
+        Returns the outcome, or "" if the schedule has to be aborted, and the seconds spent only on applications.
+        """
+        for_applications_s, is_announced, polled = 0.0, False, time.monotonic()
+        while self._awaits_change(entry) or not (outcome := watch.outcome()):
+            if self._ends_within(POLL_S):
+                return "", for_applications_s
+            previous, polled = polled, time.monotonic()
+            if awaited := watch.awaited_applications:
+                for_applications_s += polled - previous
+                if for_applications_s > APPLICATION_NOTICE_S and not is_announced:
+                    is_announced = True
+                    self._progress.announce(_describe_wait(entry, awaited))
+        return outcome, for_applications_s
 
     def _awaits_change(self, entry: TimelineEntry) -> bool:
         """Returns True if the entry begins a new round of faults, but must first wait for a membership change.
@@ -519,6 +548,14 @@ class NemesisDriver:
     def _add_error(self, context: str, error: Exception) -> None:
         """Adds an internal error to `errors`, prefixed with what was being done."""
         self.errors.append(f"{context}: {describe_unexpected(error)}")
+
+
+def _describe_wait(entry: TimelineEntry, applications: list[str]) -> str:
+    """Returns a progress message that says which applications the run is waiting for, and which fault stays active."""
+    text = f"the cluster accepts writes; waiting for {join_names(applications)} to recover"
+    if entry.holds and entry.fault:
+        return f"{text} while {entry.fault.id} {entry.fault.type} is still active"
+    return text
 
 
 def _starts_load(entry: TimelineEntry) -> bool:

@@ -19,6 +19,7 @@ from onethrone.checker import catalog
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import CLIENT_TIMEOUT_S, LIMITS, RunOp
 from onethrone.checker.summary import Untestable
+from onethrone.checker.watch import CONVERGED
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import (
@@ -111,6 +112,8 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     schedule = _read_schedule(plan)
     if plan.nemesis.repeat == "times":
         schedule = generated_schedule.with_recorded_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
+    if plan.applications and schedule.majority_at_s < schedule.full_recovery_at_s < schedule.duration_s:
+        schedule = replace(schedule, until=CONVERGED)  # or the run could end before they have had their time
     fault_types = plan.nemesis.faults or tuple(FAULT_TYPES)
     faults = tuple(fault for fault in schedule.faults if fault.type in fault_types)
     if schedule.faults and not faults:

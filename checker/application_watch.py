@@ -1,0 +1,144 @@
+"""Decides, while a run is in progress, whether to keep waiting for an application (docs/schedules.md, "Conditions").
+
+`checker.watch` asks once the cluster itself needs no more time. An application has *recovered* if it has no ongoing
+outage, and its requests have been succeeding for a moment since the last change in the cluster. Until then, the wait
+continues for as long as the application is required to work, and its timer (`checker.application`) has not yet proved
+a missed deadline.
+
+    kill ... new primary ... 30 successes                        the wait ends
+    kill ... new primary ... errors until the deadline + 6 s     the wait ends, and the application has failed
+
+The rules:
+
+1.  After an application has missed its overall deadline, waits ignore it until that outage is over. Only full recovery
+    still waits, because the verdict depends on it.
+2.  After it has missed a strict deadline, or has exited and will not be restarted, no wait includes it again.
+3.  The automatic client has recovered as soon as one write has succeeded since the last change.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from onethrone.checker import application as rules
+from onethrone.checker.application import Application
+from onethrone.checker.facts import outages
+from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.outages import Baseline, Outage
+from onethrone.checker.facts.table import Table
+from onethrone.checker.facts.writes import Attempt
+from onethrone.checker.history import Op
+from onethrone.checker.waits import Duty, best_case_waits
+
+MARGIN_NS: Final = 6_000_000_000
+"""How long a timer runs past its deadline, to cover clock errors and late reports."""
+STEADY_NS: Final = 1_000_000_000
+"""How long requests must have been succeeding since the last change."""
+STEADY_AT_END_NS: Final = 5_000_000_000
+"""Replaces `STEADY_NS` in full recovery, because no later wait would notice a few broken connections."""
+REQUESTS_MAX: Final = 100_000
+"""Maximum number of requests to remember. At the highest rate, they span more than the longest wait."""
+
+
+class ApplicationWatch:
+    """Follows the requests to one application, and decides whether the current wait must continue for it."""
+
+    def __init__(self, application: Application) -> None:
+        self.application = application
+        self.has_failed = False
+        """Whether it has certainly failed to recover, so that there is no point in waiting for it again."""
+        self.has_just_missed = False
+        """Whether the latest wait gave up on it."""
+        self._answered: deque[Attempt] = deque(maxlen=REQUESTS_MAX)
+        self._in_flight: dict[object, Op] = {}
+        self._baseline: Baseline | None = None
+        self._outage: Outage | None = None
+        """The outage that was ongoing when `needs_time` was last called."""
+        self._missed_at = -FOREVER
+
+    @property
+    def needs_past(self) -> bool:
+        """Whether the faults and roles since the start of an ongoing outage may still matter."""
+        return self._outage is not None and not self.has_failed
+
+    def add(self, op: Op) -> None:
+        """Adds the `invoke` or the answer of a request."""
+        if op.type == "invoke":
+            self._in_flight[op.process] = op
+        elif (invoke := self._in_flight.pop(op.process, None)) and not self.has_failed:
+            self._answered.append(Attempt(invoke, op))
+
+    def needs_time(self, table: Table, accepting: Intervals, changed_at: int, now_ns: int) -> bool:
+        """Returns True if the application has not recovered, and the run has to wait for it.
+
+        Args:
+            table: The current table of the group that clients write to.
+            accepting: When the cluster may have accepted writes, judging by its acknowledgements.
+            changed_at: The time of the last step of the nemesis or change of roles, in ns.
+            now_ns: The current time of the run.
+        """
+        self.has_failed = self.has_failed or rules.final_exit(table, self.application) is not None
+        if self.has_failed:
+            return False
+        requests = self._requests()
+        if not any(request.is_ok for request in requests):
+            return False
+        is_at_end = table.phases.at(now_ns) == "everyone"
+        self._outage = outage = self._ongoing_outage(table, requests, changed_at, now_ns)
+        if not any(rules.required(table, self.application, now_ns, now_ns + 1)):
+            return False
+        if outage is None:
+            return not self._is_steady(requests, changed_at, STEADY_AT_END_NS if is_at_end else STEADY_NS, now_ns)
+        is_cluster_serving = accepting.overlapping(now_ns - table.run.convergence_ns, now_ns)
+        if not is_cluster_serving or (outage.since <= self._missed_at and not is_at_end):
+            return False
+        return self._has_time_left(table, outage, accepting, now_ns)
+
+    def end_wait(self) -> None:
+        """Forgets the requests that no later wait needs. Call this when a wait is over."""
+        self.has_just_missed = False
+        if self._outage is None and self._baseline is not None:
+            successes = [request for request in self._answered if request.is_ok]
+            self._answered = deque(successes[-1:], maxlen=REQUESTS_MAX)
+
+    def _requests(self) -> list[Attempt]:
+        """Returns the remembered requests, in the order in which they were sent."""
+        requests = [*self._answered, *(Attempt(invoke, None) for invoke in self._in_flight.values())]
+        return sorted(requests, key=lambda request: request.invoke.time)
+
+    def _ongoing_outage(self, table: Table, requests: list[Attempt], changed_at: int, now_ns: int) -> Outage | None:
+        """Returns the outage that the application is in, or None."""
+        steps_at = rules.steps_at(table)
+        self._baseline = self._baseline or outages.baseline(requests, min(steps_at, default=now_ns))
+        if self.application.is_automatic:
+            written_at = max(request.answer.time for request in requests if request.answer and request.is_ok)
+            later = [request for request in requests if request.invoke.time >= written_at]
+            return Outage(written_at + 1, FOREVER, later) if written_at < changed_at else None
+        found = outages.find(requests, self._baseline, steps_at, now_ns)
+        return found[-1] if found and not found[-1].is_over else None
+
+    def _is_steady(self, requests: list[Attempt], changed_at: int, steady_ns: int, now_ns: int) -> bool:
+        """Returns True if the requests since `changed_at` are enough to show that no outage has begun."""
+        if self.application.is_automatic:
+            return True
+        if now_ns - changed_at > rules.DEADLINE_MIN_NS:  # our requests do not reach it, and waiting will not help
+            return True
+        sent = [request for request in requests if request.invoke.time >= changed_at and request.answer]
+        return any(request.invoke.time - sent[0].invoke.time >= steady_ns for request in sent[-1:] if request.is_ok)
+
+    def _has_time_left(self, table: Table, outage: Outage, accepting: Intervals, now_ns: int) -> bool:
+        """Returns True unless the timer that matters now has proved a missed deadline, and remembers a miss."""
+        overall, strict = rules.timers(table, self.application, outage, accepting, now_ns)
+        self.has_failed = any(_is_proven(table, duty, now_ns) for duty in strict)
+        is_strict_now = any(duty.until == now_ns for duty in strict)
+        if self.has_failed or (not is_strict_now and _is_proven(table, overall, now_ns)):
+            self._missed_at, self.has_just_missed = now_ns, True
+            return False
+        return True
+
+
+def _is_proven(table: Table, duty: Duty, now_ns: int) -> bool:
+    """Returns True if a timer has run past its deadline by a safe margin."""
+    extended = duty._replace(deadline_ns=duty.deadline_ns + MARGIN_NS)
+    return any(wait.is_overdue for wait in best_case_waits(table, extended, now_ns))

@@ -1,0 +1,438 @@
+"""Guarantee `application-recovery`: an application works again soon after the cluster does.
+
+`checker.facts.outages` finds the outages of each application, and `checker.application` times them. For the user's
+applications, each outage is at most one of the first two findings:
+
+    did-not-reconnect       a strict timer ran out, and the application did not recover while it was running
+    slow-reconnect          any timer ran out. This is a warning
+    application-downtime    one failover cost more than `max_downtime_s`
+    application-exited      it exited, and was not restarted
+    application-restarted   it exited, and its restart policy restarted it. This is a warning
+
+The rules:
+
+1.  The guarantee is enforced even if the cluster has no failover deadline.
+2.  A run that ends before an application has either recovered or failed is inconclusive.
+3.  `max_downtime_s` does not count the time in which faults left no healthy majority, or affected the route.
+4.  The automatic client fails whenever its strict timer runs out. It is slow if other clients could write for a whole
+    failover deadline while it could not. If none of its writes is ever acknowledged, the run is inconclusive.
+5.  The automatic client's findings are warnings if `availability` is not enforced, or if the harness only inferred that
+    the port is a proxy for the primary.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from onethrone.checker import application as rules
+from onethrone.checker import application_causes, cluster_share
+from onethrone.checker.application import Application
+from onethrone.checker.facts import applications, outages, writes
+from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, expected_majority, leaders
+from onethrone.checker.facts.fact import Uncertainty, View
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, StepFunction, union
+from onethrone.checker.facts.outages import Outage
+from onethrone.checker.facts.table import Table
+from onethrone.checker.facts.writes import Attempt
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import Reason, Result, ViolationRecord, format_duration, seconds
+from onethrone.checker.waits import Duty, DutyWait, best_case_waits, measure
+from onethrone.checker.wording import Phrases
+
+ERROR_CHARS: Final = 200
+INTERRUPTED: Final = Reason("uncertain", "faults came too often to give the application enough uninterrupted time")
+
+
+def check(table: Table) -> Result:
+    """Checks the outages and exits of the user's applications, and the outages of the automatic client."""
+    findings, reasons, written = Findings(table, GUARANTEE.name), [], table.written
+    if automatic := rules.automatic_client(written):
+        reasons += _check_automatic_client(written, findings, automatic)
+    for application in rules.of_user(table.run):
+        _check_exits(written, findings, application)
+        reasons += _check_outages(written, findings, application)
+        reasons += _check_downtime_limit(written, findings, application)
+    return findings.result({"applications": len(table.run.applications)} if table.run.applications else {}, reasons)
+
+
+# ---- the user's applications -----------------------------------------------------------------------------------------
+
+
+def _check_outages(table: Table, findings: Findings, application: Application) -> list[Reason]:
+    """Adds a finding for each outage that missed its deadline. Returns why it is unclear whether it recovered."""
+    final_exit, reasons = rules.final_exit(table, application), []
+    observed_until = final_exit.time if final_exit else rules.observed_until(table, application)
+    has_failed = final_exit is not None
+    for outage in rules.outages_of(table, application):
+        overall, strict = rules.timers(table, application, outage, rules.accepting_writes(table), observed_until)
+        waits = measure(table, strict, strict)
+        if stuck := [wait for wait in waits.overdue if wait.duty.until < outage.until]:
+            has_failed = True
+            _add_missed_deadline(table, findings, DID_NOT_RECONNECT, application, outage, stuck[0])
+            continue
+        if slow := [*waits.overdue, *(wait for wait in best_case_waits(table, overall) if wait.is_overdue)]:
+            _add_missed_deadline(table, findings, SLOW_RECONNECT, application, outage, slow[0])
+        reasons += [_undecided(application, wait, why) for wait, why in waits.unclear if wait.until < outage.until]
+    if not (has_failed or reasons):
+        reasons += _why_unfinished(table, application)
+    return [] if has_failed else reasons
+
+
+def _undecided(application: Application, wait: DutyWait, why: Reason) -> Reason:
+    """Returns the inconclusive reason for a wait that only possibly missed its deadline."""
+    message = (
+        f"{application.via} was down for {wait.describe_length()} starting at {seconds(wait.since)} s "
+        f"(deadline {seconds(wait.deadline_ns)} s), but {why.message}"
+    )
+    return Reason(why.code, message, why.servers)
+
+
+def _why_unfinished(table: Table, application: Application) -> Iterator[Reason]:
+    """Yields a reason unless the history shows that an application worked again after the last fault."""
+    name, requests = application.via, applications.requests(table, application.via)
+    ongoing = [outage for outage in rules.outages_of(table, application) if not outage.is_over]
+    last_step_at = max((time for time in rules.steps_at(table) if time < table.shutdown_at), default=-FOREVER)
+    if ongoing:
+        down = _format(rules.observed_until(table, application) - ongoing[0].since)
+        message = f"{name} had been down for {down} when the run ended, but had not yet had its full time to recover"
+        yield Reason("no-recovery", message + _describe_error(ongoing[0].requests, "it got"))
+    elif not any(request.is_ok and request.invoke.time > last_step_at for request in requests):
+        later = [request for request in requests if request.invoke.time > last_step_at]
+        message = f"no request to {name} succeeded after the last fault{_describe_error(later, 'it got')}"
+        yield Reason("no-recovery", message)
+
+
+def _add_missed_deadline(
+    table: Table, findings: Findings, kind: ViolationType, application: Application, outage: Outage, wait: DutyWait
+) -> None:
+    """Adds a finding for a whole outage, in which `wait` missed its deadline."""
+    name, until = application.via, min(outage.until, rules.observed_until(table, application))
+    requests = _requests_during(outage, wait)
+    error, _ = outages.commonest_error(requests)
+    failed = sum(1 for request in requests if not request.is_ok)
+    blame = application_causes.blame(table, application, wait)
+    symptom = f"{name} was down for {_format(until - outage.since)}"
+    numbers = {"waited_s": seconds(wait.counted.length_ns), "deadline_s": seconds(wait.deadline_ns)}
+    if 0 < failed < len(requests):
+        numbers["failed_percent"] = max(1, 100 * failed // len(requests))
+        symptom = f"{name} failed {numbers['failed_percent']}% of its requests for {_format(until - outage.since)}"
+    if not outage.is_over:
+        symptom += " and never recovered"
+    message = (
+        f"{symptom}, although {_describe_situation(table, outage, wait)}"
+        f"{_describe_error(requests, 'it got') or '; its requests hung'}. {blame.evidence}"
+    )
+    finding = _new_finding(findings, kind, message, _proof(requests), wait.overdue_at, (outage.since, until))
+    finding.application, finding.leader = name, min(leaders(table).at(wait.overdue_at), default=None)
+    finding.numbers |= numbers
+    finding.numbers["cluster_s"] = seconds(
+        cluster_share.cluster_recovered_at(table, outage.since, until) - outage.since
+    )
+    if outage.is_over:
+        finding.numbers["recovered_s"] = seconds(until - outage.since)
+    if blame.is_application:
+        finding.numbers["application_responsible"] = 1
+    finding.advice = application_causes.advice(table, outage, wait, error)
+    if blame.suspect:
+        finding.advice = f"Check how {blame.suspect} finds the new {table.run.words.leader}"
+    findings.append(finding, ())
+
+
+def _requests_during(outage: Outage, wait: DutyWait) -> Sequence[Attempt]:
+    """Returns the requests of an outage that were sent while a wait's timer ran, or else the last one before."""
+    counted = [request for request in outage.requests if request.invoke.time in wait.counted]
+    return counted or [request for request in outage.requests if request.invoke.time < wait.until][-1:]
+
+
+def _describe_situation(table: Table, outage: Outage, wait: DutyWait) -> str:
+    """Returns a clause such as "n2 accepted writes, and the old primary n1 refused connections"."""
+    time, word = wait.overdue_at, table.run.words.leader
+    serving = f"{join_with_and(sorted(leaders(table).at(time))) or 'the cluster'} accepted writes"
+    if not any(fault.effects for fault in table.faults_at(time)):
+        return f"{serving} and all faults were healed"
+    old = [host for host in rules.old_leaders(table, outage.since, time) if time in table.when("down", of=host).sure]
+    if old and not rules.silent_faults(table, time, time + 1):
+        return f"{serving} and the old {word} {join_with_and(sorted(old))} refused connections"
+    return f"{serving} and no fault kept it from that {word}"
+
+
+def _check_exits(table: Table, findings: Findings, application: Application) -> None:
+    """Adds a finding if an application exited for good, and another if its restart policy had to restart it."""
+    name, final_exit = application.via, rules.final_exit(table, application)
+    advice = "Catch connection errors, including those of idle connections, and reconnect instead of exiting"
+    if final_exit:
+        until = max(final_exit.time, rules.observed_until(table, application))
+        message = f"{name} {_describe_exit(final_exit)} and was not restarted, so it never recovered"
+        message += _describe_last_line(final_exit)
+        span = (final_exit.time, until)
+        finding = _new_finding(findings, EXITED, message, [final_exit.index], final_exit.time, span)
+        finding.application, finding.advice = name, advice
+        findings.append(finding, ["presence"])
+    if covered := [op for op in rules.exits(table, application) if op is not final_exit]:
+        first = covered[0]
+        message = f"{name} {_describe_exit(first)}, and its restart policy restarted it{_describe_last_line(first)}"
+        if len(covered) > 1:
+            message += f". It exited {plural(len(covered), 'time')} in all"
+        finding = findings.new(RESTARTED, message, [first.index], [], first.time, exits=len(covered))
+        finding.application, finding.advice = name, advice
+        findings.append(finding, ["presence"])
+
+
+def _describe_exit(op: Op) -> str:
+    """Says how a service exited, as a phrase such as "exited with status 1"."""
+    return str(op.value.exit.describe()) if op.value.exit else "exited"
+
+
+def _describe_last_line(op: Op) -> str:
+    """Returns a clause that quotes the line that best explains the exit of a service, or "" if it printed none."""
+    lines = op.value.exit.last_lines if op.value.exit else []
+    return f"; it last logged {lines[0][:ERROR_CHARS]!r}" if lines else ""
+
+
+# ---- the limit on downtime -------------------------------------------------------------------------------------------
+
+
+def _check_downtime_limit(table: Table, findings: Findings, application: Application) -> list[Reason]:
+    """Adds a finding for each failover that cost more than `max_downtime_s`. Returns the uncertain ones as reasons."""
+    if (limit_s := table.run.applications[application.via].max_downtime_s) is None:
+        return []
+    best_case = ALWAYS - _possible(table, application, certain_majority(table), "may")
+    worst_case = ALWAYS - _possible(table, application, expected_majority(table, "sure"), "sure")
+    own, reasons = frozenset([application.host]), []
+    for outage in rules.outages_of(table, application):
+        until = min(outage.until, rules.observed_until(table, application))
+        for span in cluster_share.failovers(table, outage.since, until):
+            hosts = frozenset(table.run.ensemble) - rules.old_leaders(table, *span)
+            duty = Duty(hosts, *span, round(limit_s * 1e9), paused=best_case, depends_on=own)
+            waits = measure(table, [duty], [duty._replace(paused=worst_case)])
+            for wait in waits.overdue[:1]:
+                _add_long_downtime(table, findings, application, outage, wait)
+            reasons += [_undecided(application, wait, why) for wait, why in waits.unclear]
+    return reasons
+
+
+def _possible(
+    table: Table, application: Application, majorities: StepFunction[HealthyMajority | None], view: View
+) -> Intervals:
+    """Returns when the faults left a healthy majority, and did not affect the route to it, in this view."""
+    parts = []
+    for since, until, majority in majorities:
+        if majority and not (majority.is_read_only or majority.is_gray):
+            for start, end, leading in leaders(table).within(since, until):
+                leader = min(leading & majority.hosts, default="")
+                parts.append(Intervals(rules.route_affected(table, application, leader).seen(view).gaps(start, end)))
+    return union(parts)
+
+
+def _add_long_downtime(
+    table: Table, findings: Findings, application: Application, outage: Outage, wait: DutyWait
+) -> None:
+    """Adds a finding for the part of an outage that one failover caused, which `wait` has measured."""
+    name, span = application.via, (wait.duty.since, wait.duty.until)
+    cluster_ns = cluster_share.cluster_recovered_at(table, *span) - span[0]
+    limit_s = table.run.applications[name].max_downtime_s or 0
+    requests = [request for request in outage.requests if request.invoke.time < span[1]]
+    message = (
+        f"{name} was down for {_format(span[1] - span[0])} in one failover, and its limit is {format_duration(limit_s)}"
+        f"; the cluster's share was {_format(cluster_ns)}{_describe_error(requests, 'it got')}"
+    )
+    finding = _new_finding(findings, LONG_DOWNTIME, message, _proof(requests), wait.overdue_at, span)
+    finding.application = name
+    finding.numbers |= {"limit_s": limit_s, "cluster_s": seconds(cluster_ns)}
+    if outage.is_over:
+        finding.numbers["recovered_s"] = finding.numbers["duration_s"]
+    if cluster_ns >= wait.deadline_ns:
+        finding.advice = "The failover alone took longer. Shorten the cluster's timeouts, or raise max_downtime_s"
+    else:
+        finding.advice = "Shorten the application's timeouts and retry delays, and the health checks of its proxy"
+    findings.append(finding, ())
+
+
+# ---- the automatic client --------------------------------------------------------------------------------------------
+
+
+def _check_automatic_client(table: Table, findings: Findings, client: Application) -> list[Reason]:
+    """Adds a finding for each time that the automatic client could not write although the primary accepted writes.
+
+    Returns the inconclusive reasons for the waits that only possibly missed its deadline.
+    """
+    advice, is_enforced = _advice_on_guess(table), "availability" not in table.run.unchecked
+    if not any(op.via for op in writes.acknowledgements(table)):
+        return _check_never_served(table, findings, advice) if is_enforced and writes.served(table) else []
+    accepting, is_tolerated = rules.accepting_writes(table), bool(advice) or not is_enforced
+    timers = [rules.timers(table, client, outage, accepting, FOREVER) for outage in rules.outages_of(table, client)]
+    interrupted = Uncertainty(INTERRUPTED, ("wait",))
+    worst_case = [one.overall._replace(uncertainties=[*one.overall.uncertainties, interrupted]) for one in timers]
+    waits = measure(table, [duty for one in timers for duty in one.strict], worst_case)
+    for wait in waits.overdue:
+        attempts = rules.automatic_attempts(table, wait.since, wait.until)
+        message = (
+            f"no write through {client.via} succeeded for {wait.describe_length()} ({wait.describe_deadline()}), "
+            f"although {join_with_and(sorted(leaders(table).at(wait.since)))} was accepting writes "
+            f"and no fault affected that route{_describe_error(attempts)}"
+        )
+        findings.add_wait(DID_NOT_RECONNECT, message, _proof(attempts), wait, advice=advice, is_tolerated=is_tolerated)
+    if not waits.overdue:
+        _check_slow_reconnects(table, findings, advice)
+    if not findings.would_fail(DID_NOT_RECONNECT, is_tolerated=is_tolerated):
+        return []
+    return waits.reasons("did not serve any of the application's writes")
+
+
+def _advice_on_guess(table: Table) -> str:
+    """Returns how to confirm the automatic client's proxy if it is only a guess, or else ""."""
+    if "via" not in table.run.inferred:
+        return ""
+    return (
+        f"Onethrone only inferred that this port is a proxy for the {table.run.words.leader}. If it is one, "
+        f"add {table.run.inferred['via']} to [settings] in a system file, and an outage there fails the run"
+    )
+
+
+def _check_never_served(table: Table, findings: Findings, advice_on_guess: str) -> list[Reason]:
+    """Returns the inconclusive reason for an automatic client whose writes all failed.
+
+    If its proxy is only a guess, this adds a warning instead, because that port may be tied to one replica.
+    """
+    if not (attempts := rules.automatic_attempts(table, -FOREVER, FOREVER)):
+        return []
+    message = (
+        f"none of the application's writes through {attempts[0].invoke.via} succeeded"
+        f"{_describe_error(attempts, 'it got')}; check that address, the client's credentials and the proxy's "
+        "configuration"
+    )
+    if not advice_on_guess:
+        return [Reason("no-application-writes", message)]
+    first, last = (answer or invoke for invoke, answer in (attempts[0], attempts[-1]))
+    span = (first.time, last.time)
+    finding = _new_finding(findings, DID_NOT_RECONNECT, message, [first.index, last.index], first.time, span)
+    finding.advice = advice_on_guess
+    findings.append(finding, ["presence"], is_tolerated=True)
+    return []
+
+
+def _check_slow_reconnects(table: Table, findings: Findings, advice_on_guess: str) -> None:
+    """Adds a finding for each outage of the automatic client in which other clients wrote for a failover deadline."""
+    served, leader = writes.served(table), table.run.words.leader
+    for since, until in writes.waits_of_application(table):
+        if served.within(since, until).length_ns <= table.run.convergence_ns:
+            continue
+        attempts = rules.automatic_attempts(table, since, until)
+        message = (
+            f"the application could not write for {_format(until - since)}, "
+            f"although the {leader} accepted writes from other clients{_describe_error(attempts)}"
+        )
+        finding = _new_finding(findings, SLOW_RECONNECT, message, _proof(attempts), since, (since, until))
+        finding.advice = advice_on_guess or f"Check how the application finds the {leader}"
+        findings.append(finding, ["presence"])
+
+
+# ---- in words --------------------------------------------------------------------------------------------------------
+
+
+def _new_finding(
+    findings: Findings, kind: ViolationType, message: str, ops: Iterable[int], time: int, span: tuple[int, int]
+) -> ViolationRecord:
+    """Returns a finding about a span of time, without recording it."""
+    finding = findings.new(kind, message, ops, [], time, duration_s=seconds(span[1] - span[0]))
+    finding.since, finding.until = span
+    return finding
+
+
+def _proof(requests: Sequence[Attempt]) -> list[int]:
+    """Returns the op indexes of the first and last unsuccessful request, and of the first with the commonest error."""
+    failed = [request for request in requests if not request.is_ok] or requests
+    ops, (error, _) = [answer or invoke for invoke, answer in failed], outages.commonest_error(failed)
+    return [op.index for op in (*ops[:1], *ops[-1:], *[op for op in ops if op.error == error][:1])]
+
+
+def _describe_error(requests: Iterable[Attempt], subject: str = "clients got") -> str:
+    """Returns a clause such as "; clients got 'timeout' (3 times)" for the most common error, or "" without errors."""
+    error, count = outages.commonest_error(requests)
+    return f"; {subject} {error[:ERROR_CHARS]!r} ({plural(count, 'time')})" if error else ""
+
+
+def _format(time_ns: int) -> str:
+    """Formats a duration in nanoseconds for people."""
+    return format_duration(seconds(time_ns))
+
+
+def _outage_impact(of: Phrases) -> str:
+    """Describes the worst outage that missed its deadline."""
+    name, numbers, although = of.worst.application, of.worst.numbers, f"although the {of.words.leader} accepted writes"
+    if not name:
+        return f"The application could not write for {of.duration}, {although}"
+    symptom = "was down"
+    if "failed_percent" in numbers:
+        symptom = f"failed {numbers['failed_percent']}% of its requests"
+    if "recovered_s" in numbers:
+        return f"{name} {symptom} for {of.duration}, {although}"
+    return f"{name} did not recover: it {symptom} for {of.duration} until the run ended, {although}"
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+EXITED = ViolationType(
+    code="application-exited",
+    severity="medium",
+    title="the application exited and was not restarted",
+    impact=lambda of: f"{of.worst.application} exited and never recovered",
+    rank=19,
+)
+DID_NOT_RECONNECT = ViolationType(
+    code="did-not-reconnect",
+    severity="medium",
+    title="the application did not reconnect to the primary",
+    impact=_outage_impact,
+    rank=19,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
+LONG_DOWNTIME = ViolationType(
+    code="application-downtime",
+    severity="medium",
+    title="a failover cost the application more downtime than its limit",
+    impact=lambda of: (
+        f"{of.worst.application} was down for {of.duration} in one failover, "
+        f"and its limit is {format_duration(of.worst.numbers['limit_s'])}"
+    ),
+    rank=20,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
+SLOW_RECONNECT = ViolationType(
+    code="slow-reconnect",
+    severity="medium",
+    title="the application was slow to find the new primary",
+    impact=_outage_impact,
+    rank=25,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
+RESTARTED = ViolationType(
+    code="application-restarted",
+    severity="medium",
+    title="the application crashed and was restarted",
+    impact=lambda of: (
+        f"{of.worst.application} exited {plural(int(of.worst.numbers['exits']), 'time')} and had to be restarted"
+    ),
+    states_count=True,
+    rank=26,
+    extent=by_number("exits"),
+)
+
+GUARANTEE = Guarantee(
+    name="application-recovery",
+    statement="Your application works again within a minute of the failover deadline, once the cluster accepts writes.",
+    category="liveness",
+    check=check,
+    violation_types=(DID_NOT_RECONNECT, SLOW_RECONNECT, LONG_DOWNTIME, EXITED, RESTARTED),
+    applies_to_history=lambda table: bool(table.run.applications or rules.automatic_client(table)),
+    presumed=True,
+    per_group=False,
+    condition="the application is down",
+)
