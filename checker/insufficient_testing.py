@@ -15,6 +15,7 @@ from onethrone.checker.guarantees import no_crash
 from onethrone.checker.history.custom import is_custom
 from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
+from onethrone.checker.leases.store_failovers import NO_STORE_FAILOVER, store_failovers
 from onethrone.checker.results import Reason, Result, format_duration, seconds
 
 NOTHING_CHECKED = Reason("nothing-checked", "no guarantee is enforced")
@@ -80,7 +81,10 @@ def _server_reasons(table: Table) -> Iterator[Reason]:
 
 
 def _candidate_reasons(table: Table) -> Iterator[Reason]:
-    """Yields a reason if no candidate ever worked, no fault lasted a whole lease, or leadership never moved."""
+    """Yields a reason if no candidate ever worked, no fault lasted a whole lease, or leadership never moved.
+
+    With default faults, a lock service that has a primary and replicas must also have failed over.
+    """
     if not table.ops("act"):
         yield Reason("no-leader-ever", "no candidate ever worked as leader")
     lease, lengths_ns = lease_of(table), [_sure_length_ns(table, fault) for fault in effective_faults(table)]
@@ -89,6 +93,9 @@ def _candidate_reasons(table: Table) -> Iterator[Reason]:
         yield Reason("no-long-fault", f"no fault lasted as long as the lease {lengths}")
     if table.ops("act") and not has_moved(table):
         yield Reason("lead-never-moved", NEVER_MOVED)
+    run = table.run
+    if run.default_faults and run.replication and len(run.voters) > 1 and lengths_ns and not store_failovers(table):
+        yield NO_STORE_FAILOVER
 
 
 def _sure_length_ns(table: Table, fault: RecordedFault) -> int:

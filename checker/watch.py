@@ -296,7 +296,7 @@ class ConvergenceWatch(Watch):
         if (duty := self._duty_to_write()) and self._owes_write(run, duty, now_ns):
             duties.append((table.written, duty))
         boots = [boot.after(round(PAST_DEADLINE * run.boot_deadline_ns)) for group in groups for boot in _boots(group)]
-        is_joining = now_ns < max([_replicas_settle_at(table), *boots])
+        is_joining = now_ns < max([replicas_settle_at(table), *boots])
         if is_joining or any(has_time_left(group, duty, now_ns) for group, duty in duties):
             return ""
         if self._has_stayed_stable(groups, now_ns):
@@ -480,7 +480,7 @@ def _boots(table: Table) -> list[Intervals]:
 
 
 @derived
-def _replicas_settle_at(table: Table) -> int:
+def replicas_settle_at(table: Table) -> int:
     """Returns when the replicas will have had enough time to become eligible for promotion, in ns, or 0.
 
     A member that may have diverged gets one failover deadline without faults to rejoin.

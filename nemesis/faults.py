@@ -452,8 +452,8 @@ def resolve(fault: FaultSpec, view: ClusterView, seed: int) -> ResolvedFault:
     if fault.targets and not hosts and not (fault.targets in targets.TARGETS and is_about_members):
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
-    if not (view.coordinators or set(hosts).intersection(view.services)):
-        # Other services stay connected to everybody.
+    if not (view.coordinators or view.candidates or set(hosts).intersection(view.services)):
+        # Other services stay connected to everybody. With a lease, a proxy would then bridge the partition.
         clients = [host for host in view.services if host in (*view.applications, *view.proxies)]
         view = msgspec.structs.replace(view, services=tuple(clients))
     if fault.shape == "halves" and view.hosts != view.servers:
@@ -495,14 +495,18 @@ def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tup
     hosts and removed servers, because otherwise a joining server would bridge the partition. In a system with
     coordinators, it is isolated from them and from every other service as well.
     """
-    stores = view.coordinators or tuple(server for server in view.servers if server not in view.candidates)
+    stores = view.voting_coordinators or tuple(server for server in view.servers if server not in view.candidates)
     members = tuple(server for server in view.hosts if server in view.servers or server in chosen)
     if shape == grudges.FROM_PEERS:
         return members
     if shape == "majorities-ring" and len(stores) >= 3:
         return stores
     with_stores = tuple(server for server in view.hosts if server in chosen or server in stores)
-    single_link = shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1 and not view.coordinators
+    single_link = (
+        shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1 and not view.voting_coordinators
+    )
+    if shape == grudges.FROM_STORE and view.candidates:  # the lock service includes its proxies and coordinators
+        return tuple(dict.fromkeys([*with_stores, *view.services]))
     if single_link or shape == grudges.FROM_STORE:
         return with_stores
     isolates = shape in grudges.AIMED or shape == "shatter"

@@ -22,6 +22,9 @@ The rules:
 6.  If a fault type is not available, a scenario uses the next suitable type, or leaves the fault out.
 7.  Each pass has one DNS round (`nemesis.dns_rounds`) after its basic scenarios. If there are few other fault types,
     there is also one before each scenario.
+8.  If the lock service is a replicated database (`Roles.store_detect_s`), each pass begins with three failovers of that
+    database. Its primary is killed, is paused, and is partitioned together with the lease holder. In the last case, the
+    holder can still renew its lease on the old primary, while its rivals find the new one.
 
 Example: the beginning of a schedule for one lock server and three candidates, with a lease of 4 s.
 
@@ -64,6 +67,8 @@ SHORTEST, DEFAULT, DEFAULT_EXTRA_S = 8, 36, 50.0
 """The shortest and the default time limit, in leases; and the seconds that are added to the default for restarts."""
 STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S = 9, 30.0
 """The extra default time for faults of the lock service's leader: in leases, plus seconds for its elections."""
+STORE_FAILOVERS, STORE_REJOIN_S = 3, 20.0
+"""The number of failovers of a replicated database in a pass, and the seconds for its old primary to rejoin."""
 FEW_FAULT_TYPES = 3
 """With at most this many other fault types, we assume that the user asked for DNS faults explicitly."""
 TRIGGERED, WAIT_MAX_S = 0.5, 20.0
@@ -77,6 +82,7 @@ PARTITION, REFUSE, PAUSE, KILL, STOP = (
     ("stop",),
 )
 SLOW_STORE = ("slow-store",)
+PRIMARY_AND_HOLDER = f"{STORE_LEADER},{WORKING}"
 
 
 class Roles(NamedTuple):
@@ -88,6 +94,8 @@ class Roles(NamedTuple):
     candidate_fault_types: Collection[str]
     allowances_s: Mapping[str, float] = {}
     """For each DNS answer, how many seconds its effect may last after the fault ends."""
+    store_detect_s: float = 0.0
+    """How long the lock service takes to notice a failed primary, if it is a replicated database. Otherwise 0."""
 
     @property
     def has_few_fault_types(self) -> bool:
@@ -123,9 +131,11 @@ class _Step(NamedTuple):
     calm: float = CALM
 
 
-def default_s(lease_s: float, stores: int = 1) -> float:
-    """Returns a time limit in seconds that fits the basic scenarios. A replicated lock service adds two."""
+def default_s(lease_s: float, stores: int = 1, store_detect_s: float = 0.0) -> float:
+    """Returns a time limit in seconds that fits the basic scenarios. See `Roles` for the other arguments."""
     leases, extra_s = (STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S) if stores > 1 else (0, 0.0)
+    if store_detect_s:
+        extra_s += STORE_FAILOVERS * (store_detect_s + STORE_REJOIN_S)
     return float(math.ceil((DEFAULT + leases) * lease_s + DEFAULT_EXTRA_S + extra_s))
 
 
@@ -230,7 +240,7 @@ def _store_targets(stores: int) -> list[str]:
     return [STORE, STORE_LEADER][: min(stores, 2)]
 
 
-def _basic_scenarios(rng: random.Random, stores: int, waiting: str, first: bool) -> list[list[_Step]]:
+def _basic_scenarios(rng: random.Random, roles: Roles, waiting: str, first: bool) -> list[list[_Step]]:
     """Returns the basic scenarios of one pass, shuffled. Passes after the `first` vary some of the faults.
 
     `waiting` is the target for the waiting candidates.
@@ -251,11 +261,16 @@ def _basic_scenarios(rng: random.Random, stores: int, waiting: str, first: bool)
             _Step(KILL + STOP + REFUSE + PARTITION + PAUSE, WORKING, BRIEF, held=True),
         ],
     ]
-    for target in _store_targets(stores):
+    store_failovers = []
+    for target in _store_targets(roles.stores):
         held = target == STORE_LEADER
-        scenarios += [[_Step(KILL + STOP + REFUSE, target, held=held)], [_Step(PAUSE + PARTITION, target, held=held)]]
+        outages = [[_Step(KILL + STOP + REFUSE, target, held=held)], [_Step(PAUSE + PARTITION, target, held=held)]]
+        if held and roles.store_detect_s:
+            store_failovers = [*outages, [_Step(PARTITION, PRIMARY_AND_HOLDER, held=True)]]
+        else:
+            scenarios += outages
     rng.shuffle(scenarios)
-    return [*scenarios, [_Step(SLOW_STORE, WORKING)]]
+    return [*store_failovers, *scenarios, [_Step(SLOW_STORE, WORKING)]]
 
 
 def _other_templates(roles: Roles) -> list[FaultTemplate]:
@@ -288,7 +303,7 @@ class _FaultGenerator:
     def rounds(self, paired: DnsRounds, events: Sequence[str]) -> Iterator[FaultRound]:
         """Yields rounds endlessly. Each pass has the basic scenarios, a DNS round, and nine rounds of other faults."""
         for number in itertools.count():
-            scenarios = _basic_scenarios(self._rng, self._roles.stores, self._waiters, first=number == 0)
+            scenarios = _basic_scenarios(self._rng, self._roles, self._waiters, first=number == 0)
             for scenario in scenarios:
                 if self._roles.has_few_fault_types:
                     yield from self._paired(paired)
@@ -313,7 +328,9 @@ class _FaultGenerator:
         )
         if fault_type is None:
             return None
-        shape = "split" if step.target == STORE and self._partition_shape == "isolate" else self._partition_shape
+        shape = self._partition_shape
+        if step.target == PRIMARY_AND_HOLDER or (step.target == STORE and shape == "isolate"):
+            shape = "split"
         fault = self._timed(
             FaultTemplate(fault_type, step.target, shape if FAULT_TYPES[fault_type].shaped else ""), step.length
         )

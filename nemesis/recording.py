@@ -158,7 +158,7 @@ def _group(hosts: set[str], view: ClusterView) -> str:
     """Returns the target word, such as "all", that selects exactly these hosts, or "" if there is none."""
     servers, candidates = set(view.servers), set(view.candidates)
     followers = candidates - {view.holder} if candidates else servers - {view.leader}
-    stores = set(view.coordinators) or servers - candidates
+    stores = set(view.voting_coordinators) or servers - candidates
     groups = {"all": servers, "candidates": candidates, STORE: stores, "followers": followers}
     return next((word for word, members in groups.items() if members == hosts), "")
 
@@ -174,7 +174,7 @@ def _other(host: str, held: dict[str, str], earlier: dict[str, str], view: Clust
         word, peers = "observer", set(view.observers)
     else:
         word = "voter" if view.candidates else "follower"
-        peers = set(view.servers if view.coordinators else view.voters)
+        peers = set(view.servers if view.voting_coordinators else view.voters)
     excluded = [STORE_LEADER] if word == "voter" and view.leader else []
     others = held if host in earlier else earlier | held
     excluded += sorted(name for peer, name in others.items() if peer in peers)

@@ -18,7 +18,8 @@ The rules:
     and references never fall back, and can select broken servers.
 7.  A role selects among the current members. Only `spare`, `removed`, host names and references reach other hosts.
 8.  If coordinators replace a primary, targets about a quorum select coordinators. Any other supporting service can be
-    selected only by name, or as `application` or `proxies`.
+    selected only by name, or as `application` or `proxies`. With a lease, targets about a quorum still select the lock
+    service's own servers, and only `sentinel` and `sentinels` select its coordinators.
 
 Example: n3 leads, and n1 led before it:
 
@@ -92,9 +93,14 @@ class ClusterView(msgspec.Struct, frozen=True):
     proxies: tuple[str, ...] = ()
 
     @property
+    def voting_coordinators(self) -> tuple[str, ...]:
+        """The coordinators, if targets about a quorum mean them. With a lease, those mean the lock service."""
+        return () if self.candidates else self.coordinators
+
+    @property
     def store_leader(self) -> str | None:
         """The leader of the DCS or the lock service, or None if there is none."""
-        return self.leading_coordinator if self.coordinators else self.leader
+        return self.leading_coordinator if self.voting_coordinators else self.leader
 
     @property
     def hosts(self) -> tuple[str, ...]:
@@ -114,7 +120,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     @property
     def voters(self) -> tuple[str, ...]:
         """The hosts that vote: the coordinators if any, or else the members except observers and candidates."""
-        return self.coordinators or tuple(
+        return self.voting_coordinators or tuple(
             server for server in self.servers if server not in self.observers and server not in self.candidates
         )
 
@@ -265,7 +271,9 @@ def hosts_of(target: str, view: ClusterView) -> list[str]:
     if target in APPLICATION_TARGETS:
         services = view.applications if target == APPLICATION else view.proxies
         return [host for host in services if host in view.services]
-    if view.coordinators and role_of(target) == STORE:
+    if view.coordinators and target in (SENTINEL, SENTINELS):
+        return [host for host in view.hosts if host in view.coordinators]
+    if view.voting_coordinators and role_of(target) == STORE:
         members = view.servers if target in _WITH_MEMBERS else ()
         return [host for host in view.hosts if host in members or host in view.coordinators]
     role = role_of(target) if view.candidates else ""
@@ -337,7 +345,7 @@ def majority_without_leader(view: ClusterView, candidates: Sequence[str], rng: r
     """A bare majority that excludes the leader. With a DCS or Sentinels: a majority of those, plus the replicas."""
     first = leader(view, _members(view, candidates), rng)
     others = [server for server in candidates if server not in first[0]]
-    replicas = [server for server in others if view.coordinators and server not in view.coordinators]
+    replicas = [server for server in others if view.voting_coordinators and server not in view.coordinators]
     return _pick_voters(view, others, rng, view.majority, replicas)[0], first[1]
 
 
@@ -524,7 +532,7 @@ def _pick_voters(
     With coordinators, the hosts in `first` that are not coordinators are included in addition to `count`.
     """
     voters = [server for server in candidates if server in view.voters and server not in first]
-    if view.coordinators:
+    if view.voting_coordinators:
         count += len([host for host in first if host not in view.coordinators])
     rng.shuffle(voters)
     hosts = [*first, *voters][:count]

@@ -2,7 +2,8 @@
 
     working      the candidate works as leader: at each `ACT` line, while its probe runs, and between folded reports
     isolated     packets are dropped between it and every server of the lock service, in at least one direction
-    loses-data   the lock service may forget who holds the lease: it is `volatile`, and one of its servers is down
+    loses-data   the lock service may forget who holds the lease: it is `volatile`, and one of its servers is down.
+                 For a primary with replicas, `checker.leases.store_failovers` decides that instead
 
 The work may have happened long before the line that reports it. So a proof that a candidate worked too late has to use
 `earliest`.
@@ -48,7 +49,7 @@ def facts(table: Table) -> Rows:
         yield Fact("working", host), _working(table.by_host("act")[host], lease.probed)
         dropped_links = [link(table, host, server, "drops") for server in table.run.voters]
         yield Fact("isolated", host), Extent(*(reduce(and_, views) for views in zip(*dropped_links, strict=True)))
-    if not lease.volatile:
+    if not lease.volatile or table.run.replication:
         return
     for server in table.run.voters:
         exits = (span for span in table.when("stopped", of=server).may if span[0] > -FOREVER)

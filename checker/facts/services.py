@@ -10,7 +10,8 @@ The rules:
 1.  While a service is down, and for one failover deadline afterward, the waits and exits of its users are uncertain.
 2.  The same holds while a fault affects the service, or a user's link to it. We do not know how much a user needs the
     service, so even a verified fault leaves the result open. Coordinators are the exception, because the meaning of a
-    fault on a coordinator is known (`checker.facts.conditions`).
+    fault on a coordinator is known (`checker.facts.conditions`). So is that of a fault on a candidate's link
+    (`checker.leases.access`).
 3.  A history of version 0.4 records neither users nor restarts. There, an exit affects all hosts until the end.
 4.  The headline mentions a service that is in a restart loop. If the service uses the servers and never stayed up, the
     servers were tested without their real workload, so the run is inconclusive. If there is only one such service and
@@ -91,7 +92,7 @@ def _failures(table: Table) -> Iterator[tuple[Reason, Intervals, frozenset[str] 
         return
     for fact, extent in table.rows(*ON_HOSTS, *ON_LINKS):
         for service, user in ((fact.host, fact.peer or fact.host), (fact.peer, fact.host)):
-            if service in names and user in users(table, service):
+            if service in names and user in users(table, service) and user not in table.run.candidates:
                 reason = Reason("service-faulted", f"a fault had hit the service {names[service]} or a link to it")
                 yield reason, extent.may, users(table, user)
 

@@ -4,11 +4,13 @@ The rules:
 
 1.  The lock service is *serving* while a healthy majority of its servers has converged, and no gray failure can disturb
     that majority, because a degraded lock service may respond too late. Without a lock service, this is always true.
+    A primary must also have the replicas that it needs for a write, and Sentinels that can point candidates to it.
 2.  A candidate is *gray* (degraded) if it is running and not isolated, but has a fault in its clock, disk, CPU or DNS
     name, or a degraded link to the lock service. Without a lock service, links to other candidates count. A gray
     candidate may acquire or keep the lease, and still fail to work.
 3.  A candidate is *able* if no fault impairs it, it uses at least one member of that majority, and it can reach all the
-    members that it uses. It does not matter whether its process is running, so a crash loop cannot hide an outage.
+    members that it uses and all supporting services, such as a proxy. It does not matter whether its process is
+    running, so a crash loop cannot hide an outage.
 4.  After a partition, or an outage of the lock service, a candidate may *back off* for as long as the disruption
     lasted, as TCP and most clients do.
 5.  A candidate is *ready* after the backoff and after one boot, because many candidates exit when they lose the lease.
@@ -59,8 +61,17 @@ def access(table: Table, faults: View) -> StepFunction[Access]:
 
 def _access(run: RunOp, now: Conditions) -> Access:
     """Returns the able candidates, the degraded candidates and the lock service's majority at one instant."""
-    store = now.majority.hosts if now.majority and not now.majority.gray else NOBODY
+    store = NOBODY if now.majority and now.majority.gray else _granting(run, now)
     return Access(_able(run, now, store), _gray(run, now) - now.stopped, store)
+
+
+def _granting(run: RunOp, now: Conditions) -> Hosts:
+    """Returns the lock service's healthy majority if it should be able to grant a lock, and otherwise nobody."""
+    majority = now.majority
+    if majority is None or majority.is_read_only or majority.is_ruled_out:
+        return NOBODY
+    has_sentinels = run.replication and not run.replication.holds_lock and run.coordinators
+    return NOBODY if has_sentinels and not majority.coordinators else majority.hosts
 
 
 def _peers(now: Conditions, host: str, *kinds: str) -> Hosts:
@@ -71,10 +82,11 @@ def _peers(now: Conditions, host: str, *kinds: str) -> Hosts:
 
 def _gray(run: RunOp, now: Conditions) -> Hosts:
     """Returns the candidates that are slowed or have a degraded link, but are neither down nor fully isolated."""
+    needed = {*(now.voters or run.candidates), *run.services}
     return frozenset(
         host
         for host in set(run.candidates) - now.hosts("down")
-        if host in now.hosts(*SLOWING) or _peers(now, host, *GRAY_LINKS).intersection(now.voters or run.candidates)
+        if host in now.hosts(*SLOWING) or _peers(now, host, *GRAY_LINKS) & needed
         if not now.voters or now.voters - _peers(now, host, "drops")
     )
 
@@ -85,7 +97,7 @@ def _able(run: RunOp, now: Conditions, store: Hosts) -> Hosts:
     def reaches_store(host: str) -> bool:
         uses = run.ensemble[host].uses
         used = store if uses is None else store.intersection(uses)
-        return bool(used) and not used & _peers(now, host, "drops")
+        return bool(used) and not used.union(run.services) & _peers(now, host, "drops")
 
     healthy = frozenset(run.candidates) - now.hosts(*ON_HOSTS, "stopping", "unknown") - _gray(run, now)
     return frozenset(filter(reaches_store, healthy)) if now.voters else healthy
@@ -131,7 +143,7 @@ def _expected(run: RunOp, now: Conditions, leaders: Hosts) -> Hosts:
 def best_possible_access(run: RunOp, now: Conditions) -> Access:
     """Returns the candidates' access if every lock service server were running, unless a fault keeps it down."""
     now = now.without(Fact(kind, host) for host in now.voters for kind in ("absent", "stopped", "recovering"))
-    store = now.majority.hosts if now.majority else NOBODY
+    store = _granting(run, now)
     return Access(_able(run, now, store), _gray(run, now), store)
 
 
@@ -142,7 +154,7 @@ def backoffs(table: Table, faults: View, host: str) -> Intervals:
     A backoff lasts as long as the disruption did, up to `BACKOFF_MAX_NS`. If there is a lock service, the partitions of
     other candidates do not count.
     """
-    near = {host, *(table.run.voters or table.run.candidates)}
+    near = {host, *(table.run.voters or table.run.candidates), *table.run.services}
     causes = [extent.seen(faults) for fact, extent in table.rows("drops") if {fact.host, fact.peer} <= near]
     causes.append(Intervals(serving(table, faults).gaps(min((op.time for op in table.events[:1]), default=0), FOREVER)))
     disrupted = union(causes)

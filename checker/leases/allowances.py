@@ -14,7 +14,8 @@ The rules:
     half a lease.
 3.  If the lock service loses data, that time and the tail are covered. If work is observed by a probe, the service can
     outlive the candidate that manages it. So the time in which the holder is down is covered too, plus a boot and the
-    tail, and so is the final shutdown.
+    tail, and so is the final shutdown. If the lock service is a primary with replicas, the time in which the two
+    candidates may rely on different primaries is covered (`checker.leases.store_failovers`).
 4.  Without a lock service, a faulty link between the two candidates covers its own time, a backoff of the same length,
     and the failover deadline.
 5.  A skewed clock on a candidate or in the lock service covers as much time as it has gained or lost, within the fault
@@ -44,6 +45,7 @@ from onethrone.checker.facts.forgetting.breaches import store_losses
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, Span, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.leases.leaderships import leaderships
+from onethrone.checker.leases.store_failovers import unprotected
 from onethrone.checker.results import Reason, seconds
 from onethrone.checker.schema import LeaseTerms, Size
 
@@ -51,6 +53,7 @@ ALLOWANCES = {
     "paused": "a candidate was paused",
     "outlived": "a service outlived the candidate that managed it",
     "store-lost-data": "the lock service lost data",
+    "store-failover": "the lock service lost the lock in a failover or restart",
     "no-store": "the candidates could not reach each other",
     "clock": "a clock was skewed",
     "stalled": "a candidate stalled briefly",
@@ -202,8 +205,8 @@ def _active(table: Table, effect: Extent, view: View) -> Intervals:
 def _beyond_leases(table: Table, hosts: tuple[str, ...], view: View) -> dict[str, Intervals]:
     """Returns the times covered by the causes that no lease can protect against, by key of `ALLOWANCES`.
 
-    These are a service that outlives its candidate, a lock service that loses data, and, without a lock service,
-    candidates that cannot reach each other.
+    These are a service that outlives its candidate, a lock service that loses data or fails over, and, without a lock
+    service, candidates that cannot reach each other.
     """
     lease = lease_of(table)
     downs = []
@@ -218,6 +221,7 @@ def _beyond_leases(table: Table, hosts: tuple[str, ...], view: View) -> dict[str
     return {
         "outlived": Intervals((since, until + table.run.boot_ns + lease.tail_ns) for since, until in downs),
         "store-lost-data": Intervals((since, until + lease.tail_ns) for since, until in store_losses(table)),
+        "store-failover": unprotected(table, hosts[0], hosts[-1]),
         "no-store": Intervals(
             (since, until + min(until - since, BACKOFF_MAX_NS) + lease.failover_deadline_ns) for since, until in apart
         ),

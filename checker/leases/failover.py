@@ -317,6 +317,7 @@ GUARANTEE = Guarantee(
         "deadline_s": "failover deadline",
         "holder_changes": "leader changes to a different candidate",
         "holder_change_times_s": "time without a leader before each leader change",
+        "store_failovers": "failovers of the lock service",
         "longest_wait_s": "longest time counted against the deadline",
         **run_stats.LABELS,
         "led_s": "time with a leader",

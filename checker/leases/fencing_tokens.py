@@ -9,7 +9,8 @@ distributed locking", 2016). That only works if two rules hold:
 Late work with an old token violates neither rule. Tokens exist to handle that case, so such work reports are only
 counted. But if a whole, long leadership has an old token, and it is unknown when its candidate started competing, the
 guarantee is inconclusive. A finding also only makes it inconclusive once the lock service may have lost data, unless
-the run is `strict`.
+the run is `strict`. If the two tokens may come from different primaries of the lock service, the finding is a warning,
+because a promoted replica may lack the latest token.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.leases.leaderships import CandidateLeadership, leaderships
+from onethrone.checker.leases.store_failovers import last_failover, may_differ_in_term
 from onethrone.checker.results import Reason, Result, format_duration, not_reported, seconds
 from onethrone.checker.wording import GuaranteeSummary, Phrases, name_servers
 
@@ -119,9 +121,18 @@ def _report_violation(
     numbers = {"token": later.token, "previous_token": earlier.token if asked else None}
     finding = findings.new(kind, message, ops, [earlier.host, later.host], later.begun, **numbers)
     finding.leader = later.host
+    has_failed_over = may_differ_in_term(table, earlier.host, earlier.begun, later.host, later.begun)
+    if has_failed_over:
+        finding.message += f" ({last_failover(table, later.begun) or 'the lock service had restarted'})"
+        finding.advice = "Tokens from a primary can repeat after a failover, unless its replication is synchronous"
     is_explained = store_losses(table).touches(-FOREVER, later.begun) and not lease_of(table).strict
     # A missing line may show that the lower token was won earlier, but cannot undo a shared one.
-    findings.append(finding, ["presence", "absence"] if asked else ["presence"], DATA_LOST if is_explained else None)
+    findings.append(
+        finding,
+        ["presence", "absence"] if asked else ["presence"],
+        DATA_LOST if is_explained else None,
+        is_tolerated=has_failed_over and not lease_of(table).strict,
+    )
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------

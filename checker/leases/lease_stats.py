@@ -18,6 +18,7 @@ from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.history import Op
 from onethrone.checker.leases.access import access, expected_able, failover_possible
 from onethrone.checker.leases.leaderships import leaderships
+from onethrone.checker.leases.store_failovers import store_failovers
 from onethrone.checker.results import seconds
 from onethrone.checker.run_stats import outage_stats
 
@@ -57,6 +58,8 @@ def stats(table: Table) -> dict[str, Any]:
         "failovers": sum(1 for leadership in own if _is_failover(table, leadership.work_reports[0])),
         "holder_change_times_s": [seconds(_outage_before_ns(table, report)) for report in holder_changes[:TIMES_MAX]],
     }
+    if count := sum(failover.time in observed(table) for failover in store_failovers(table)):
+        entries["store_failovers"] = count
     for since, _ in observed(table):
         started_at = min([since, *(op.time for op in table.ops("started") if op.process in table.run.candidates)])
         longest = max(outages(table), key=lambda span: span[1] - span[0], default=(0, 0))

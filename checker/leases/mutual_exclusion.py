@@ -40,6 +40,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.leases.allowances import ALLOWANCES, LeaseAllowance, allowance_for
 from onethrone.checker.leases.leaderships import NEVER_MOVED, CandidateLeadership, has_moved, leaderships, working
+from onethrone.checker.leases.store_failovers import StoreFailover, last_failover
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import (
     Reason,
@@ -59,6 +60,10 @@ TURNS_UNCLEAR = "turns-unclear"
 FENCING_ADVICE = (
     "No lease can prevent this. Use fencing tokens: make the protected resource reject work from an old leader, "
     "and print the token in each ACT line"
+)
+STORE_FAILOVER_ADVICE = (
+    "A primary does not pass all its locks on to its replicas, so your program cannot prevent this. Make the work safe "
+    "to run twice, or keep the lock in a service that replicates by consensus, such as etcd"
 )
 HOW_TO_TAKE_TURNS = "print LEAD each time you acquire the lock, and print ACT at least three times while you hold it"
 
@@ -135,7 +140,7 @@ def check(table: Table) -> Result:
         if _is_fenced(table, overlap):
             findings.add_statistic(finding)
         else:
-            finding.advice = FENCING_ADVICE
+            finding.advice = STORE_FAILOVER_ADVICE if allowance.explained_by == "store-failover" else FENCING_ADVICE
             findings.append(finding, (), is_tolerated=True)
     late_work_reports = () if findings.count > len(limits) else _uncertainties_about_late_reports(table)
     reasons = [turns] if turns else [*_uncertainties(leaderships(table)), *late_work_reports]
@@ -298,6 +303,8 @@ def _describe(table: Table, overlap: Overlap, allowance: LeaseAllowance, finding
         message += f" because {ALLOWANCES[allowance.explained_by]}"
     elif allowance_s:
         message += ", which is longer than the faults explain"
+    if failover := _store_failover_before(table, overlap):
+        message += f" ({failover})"
     disrupted = table.when("isolated", "down", of=frozenset(overlap.hosts)).may.touches(older.begun, overlap.since)
     if overlap.may_be_turns and not (lease_of(table).probed or allowance.explained_by or disrupted):
         message += " (if they are just taking turns, print LEAD before each turn)"
@@ -305,9 +312,21 @@ def _describe(table: Table, overlap: Overlap, allowance: LeaseAllowance, finding
     finding = findings.new(
         OVERLAP, message, ops, overlap.hosts, overlap.since, overlap_s=_length_s(spans), allowance_s=allowance_s
     )
+    if failover:
+        finding.numbers["store_failover_s"] = seconds(failover.time)
     finding.since, finding.until, finding.spans = overlap.since, overlap.until, spans
     finding.leader, finding.explained_by = newer.host, allowance.explained_by
     return finding
+
+
+def _store_failover_before(table: Table, overlap: Overlap) -> StoreFailover | None:
+    """Returns the lock service's failover that led to an overlap, or None if there was none or it is not the cause."""
+    failover = last_failover(table, overlap.since)
+    if failover is None or failover.time < overlap.older.begun:
+        return None
+    is_recent = overlap.since - failover.time <= lease_of(table).failover_deadline_ns
+    own_faults = table.when("isolated", "down", "paused", of=overlap.older.host).sure
+    return failover if is_recent and not own_faults.touches(min(failover.time, overlap.since), overlap.since) else None
 
 
 def _uncertainties(leaderships: Sequence[CandidateLeadership]) -> Iterator[Reason]:
@@ -376,8 +395,10 @@ def _held(summary: GuaranteeSummary) -> str:
 
 
 def _because(overlap: ViolationRecord) -> str:
-    """Returns a clause such as " because a candidate was paused", or "" if no fault explains the overlap."""
-    return f" because {ALLOWANCES[overlap.explained_by]}" if overlap.explained_by in ALLOWANCES else ""
+    """Returns a clause such as " because a candidate was paused", or "" if the overlap has no known cause."""
+    if overlap.explained_by in ALLOWANCES:
+        return f" because {ALLOWANCES[overlap.explained_by]}"
+    return " after the lock service failed over" if "store_failover_s" in overlap.numbers else ""
 
 
 def _describe_fenced(summary: GuaranteeSummary) -> str:

@@ -4,7 +4,8 @@ This is the counterpart of `checker.watch` for a lease. The state of the faults 
 table of facts. Work reports reach the history late and collapsed, so a `WorkMonitor` says who is working right now.
 The first rule that applies says how long the wait lasts, counted from the last step or the lock service's return:
 
-1.  The lock service could serve, but does not. Wait until it does, or until its deadlines have passed.
+1.  The lock service could serve, but does not. Wait until it does, or until its deadlines have passed. Between faults,
+    a primary's replicas must also have rejoined, so that the next fault can cause a failover.
 2.  Several candidates are working. During a fault, wait for one lease, so that the overlap shows. Otherwise wait for
     4/3 of the longest allowance, so that the violation is proved. The older leaders are then assumed to work forever,
     and later waits ignore them. Both times are extended by two of the slowest candidate's rounds, because each unit of
@@ -43,7 +44,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple, Protocol
 
 from onethrone.checker.facts.candidates import lease_of
-from onethrone.checker.facts.conditions import Hosts, conditions, parties
+from onethrone.checker.facts.conditions import Hosts, conditions, late_followers, parties
 from onethrone.checker.facts.dns import BACKOFF_MAX_NS
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
@@ -54,7 +55,16 @@ from onethrone.checker.leases.access import Access, backoffs, best_possible_acce
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.schema import RunOp
 from onethrone.checker.waits import Duty
-from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, LAST, PAST_DEADLINE, STABLE, Watch, has_time_left
+from onethrone.checker.watch import (
+    CONVERGED,
+    DEADLINE_PASSED,
+    LAST,
+    PAST_DEADLINE,
+    STABLE,
+    Watch,
+    has_time_left,
+    replicas_settle_at,
+)
 
 UNNOTICED = 1.5
 """How long to watch a holder that may have lost the lease without noticing, in leases."""
@@ -191,8 +201,9 @@ class LeaseFailoverWatch(Watch):
         if any(fault.steps[-1].answer is None for fault in table.faults):
             return ""
         if _awaits_store(table):
-            duty = Duty(_current_access(table).store, step_at, FOREVER, run.boot_deadline_ns + run.convergence_ns)
-            return "" if has_time_left(table, duty, now_ns) else DEADLINE_PASSED
+            return "" if _store_has_time_left(table, step_at, now_ns) else DEADLINE_PASSED
+        if _awaits_replicas(table, now_ns) and _store_has_time_left(table, step_at, now_ns):
+            return ""
         outcome = CONVERGED if self._has_taken_turns(table) else self._await_candidates(table, now_ns)
         if outcome == CONVERGED and self._unready and not table.faults_at(LAST):
             if now_ns - step_at < lease_of(table).failover_deadline_ns:
@@ -251,7 +262,9 @@ class LeaseFailoverWatch(Watch):
             allowance_ns = max(allowance_ns, self._backoff_ns() + lease.failover_deadline_ns)
         needed_ns = lease.duration_ns if table.faults_at(LAST) else PAST_DEADLINE * allowance_ns + MARGIN_NS
         needed_ns += 2 * max(holder.pace_ns for holder in holders) + PAST_DEADLINE * lease.tolerance_ns
-        if now_ns - max(self._live.step_at, newest.since_ns) < needed_ns:
+        # An old primary may serve its holder until it rejoins as a replica.
+        since = self._since if table.run.replication else self._live.step_at
+        if now_ns - max(since, newest.since_ns) < needed_ns:
             return ""
         if not table.faults_at(LAST):
             self._zombies |= {holder[:2] for holder in older}
@@ -295,6 +308,23 @@ def _awaits_store(table: Table) -> bool:
     store, has_followers = _current_access(table).store, "convergence" not in table.run.unchecked
     led = (hosts for leader, hosts in parties(table, "may").at(LAST) if leader in store)
     return bool(store) and not any(store <= hosts or not has_followers for hosts in led)
+
+
+def _awaits_replicas(table: Table, now_ns: int) -> bool:
+    """Returns True if no fault is active, but a replica of the lock service could not be promoted yet."""
+    if table.run.replication is None or table.faults_at(LAST):
+        return False
+    now = conditions(table, "may").at(LAST)
+    expected = now.voters - now.stopped - now.hosts("diverged") - late_followers(table.run) - {*table.run.without_data}
+    has_rejoined = any(expected <= party.hosts for party in parties(table, "may").at(LAST))
+    return not has_rejoined or now_ns < replicas_settle_at(table)
+
+
+def _store_has_time_left(table: Table, step_at: int, now_ns: int) -> bool:
+    """Returns True if the lock service may still be booting or converging after the nemesis step at `step_at`."""
+    run = table.run
+    duty = Duty(_current_access(table).store, step_at, FOREVER, run.boot_deadline_ns + run.convergence_ns)
+    return has_time_left(table, duty, now_ns)
 
 
 def _targets(faults: Iterable[RecordedFault]) -> Hosts:

@@ -134,7 +134,7 @@ def _limit_problems(plan: Plan) -> Iterator[Problem]:
     for name in (name for name in LIMITS if getattr(plan.limits, name) is not None):
         with contextlib.suppress(UsageError):  # reported as a problem of the system
             profile = system_of(plan).profile()
-            if not (profile.replication or profile.provisional):
+            if profile.lease or not (profile.replication or profile.provisional):
                 yield Problem(
                     "limits",
                     name,
@@ -183,7 +183,7 @@ def _compose_problems(plan: Plan) -> Iterator[Problem]:
         plan.hosts.systems and registry.is_compose(plan.system)
     ):
         yield Problem("hosts", "systems", "cannot be used with a Compose file, which defines what runs on each host")
-    if registry.is_compose(plan.system) and not is_lab(host_spec(plan.hosts)):
+    if registry.member_hosts(plan.system) and not is_lab(host_spec(plan.hosts)):
         yield Problem(
             "hosts", "", Message("a Compose file can only run in a lab (local test hosts); remove ", Option("hosts"))
         )
@@ -369,7 +369,8 @@ def why_no_membership(system: System, host: str) -> str | None:
 
 def _role_problems(profile: Profile, plan: Plan) -> Iterator[str]:
     """Yields what is wrong with the system's witnesses, learners and delayed replicas on the plan's hosts."""
-    if profile.provisional:  # the members of a Compose file are only a guess until its first boot
+    # The members of a Compose file are only a guess until its first boot, and a lock service may have a single server.
+    if profile.provisional or profile.lease:
         return
     roles, hosts = profile.roles, host_names(plan)
     declared = {"witnesses": roles.witnesses, "learners": roles.learners, "delayed_replicas": list(roles.delays_s)}

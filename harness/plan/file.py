@@ -108,7 +108,8 @@ def copy_system(system: str, settings: SystemSettings | None, folder: Path) -> s
     copy = folder.resolve() / Path(system).name
     values = msgspec.structs.asdict(settings or registry.load(system).Settings())
     _copy(Path(system), copy, values)
-    if compose := schema.compose_file_of(Path(system), values):
+    store = system_file.compose_store(Path(system), values)
+    if compose := schema.compose_file_of(Path(store.name)) if store else schema.compose_file_of(Path(system), values):
         compose_file.export_secrets(compose_file.read(compose))
     return str(copy)
 

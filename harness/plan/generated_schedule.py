@@ -114,11 +114,12 @@ def usual_fault_types(profile: Profile, has_spares: bool = False, capabilities: 
     are left out for a primary with replicas, because its coordinators also look up names and no deadline allows for
     that.
     """
-    if profile.lease:
-        return default_fault_types(DefaultUse.STORES | DefaultUse.CANDIDATES)
     usual = DefaultUse.SERVERS | DefaultUse.SPARES if has_spares else DefaultUse.SERVERS
-    has_power_cuts = profile.features.survives_power_cut and POWER.name not in capabilities
-    fault_types = default_fault_types(usual | DefaultUse.DURABLE if has_power_cuts else usual)
+    if profile.lease:
+        usual = DefaultUse.STORES | DefaultUse.CANDIDATES
+    elif profile.features.survives_power_cut and POWER.name not in capabilities:
+        usual |= DefaultUse.DURABLE
+    fault_types = default_fault_types(usual)
     return [
         fault_type
         for fault_type in fault_types

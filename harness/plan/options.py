@@ -445,7 +445,8 @@ class RunOptions(TypedDict, total=False):
     store: Annotated[
         StrPath,
         Flag(
-            "The lock service that your program uses, such as etcd or kubernetes (see `onethrone list stores`).",
+            "The lock service that your program uses, such as etcd, patroni or a Compose file "
+            "(see `onethrone list stores`).",
             "STORE",
         ),
     ]
@@ -467,7 +468,9 @@ class RunOptions(TypedDict, total=False):
             "15s",
         ),
     ]
-    stores: Annotated[int, Meta(ge=1, le=9), Flag("Run the lock service on N hosts. Default: 1.")]
+    stores: Annotated[
+        int, Meta(ge=1, le=9), Flag("Run the lock service on N hosts. Default: 1, or 3 for a replicated database.")
+    ]
     pypi: Annotated[
         Sequence[str],
         Flag(

@@ -122,7 +122,11 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def host_names(plan: Plan) -> tuple[str, ...]:
     """Returns the hosts of the initial members, in the order of their server IDs (from 1). Raises UsageError."""
     names, members = names_of(plan.hosts), registry.member_hosts(plan.system)
-    return members if len(members) == len(names) and not plan.hosts.names else names
+    if not members or plan.hosts.names:
+        return names
+    candidates = names[len(members) :] if registry.is_lease(plan.system) else ()
+    renamed = tuple(dict.fromkeys([*members, *candidates]))
+    return renamed if len(renamed) == len(names) else names
 
 
 def all_hosts(plan: Plan) -> tuple[str, ...]:
@@ -191,7 +195,7 @@ def hosts_of_services(plan: Plan) -> dict[str, str]:
     A member can also be found by its position, such as n1, and by any alias that no other member has.
     """
     system = system_of(plan)
-    members = host_names(plan) if registry.is_compose(plan.system) else ()
+    members = host_names(plan) if registry.member_hosts(plan.system) else ()
     aliases = [(alias, host) for host in members for alias in set(system.server(host).aliases)]
     uses = Counter(alias for alias, _ in aliases)
     hosts = {alias: host for alias, host in aliases if uses[alias] == 1}
@@ -241,7 +245,7 @@ def usual_hosts(system: str, settings: SystemSettings | None) -> int:
 def replica_sizes(system: str, settings: SystemSettings | None) -> tuple[int, ...]:
     """Returns the default cluster sizes for a primary with replicas, or () if the servers vote. Raises UsageError."""
     plan = Plan(system=system, system_settings=settings, hosts=HostsPlan(make="lab:3"))
-    return (3, 2) if system_of(plan).profile().replication else ()
+    return (3, 2) if not registry.is_lease(system) and system_of(plan).profile().replication else ()
 
 
 def tests_clients_first(plan: Plan, system: System) -> bool:
@@ -256,7 +260,8 @@ def time_limit_s(plan: Plan, system: System) -> float:
     profile = system.profile()
     if tests_clients_first(plan, system):
         return generator.default_application_limit_s(profile.timing.detect_s)
-    if profile.replication:  # its deadline allows for rare retries, and can be far longer than any usual failover
+    # A primary's deadline allows for rare retries, and can be far longer than any usual failover.
+    if profile.replication and not profile.lease:
         primary = primary_of(profile.replication, profile.roles.witnesses)
         return generator.default_primary_limit_s(profile.timing.detect_s, primary)
     if plan.time.speedup == 1 or profile.lease:  # a lock test's default already scales with the lease

@@ -230,6 +230,8 @@ def _tested(verdict: Verdict) -> Iterator[str]:
         yield "no faults"
     if verdict.failovers and verdict.outcome != "passed":  # The headline of a plain pass has that number.
         yield plural(verdict.failovers, "failover")
+    if store_failovers := sum(result.stats.get("store_failovers", 0) for result in verdict.results):
+        yield f"{plural(store_failovers, 'failover')} of the lock service"
     if changes := verdict.counts.get("changes", {}).get("decided"):
         yield plural(changes, "membership change")
     if writes := _acknowledged(verdict):

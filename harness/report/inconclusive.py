@@ -146,6 +146,10 @@ LEASE_EXPLANATIONS = {
         "The same candidate held the lease for the whole run.",
         "Check that the other candidates compete for the same lease, and that the lease is as short as you specified.",
     ),
+    "no-store-failover": (
+        "The lock service never failed over.",
+        "Raise the time limit, and check that the lock service can promote a replica.",
+    ),
     "lease-assumed": ("The verdict depends on the lease duration, which Onethrone had to guess.", _STATE_LEASE),
     "tenure-unclear": (
         "It is unclear whether a candidate gave up leadership while another candidate was leader.",

@@ -69,6 +69,8 @@ from onethrone.harness.systems.compose.file import Project
 from onethrone.harness.systems.compose.proposal import LogTrial
 from onethrone.harness.systems.compose.recognition import ServiceLog, Tier, coordinates
 from onethrone.harness.systems.images import sources as images
+from onethrone.harness.systems.lease import file as lease_file
+from onethrone.harness.systems.lease import from_options
 from onethrone.harness.systems.packages.program_cache import UnavailableProgram
 from onethrone.harness.systems.services import WithServices
 from onethrone.harness.systems.toml_system import in_force, schema
@@ -163,6 +165,36 @@ def complete_file(
         if is_final:
             _remember(memory, remembered)
     return _write_system_file(source, name, remembered.keys, resources)
+
+
+def complete_lease_file(
+    path: Path,
+    store: notation.SystemSpec,
+    resources: ExitStack,
+    progress: Progress,
+    check_options: Callable[[Path], BootOptions] | None,
+) -> Path:
+    """Returns the path of a lease file like `path`, with a complete system file for its lock service `store`.
+
+    `store` is a Compose file, or a system file that refers to one. The rest is as for `complete_file`.
+    """
+
+    def lease_file_with(store_file: Path) -> Path:
+        if store_file == Path(store.name):
+            return path
+        settings = tuple(variables.without_variables(store_file, store.settings))
+        result = resources.enter_context(files.temporary_folder()) / path.name
+        written = lease_file.with_store(path, store._replace(name=str(store_file), settings=settings))
+        result.write_bytes(from_options.to_toml(written))
+        original_system.write_note(original_system.find_original(path), result)
+        return result
+
+    def check_lock_test(guessed: Path) -> BootOptions:
+        assert check_options is not None
+        return check_options(lease_file_with(guessed))
+
+    check = check_lock_test if check_options else None
+    return lease_file_with(complete_file(Path(store.name), resources, progress, store.settings, check))
 
 
 def known_members(path: Path) -> list[str]:

@@ -58,7 +58,7 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import mixed, notation, registry
-from onethrone.harness.systems.lease.file import default_hosts
+from onethrone.harness.systems.lease.file import compose_store, default_hosts
 from onethrone.harness.terminal.progress import Progress
 from onethrone.harness.terminal.progress import current as current_progress
 from onethrone.nemesis import SEED_MAX
@@ -124,6 +124,8 @@ def boot_compose_once(
 ) -> str:
     """Returns the `--system` value with each Compose file replaced by a complete, temporary system file.
 
+    The same is done for a lock test whose lock service is a Compose file.
+
     Unless the result is cached or this is a dry run, this boots the Compose file's services once in a lab
     (`first_boot`). The command's `options` are validated before anything boots. Raises UsageError, and HarnessError if
     the boot fails.
@@ -131,12 +133,12 @@ def boot_compose_once(
     display = progress or current_progress()
 
     def complete(spec: notation.SystemSpec) -> str:
-        if not registry.is_compose(spec.name):
-            return spec.name
-        from onethrone.harness.runs import first_boot  # loads paramiko, which is too slow for shell completion
-
         path = Path(registry.absolute(spec.name, Path()))
         settings = [*spec.settings, *_setting_assignments(options.get("settings") or ())]
+        store = compose_store(path, notation.settings_table(one for one in settings if "=" in one))
+        if not (store or registry.is_compose(spec.name)):
+            return spec.name
+        from onethrone.harness.runs import first_boot  # loads paramiko, which is too slow for shell completion
 
         def check_options(guessed: Path) -> first_boot.BootOptions:
             plan = _checked_before_boot(guessed, options)
@@ -144,7 +146,10 @@ def boot_compose_once(
                 display.announce(warning)
             return first_boot.BootOptions(plan.time.boot_limit_s, results_of(options), plan.deadlines.convergence_s)
 
-        return str(first_boot.complete_file(path, resources, display, settings, None if dry_run else check_options))
+        check = None if dry_run else check_options
+        if store:
+            return str(first_boot.complete_lease_file(path, store, resources, display, check))
+        return str(first_boot.complete_file(path, resources, display, settings, check))
 
     return notation.with_files_of(registry.compose_file_in(system), complete)
 
@@ -228,7 +233,7 @@ def _time_limit_warning(plan: plans.Plan) -> str | None:
     from onethrone.harness.runs.scheduling import run_schedule
     from onethrone.harness.systems.compose.system import mentioned_systems
 
-    if not plan.time.limit_s or plan.nemesis.schedule:
+    if not plan.time.limit_s or plan.nemesis.schedule or registry.is_lease(plan.system):
         return None
     for name in mentioned_systems(Path(plan.system)):
         usual = plans.Plan(system=name, hosts=HostsPlan(make=f"lab:{LAB_SIZE}"), time=TimePlan(plan.time.limit_s))
@@ -253,7 +258,7 @@ def _with_compose_file(plan: plans.Plan, options: Options, resources: ExitStack,
 
     This may boot the file's services once. Any other plan is returned unchanged.
     """
-    if not registry.is_compose(plan.system):
+    if not (registry.is_compose(plan.system) or registry.member_hosts(plan.system)):
         return plan
     system = boot_compose_once(plan.system, options, resources, dry_run=dry_run)
     plan = plan.replace(system=system, system_settings=registry.convert_settings(plan.system_settings, system))

@@ -98,9 +98,12 @@ def is_compose(name: str) -> bool:
 
 @cache
 def member_hosts(name: str) -> tuple[str, ...]:
-    """Returns the hosts of a Compose file's cluster members. Empty for other systems, or if loading fails."""
+    """Returns the hosts of a Compose file's cluster members, also if that file is a lock test's lock service.
+
+    Empty for other systems, or if loading fails.
+    """
     try:
-        return load(name).member_hosts if is_compose(name) else ()  # type: ignore[attr-defined]
+        return load(name).member_hosts if is_compose(name) or is_lease(name) else ()  # type: ignore[attr-defined]
     except UsageError:
         return ()
 

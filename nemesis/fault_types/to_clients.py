@@ -146,7 +146,7 @@ class SlowStore(ToClients):
 
         Other supporting services are removed from the targets, because their clients are unknown.
         """
-        stores = [host for host in view.coordinators if host in view.services]
+        stores = [host for host in view.voting_coordinators if host in view.services]
         hosts = tuple(host for host in hosts if host in stores or host not in view.services)
         return (hosts, self.grudge(hosts, stores, view.servers)) if stores else super().aim(params, hosts, view, rng)
 

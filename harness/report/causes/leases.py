@@ -59,6 +59,7 @@ _EFFECTS_BY_ALLOWANCE: dict[str, tuple[Effect, ...]] = {
     "outlived": ("down", "paused"),
     "clock": ("clock",),
     "store-lost-data": ("store",),
+    "store-failover": ("store",),
     "no-store": ("isolated",),
 }
 """For each reason why an overlap can be unavoidable, the fault effects that lead to it."""
@@ -79,12 +80,49 @@ def overlap(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagno
     explanation = (
         _explain_orphaned_process(timeline, violation, old, new)
         or _explain_orphaned_process(timeline, violation, new, old)
+        or _explain_store_failover(group, violation, old, new)
         or _explain_old_holder(timeline, disruptions, violation, old, new)
     )
     why = explanation.why
     if violation.spans:
         why += f". {old.host} and {new.host} were both leader {describe_spans(violation.spans)}"
     return explanation._replace(why=why, servers=[old.host, new.host])
+
+
+def _explain_store_failover(
+    group: Group, violation: ViolationRecord, old: LeaseLeadership, new: LeaseLeadership
+) -> Diagnosis | None:
+    """Explains an overlap that the checker traced to a failover of the lock service. Returns None for any other."""
+    if "store_failover_s" not in violation.numbers or not group.leaderships:
+        return None
+    timeline, failed_over_at = group.timeline, round(violation.numbers["store_failover_s"] * 1e9)
+    promoted = min(group.leaderships, key=lambda leadership: abs(leadership.since - failed_over_at))
+    earlier = [one.host for one in group.leaderships if one.since < promoted.since and one.host != promoted.host]
+    if not earlier:
+        return None
+    deposed, role = earlier[-1], "primary" if group.run.replication else "leader"
+    impacts = group.record.faults.during(promoted.since, promoted.since)
+    faults = [impact.fault for impact in impacts if deposed in impact.fault.targets]
+    until = violation.until or new.since
+    lines = [
+        *(_fault_line(fault, deposed) for fault in faults[:1]),
+        ExplanationLine(
+            promoted.since,
+            f"{promoted.host} replaces {deposed} as the {role} of the lock service",
+            promoted.op,
+            promoted.host,
+        ),
+        _first_work_line(new, f", while {old.host} is still working as leader"),
+        *_error_lines(timeline, [old.host], faults[0].took_effect if faults else promoted.since, until)[:1],
+        _ending_line(timeline, violation),
+        _first_work_line(old),
+    ]
+    if violation.explained_by == "store-failover":
+        what = f"{new.host} got the lock from {promoted.host} before {old.host} could know that it had lost it"
+    else:
+        what = f"{old.host} did not notice that it had lost the lock, and kept working when {new.host} took over"
+    why = f"after the lock service failed over from {deposed} to {promoted.host}, {what}"
+    return Diagnosis(why, lines, (min([promoted.since, *(fault.took_effect for fault in faults)]), until))
 
 
 def _explain_old_holder(

@@ -295,10 +295,18 @@ class Disruptions:
         return uses or self._stores or [other for other in self._timeline.candidates if other != host]
 
     def _works(self, impact: Impact, store: str) -> bool:
-        """Returns True if the lock server `store` runs and reaches a quorum, considering only this fault."""
+        """Returns True if the lock server `store` runs and reaches a quorum, considering only this fault.
+
+        Among a primary and its replicas, only the primary works, and only while it is not cut off from all of them.
+        """
         if store in impact.down or store in impact.paused:
             return False
-        return self._timeline.is_quorum(peer for peer in self._stores if not impact.keeps_from(store, peer))
+        reached = [peer for peer in self._stores if not impact.keeps_from(store, peer)]
+        if self._timeline.run and self._timeline.run.replication:
+            state = self._timeline.state_at(store, impact.fault.took_effect - SLACK_NS)
+            is_cut_off = any((store, peer) in impact.blocked_links for peer in self._stores) and reached == [store]
+            return state is not None and state.role == "LEADING" and not is_cut_off
+        return self._timeline.is_quorum(reached)
 
     def _touches_store(self, impact: Impact) -> bool:
         """Returns True if the fault affects a lock server, or a link between two lock servers."""

@@ -15,7 +15,7 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.schema import LeaseTerms, RunOp
 from onethrone.checker.verdict import check
 from onethrone.checker.watch import PAST_DEADLINE, longest_clock_ns
-from onethrone.harness.plan.generated_schedule import allowances_s
+from onethrone.harness.plan.generated_schedule import allowances_s, usual_fault_types
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
@@ -76,7 +76,8 @@ class LeaseRules:
         def fault_types_of(role: Collection[str], where: DefaultUse) -> list[str]:
             """Returns the wanted fault types that all hosts of the role support."""
             supported = []
-            for fault_type in asked_for or default_fault_types(where):
+            usual = usual_fault_types(self._profile)
+            for fault_type in asked_for or [name for name in default_fault_types(where) if name in usual]:
                 # A network fault affects links between the hosts of both roles.
                 hosts = capabilities if FAULT_TYPES[fault_type].shaped else role
                 if all(can_do(host, fault_type) for host in hosts):
@@ -89,7 +90,10 @@ class LeaseRules:
             fault_types_of(stores, DefaultUse.STORES),
             fault_types_of(candidates, DefaultUse.CANDIDATES),
         )
-        return lease_generator.Roles(len(stores), len(candidates), of_stores, of_candidates, allowances_s(run_op))
+        store_detect_s = self._profile.candidate_traits.store_detect_s
+        return lease_generator.Roles(
+            len(stores), len(candidates), of_stores, of_candidates, allowances_s(run_op), store_detect_s
+        )
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """Yields nothing, because none are known before the run. The verdict says if no fault outlasted the lease."""

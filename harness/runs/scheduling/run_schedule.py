@@ -465,9 +465,8 @@ def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistak
     if not coordinators and system.profile().provisional:
         coordinators = len(roles.services)  # until the first boot, any service may turn out to be a coordinator
     stores, replication = len(roles.servers) - len(roles.candidates), system.profile().replication
-    return schedule.missing_roles(
-        stores, len(roles.candidates), coordinators, not replication or replication.holds_lock
-    )
+    has_store_leader = bool(roles.candidates) or not replication or replication.holds_lock
+    return schedule.missing_roles(stores, len(roles.candidates), coordinators, has_store_leader)
 
 
 def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:

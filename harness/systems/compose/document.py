@@ -438,10 +438,7 @@ def completed_system_file(path: Path, keys: Recognized | None, compose: Path | N
     document = schema.read_document(path)
     file = schema.parse(document, path)
     added: Document = {"name": file.name, "compose": str(compose or schema.compose_file_of(path))}
-    for table, key in (("files", "from"), ("programs", "upload")):
-        for name, entry in document.get(table, {}).items():
-            if isinstance(entry, dict) and key in entry:
-                entry[key] = str(file.files[name] if table == "files" else file.programs[name].upload)
+    schema.make_paths_absolute(document, file.files, file.programs)
     added |= msgspec.json.decode(msgspec.json.encode(keys)) if keys else {}
     heading = f"# The services of {Path(file.compose).name!r}. docs/compose.md describes these keys.\n"
     try:

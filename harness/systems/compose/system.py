@@ -333,7 +333,7 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
     tables = {
         "programs": programs.used_by(base.get("programs", {}), base.get("start", ""), []),
         "guarantees": base["guarantees"],
-        "as_store": {key: value for key, value in base.get("as_store", {}).items() if key == "port"},
+        "as_store": {key: value for key, value in base.get("as_store", {}).items() if key != "settings"},
     }
     forming: tuple[str, ...] = ()
     if file.assumed.unformed:
@@ -384,6 +384,11 @@ class ComposeSystem(TomlSystem):
             for name, value in self._assumed.settings.items()
             if name in self._assumed.inferred and name not in confirmed
         }
+
+    @property
+    def member_system(self) -> str:
+        """The name of the system that the members run, such as "etcd", or "" if that is unknown."""
+        return self._file.system
 
     def _member(self, host: str) -> str:
         """Returns the name of the service that runs on this host."""

@@ -125,10 +125,10 @@ class LeaseFile(msgspec.Struct, frozen=True):
 
     @property
     def store_count(self) -> int:
-        """The number of hosts that run the lock service: 1 by default, and 0 if there is no lock service."""
+        """The number of hosts that run the lock service, without its supporting services. 0 if there is none."""
         if self.store == NO_STORE:
             return 0
-        return self.stores or 1
+        return self.stores or stores.create(self.store, Ensemble({})).usual_servers
 
     @property
     def failover_deadline_s(self) -> float | None:
@@ -223,7 +223,10 @@ def count_problem(store: str, count: int | None) -> str | None:
     """Returns why `count` is not a valid number of hosts for the lock service `store`, or None if it is valid."""
     if store == NO_STORE:
         return "has no effect without a lock service; leave it out" if count else None
-    if count in (0, 2):
+    known = stores.without_servers(store) if count else None
+    if known and known.system and (members := known.system.profile().fixed_hosts):
+        return None if count == members else f"must be left out, because the Compose file has {members} members"
+    if count == 0 or (count == 2 and not (known and known.has_primary)):
         return f"must be 1, or at least 3 for a lock service that survives a failure, not {count}"
     return None
 
@@ -242,7 +245,7 @@ def store_problem(text: str) -> str | None:
     known = ", ".join(stores.names())
     return (
         f"unknown lock service {name!r} (available: {known}; you can also name any other system, or a file such as "
-        "./my-store.toml)"
+        "./my-store.toml or compose.yaml)"
     )
 
 
@@ -280,6 +283,20 @@ def store_file(
         return None
     store = notation.parse(text)
     return store._replace(name=str(_find_store(path, store.name)))
+
+
+def compose_store(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> notation.SystemSpec | None:
+    """Returns the lock service of the system file `path` if it runs from a Compose file, and otherwise None."""
+    store = store_file(schema.document_of(path), path, settings) if registry.is_lease(str(path)) else None
+    return store if store and registry.is_compose(store.name) else None
+
+
+def with_store(path: Path, store: notation.SystemSpec) -> Document:
+    """Returns the document of the lease file `path` with another lock service, for a file in another folder."""
+    document = schema.document_of(path)
+    file = parse(document, path)
+    schema.make_paths_absolute(document, file.files, file.programs)
+    return document | {"store": str(store)}
 
 
 def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:

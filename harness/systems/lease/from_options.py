@@ -133,15 +133,18 @@ def checked_store(options: CandidateOptions, folder: Path) -> str:
 
     Raises UsageError.
     """
-    if options.store not in stores.names():
-        registry.refuse_kubernetes(options.store, folder)
-    store = notation.with_files(options.store, lambda name: os.path.normpath(folder / name))
+    store = options.store
+    if store not in stores.names():
+        store = registry.compose_file_in(store)
+        registry.refuse_kubernetes(store, folder)
+    store = notation.with_files(store, lambda name: os.path.normpath(folder / name))
     if problem := file.store_problem(store):
         raise UsageError(problem, where=Option("store"))
     if problem := file.count_problem(store, options.stores):
         raise UsageError(problem, where=Option("stores"))
     # Creating the lock service validates its settings and its number of servers.
-    stores.create(store, Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, (options.stores or 1) + 1)}))
+    count = options.stores or stores.create(store, Ensemble({})).usual_servers
+    stores.create(store, Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, count + 1)}))
     return store
 
 

@@ -7,14 +7,17 @@ services.
 
 The rules:
 
-1.  A lock service is named like any system: NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml. "none" has no servers.
+1.  A lock service is named like any system: NAME, NAME@VERSION, NAME/KEY=VALUE, FILE.toml or a Compose file.
+    "none" has no servers. Its supporting services, such as a DCS, Sentinels or a proxy, get extra hosts.
 2.  A candidate uses all servers. With `spread` it uses one, and the candidates take turns.
-3.  Variables and files for candidates may contain these placeholders: `{endpoints}` and `{urls}` list the servers that
-    the candidate uses, `{endpoint}`, `{dns_name}` and `{address}` name the first of them, and `{directory}` is the
-    candidate's working directory. Endpoints use DNS names if the lock service's servers do.
+3.  Variables and files for candidates may contain these placeholders: `{endpoints}`, `{urls}`, `{hosts}` and `{ports}`
+    list the servers that the candidate uses, `{endpoint}`, `{dns_name}` and `{address}` name the first of them, and
+    `{directory}` is the candidate's working directory. Endpoints use DNS names if the lock service's servers do. If the
+    lock service has a proxy, the placeholders name the proxy instead, as an application's configuration would.
 4.  The default failover deadline is generous, because it must not fail a correct candidate. It allows one lease
     duration for the lock to expire, further ones for a client's exponential backoff after an outage, and a margin for
-    a candidate that restarts on a busy host.
+    a candidate that restarts on a busy host. The lock service's own failover does not count against it
+    (`checker.leases.failover`).
 
 >>> from onethrone.harness.systems.interface import Ensemble, Node
 >>> store = create("etcd", Ensemble({"n1": Node("n1", 1, "10.0.0.1")}))
@@ -26,20 +29,23 @@ The rules:
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.formats import toml
 from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.compose.system import ComposeSystem
 from onethrone.harness.systems.interface import Ensemble, Node, ServerPort, System, SystemSettings
 from onethrone.harness.systems.toml_system import schema
 from onethrone.harness.systems.toml_system.commands_on_host import WORKING_DIRECTORY
 from onethrone.harness.systems.toml_system.placeholders import fill
+from onethrone.harness.systems.toml_system.system import TomlSystem
 from onethrone.harness.systems.toml_system.tables import AsStoreTable
 
 NONE = "none"
@@ -47,8 +53,22 @@ FILES = Path(__file__).with_name("store_files")
 
 _TABLE_FILES = {file.parent.name: file for file in Path(__file__).parents[1].glob("*/as_store.toml")}
 """The `as_store.toml` of each Python system that has one, by name. Its first line is a comment that describes it."""
+_DATABASES = ("mongodb", "patroni", "redis-sentinel")
+"""The catalog's systems in which applications commonly keep their locks."""
 _WITHOUT_STORE = AsStoreTable(lease_s=4.0, failover_leases=2.0)
 """The defaults without a lock service. VRRP fails over after four advertisements, which are a second apart."""
+REPLICATED_SERVERS = 3
+"""The default number of servers for a primary with replicas."""
+
+
+class _Endpoint(NamedTuple):
+    """A server or service that candidates connect to. `port` is None if the system names no port."""
+
+    node: Node
+    port: int | None
+
+    def __str__(self) -> str:
+        return f"{self.node.peer_name}:{self.port}" if self.port else self.node.name or self.node.address
 
 
 @dataclasses.dataclass(frozen=True)
@@ -73,6 +93,21 @@ class Store:
         return self.table.lease_s
 
     @property
+    def has_primary(self) -> bool:
+        """Whether its servers are a primary and replicas, and not voters. The same holds for a guess about them."""
+        profile = self.system.profile() if self.system else None
+        return profile is not None and (profile.replication is not None or profile.provisional)
+
+    @property
+    def usual_servers(self) -> int:
+        """The number of servers if the user does not choose one."""
+        if self.system is None:
+            return 0
+        if members := self.system.profile().fixed_hosts:
+            return members
+        return self.table.servers or (REPLICATED_SERVERS if self.has_primary else 1)
+
+    @property
     def ports(self) -> tuple[ServerPort, ...]:
         """The ports of the lock service's servers. The port for candidates is marked as reachable from other hosts."""
         port = self.table.port
@@ -90,8 +125,23 @@ class Store:
         return [node.host for node in self._used(index)]
 
     def environment(self, candidate: Node, index: int) -> dict[str, str]:
-        """Returns a candidate's environment variables: `ONETHRONE_STORE`, and any that the service's clients expect."""
-        return self._filled({"ONETHRONE_STORE": "{endpoints}", **self.table.env}, candidate, index)
+        """Returns a candidate's environment variables: where to connect, and any that the service's clients expect."""
+        environment = {"ONETHRONE_STORE": ",".join(map(str, self._servers(index)))}
+        if self.system and (url := self.system.profile().url):
+            environment["ONETHRONE_URL"] = fill(url, {"servers": environment["ONETHRONE_STORE"]})
+        if coordinators := self._coordinators():
+            environment["ONETHRONE_COORDINATORS"] = ",".join(map(str, coordinators))
+        if proxy := self.proxy():
+            environment["ONETHRONE_PROXY"] = str(proxy)
+        return environment | self._filled(self.table.env, candidate, index)
+
+    def proxy(self) -> _Endpoint | None:
+        """Returns the proxy in front of the lock service's primary, or None if it has none."""
+        clients = self.system.profile().clients if self.system else None
+        if clients is None or clients.application is None:
+            return None
+        name, ports = clients.application.proxy()
+        return _service_endpoint(name, ports[0]) if ports else None
 
     def files(self, candidate: Node, index: int) -> dict[str, str]:
         """Returns the content of each file that a candidate needs to connect, by its path in the working directory."""
@@ -103,18 +153,39 @@ class Store:
             return [self.nodes[index % len(self.nodes)]]
         return self.nodes
 
-    def _is_named(self, node: Node) -> bool:
-        """Returns True if a server of the lock service is addressed by its DNS name, and not by its IP address."""
-        return self.system is not None and bool(node.name and self.system.server(node.host).hostname)
+    def _servers(self, index: int) -> list[_Endpoint]:
+        """Returns the endpoints of the servers that the candidate with this index uses."""
+        return [self._server_endpoint(node) for node in self._used(index)]
+
+    def _server_endpoint(self, node: Node) -> _Endpoint:
+        """Returns a server's endpoint. It has a DNS name only if the other servers use that name too."""
+        assert self.system is not None
+        spec = self.system.server(node.host)
+        name = node.name if spec.hostname else ""
+        return _Endpoint(dataclasses.replace(node, name=spec.startup.name or name), spec.client_port or self.table.port)
+
+    def _coordinators(self) -> list[_Endpoint]:
+        """Returns the endpoints of the Sentinels or the DCS. Those that share a server's host have no known port."""
+        profile = self.system.profile() if self.system else None
+        if profile is None or profile.replication is None:
+            return []
+        ports = {service.startup.name: service.client_port for service in profile.services}
+        servers = {node.host: node for node in self.nodes}
+        return [
+            _Endpoint(servers[name], None) if name in servers else _service_endpoint(name, ports.get(name))
+            for name in profile.replication.coordinators
+        ]
 
     def _filled(self, texts: Mapping[str, str], candidate: Node, index: int) -> dict[str, str]:
         """Returns `texts` with placeholders such as `{endpoints}` filled in for one candidate."""
-        used, port = self._used(index), self.table.port
-        used = [node if self._is_named(node) else dataclasses.replace(node, name="") for node in used]
-        endpoints = [f"{node.peer_name}:{port}" if port else node.name or node.address for node in used]
+        proxy = self.proxy()
+        targets = [proxy] if proxy else self._servers(index)
+        used, endpoints = [target.node for target in targets], list(map(str, targets))
         values = {
             "endpoints": ",".join(endpoints),
             "urls": ",".join(f"http://{endpoint}" for endpoint in endpoints),
+            "hosts": ",".join(node.name or node.address for node in used),
+            "ports": ",".join(str(target.port or "") for target in targets),
             "address": used[0].address if used else "",
             "dns_name": (used[0].name or used[0].address) if used else "",
             "endpoint": endpoints[0] if used else "",
@@ -123,9 +194,21 @@ class Store:
         return {name: fill(text, values) for name, text in texts.items()}
 
 
+def _service_endpoint(name: str, port: int | None) -> _Endpoint:
+    """Returns the endpoint of a supporting service, which everybody reaches by its DNS name."""
+    return _Endpoint(Node(name, 0, address=name, name=name), port)
+
+
+def without_servers(text: str) -> Store | None:
+    """Returns the lock service that `text` names before it has servers, or None if `create` would reject it."""
+    with contextlib.suppress(UsageError):
+        return create(text, Ensemble({}))
+    return None
+
+
 def names() -> tuple[str, ...]:
     """Returns the names of the built-in lock services, followed by "none". Any other system can be one, too."""
-    return (*sorted({*_TABLE_FILES, *_own_files()}), NONE)
+    return (*sorted({*_TABLE_FILES, *_own_files(), *_DATABASES}), NONE)
 
 
 def describe(name: str) -> str:
@@ -155,38 +238,44 @@ def create(text: str, ensemble: Ensemble) -> Store:
     file = registry.file_of(name)
     table = schema.read(file).as_store if file else AsStoreTable()
     if name in _TABLE_FILES:
-        table = msgspec.toml.decode(_TABLE_FILES[name].read_bytes(), type=AsStoreTable)
+        table = _built_in_table(name)
     if len(ensemble.nodes) > 1 and not table.replicated:
         raise UsageError(
             f"the lock service {spec.name} can only run on one server, not on {len(ensemble.nodes)}",
             remedy=Message("Leave out `stores` and ", Option("stores"), "."),
         )
     settings = _settings(name, spec, table.settings)
-    system = registry.create(name, settings, dataclasses.replace(ensemble, is_store=True))
+    system = registry.create(name, settings, dataclasses.replace(ensemble, is_store=True, has_remote_clients=True))
     if system.profile().features.many_leaders:
         raise UsageError(
             f"{spec.name} cannot be used as a lock service, because it has a separate leader for each group",
             remedy="Describe it in a system file that tracks only the leader of the group that holds the lease.",
         )
-    if file:  # the table may depend on the settings
-        described = schema.read(file, msgspec.structs.asdict(settings))
-        table, ports = described.as_store, described.ports
-    else:
-        ports = tuple(port.number for port in sorted(system.profile().ports, key=lambda port: port.peers))
-    table = msgspec.structs.replace(table, port=table.port or next(iter(ports), None))
-    return Store(system.profile().name, system, table, tuple(ensemble.nodes.values()))
+    if isinstance(system, TomlSystem):  # the table may depend on the settings, and on a first boot
+        table = system.as_store
+    if isinstance(system, ComposeSystem) and system.member_system in _TABLE_FILES and table == AsStoreTable():
+        table = _built_in_table(system.member_system)
+    profile = system.profile()
+    ports = [port.number for port in sorted(profile.ports, key=lambda port: port.peers)]
+    table = msgspec.structs.replace(table, port=table.port or profile.default_port or next(iter(ports), None))
+    return Store(profile.name, system, table, tuple(ensemble.nodes.values()))
+
+
+def _built_in_table(name: str) -> AsStoreTable:
+    """Returns the `as_store.toml` of a system that is written in Python."""
+    return msgspec.toml.decode(_TABLE_FILES[name].read_bytes(), type=AsStoreTable)
 
 
 def _system_name(store: str) -> str:
     """Returns the name or path under which the registry loads a lock service. Raises UsageError if it is unknown."""
     if file := _own_files().get(store):
         return str(file)
-    if store in registry.names() or store.endswith(notation.FILE) or ":" in store:
+    if store in registry.names() or store.endswith(notation.FILES) or ":" in store:
         return store
     raise UsageError(
         f"unknown lock service {store!r}{toml.did_you_mean(store, [*names(), *registry.names()])}",
-        remedy=f"Choose one of {', '.join(names())}. You can also name any other system, such as consul or "
-        "./thing.toml.",
+        remedy=f"Choose one of {', '.join(names())}. You can also name any other system, such as patroni, "
+        "./thing.toml or compose.yaml.",
     )
 
 
@@ -197,6 +286,8 @@ def _settings(name: str, spec: notation.SystemSpec, defaults: Mapping[str, Any])
     """
     kind: type[SystemSettings] = registry.load(name).Settings
     chosen = notation.settings_table(spec.settings, toml.string_keys(kind))
+    if registry.is_compose(name):  # The others are variables of the Compose file, which its first boot checks.
+        chosen = {key: value for key, value in chosen.items() if key in kind.__struct_fields__}
     if "program" in chosen:  # a release would take precedence over the user's build
         defaults = {key: value for key, value in defaults.items() if key != "version"}
     problems: list[toml.Problem] = []

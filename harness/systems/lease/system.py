@@ -8,7 +8,7 @@ The rules:
 
 1.  Only the candidates' guarantees are enforced. The lock service's deadlines are kept, since they say when it must
     serve.
-2.  There are no clients: the candidates are the lock service's clients.
+2.  There are no clients: the candidates are the lock service's clients. Its supporting services run as usual.
 3.  The placeholders count candidates, not hosts: `{index}` is 0 for the first, and `{peers}` lists no lock service.
 4.  The setting `version` selects a release of one of the candidate's programs, so `bisect` can search a library.
 """
@@ -25,11 +25,11 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.plural import plural
+from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.systems import notation
+from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import (
     BOOT_DEADLINE_S,
     CandidateTraits,
@@ -74,6 +74,7 @@ def load_class(path: Path) -> type[System]:
     class FromFile(LeaseSystem):
         __doc__ = description
         Settings = settings_class(file.name, file.settings, file.shortest_timeouts, {})
+        member_hosts = registry.member_hosts(notation.name_in(file.store))
 
         def __init__(self, settings: SystemSettings, ensemble: Ensemble) -> None:
             values = msgspec.structs.asdict(settings)
@@ -103,6 +104,7 @@ class LeaseSystem:
         self.file = file
         self._uses_names = uses_names(file)
         nodes, count = list(ensemble.nodes.values()), file.store_count
+        self._store_count = count
         if 0 < len(nodes) < count + CANDIDATES_MIN:
             raise UsageError(
                 f"{file.name} needs {plural(count, 'host')} for the lock service and at least {CANDIDATES_MIN} for "
@@ -110,7 +112,10 @@ class LeaseSystem:
                 remedy=Message("Use more hosts, for example ", Option("hosts"), f" lab:{count + CANDIDATES}."),
             )
         of_store = Ensemble(
-            {node.host: node for node in nodes[:count]}, found_names=ensemble.found_names, owners=ensemble.owners
+            {node.host: node for node in nodes[:count]},
+            found_names=ensemble.found_names,
+            owners=ensemble.owners,
+            start_timeout_s=ensemble.start_timeout_s,
         )
         self._ensemble = ensemble
         self.store = stores.create(file.store, of_store)
@@ -151,7 +156,7 @@ class LeaseSystem:
                 typical_boot_s=store.timing.typical_boot_s,
                 boot_deadline_s=boot_s,
                 lookups=longest_lookups(lookups),
-                run_s=lease_generator.default_s(terms.duration_s, file.store_count),
+                run_s=lease_generator.default_s(terms.duration_s, self._store_count, self._store_detect_s(store)),
             ),
             words=Vocabulary.of(epoch=store.words.epoch),
             complete_reports=store.complete_reports,
@@ -162,10 +167,33 @@ class LeaseSystem:
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             lease=terms,
             candidates={host: self.store.uses(index) for index, host in enumerate(self._nodes)},
-            candidate_traits=self._traits(terms),
+            candidate_traits=self._traits(terms, store),
+            roles=store.roles,
+            replication=store.replication,
+            services=store.services,
+            provisional=store.provisional,
+            assumptions=list(self._assumptions(store)),
         )
 
-    def _traits(self, terms: LeaseTerms) -> CandidateTraits:
+    def _store_detect_s(self, store: Profile) -> float:
+        """Returns `CandidateTraits.store_detect_s`. People choose a system that is replicated by default for that."""
+        return store.timing.detect_s if min(self._store_count, self.store.usual_servers) > 1 else 0.0
+
+    def _assumptions(self, store: Profile) -> Iterator[str]:
+        """Yields sentences about the lock service's hosts, if it has supporting services or is a Compose file."""
+        if not (self.store.nodes and (store.services or store.fixed_hosts)):
+            return
+        servers = join_with_and([node.host for node in self.store.nodes])
+        if store.provisional:
+            yield f"the lock service probably runs on {servers}; its first boot will tell"
+            return
+        coordinators = store.replication.coordinators if store.replication else ()
+        failover = f"; its failover is coordinated by {join_with_and(coordinators)}" if coordinators else ""
+        yield f"the lock service is {store.title or store.name} on {servers}{failover}"
+        if proxy := self.store.proxy():
+            yield f"the candidates' environment variables point to the proxy {proxy}"
+
+    def _traits(self, terms: LeaseTerms, store: Profile) -> CandidateTraits:
         """Returns facts about the candidates, such as their libraries and how soon one must first work as leader."""
         file = self.file
         default_first_work_s = FIRST_PROBED_WORK_S if terms.probed else FIRST_WORK_S
@@ -176,7 +204,8 @@ class LeaseSystem:
                 program.pypi.partition("[")[0].lower() or program.name: program.version
                 for program in programs.needed(file.programs.values(), file.start, file.user)
             },
-            usual_hosts=file.store_count + CANDIDATES,
+            usual_hosts=self._store_count + CANDIDATES,
+            store_detect_s=self._store_detect_s(store),
         )
 
     def _terms(self) -> tuple[LeaseTerms, str]:

@@ -52,6 +52,8 @@ BUILT_IN = (
 """The placeholders that every file has."""
 OF_MEMBER = {f"member_{name}": name for name in ("host", "sid", "index", "address", "dns_name", "id")}
 """Maps each placeholder for the server that joins or leaves to that server's own, such as `member_id` to `id`."""
+OF_STORE = ("endpoints", "endpoint", "urls", "hosts", "ports", "directory")
+"""The extra placeholders of `[as_store]`, which `harness.systems.lease.stores` fills in."""
 
 _PLACEHOLDER = re.compile(r"(?<!\$)\{([a-z][a-z0-9_]*)\}")
 _OPERAND = r"(?:[a-z][a-z0-9_]*|[0-9]{1,9}(?:\.[0-9]+)?)"
@@ -201,6 +203,8 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
         known = [*settings, *services, *BUILT_IN]
         if path[0] == "membership":
             known.extend(OF_MEMBER)
+        if path[0] == "as_store":
+            known.extend(OF_STORE)
         known += ["client_port", "listen_address"]  # not in BUILT_IN, because some files have settings of these names
         if path == ("url",):
             known.append("servers")

@@ -118,6 +118,16 @@ def read_document(path: Path) -> toml.Document:
     return document
 
 
+def make_paths_absolute(document: toml.Document, files: Mapping[str, Any], uploads: Mapping[str, Any]) -> None:
+    """Replaces the paths in a document's `[files]` and `[programs]`, given the parsed entries of those two tables."""
+    for name, entry in document.get("files", {}).items():
+        if isinstance(entry, dict) and "from" in entry:
+            entry["from"] = str(files[name])
+    for name, entry in document.get("programs", {}).items():
+        if isinstance(entry, dict) and "upload" in entry:
+            entry["upload"] = str(uploads[name].upload)
+
+
 def _name_of_compose_file(path: Path) -> str:
     """Derives a system's name from the name of its Compose file, without the word "compose".
 

@@ -65,6 +65,7 @@ from onethrone.harness.systems.toml_system.schema import parse, read_document
 from onethrone.harness.systems.toml_system.state import ROLE_KEYS
 from onethrone.harness.systems.toml_system.tables import (
     SERVER_COMMANDS,
+    AsStoreTable,
     AssumedTable,
     Patterns,
     StoredTable,
@@ -238,6 +239,11 @@ class TomlSystem:
     def polls(self) -> bool:
         """Whether the file has a `[poll]` command that reports each server's state."""
         return bool(self._file.poll.command)
+
+    @property
+    def as_store(self) -> AsStoreTable:
+        """How candidates use this system as their lock service."""
+        return self._file.as_store
 
     def guarantee_needs(self) -> dict[str, str | None]:
         """Maps each guarantee that a file can opt into to something that this file lacks to check it, or to None."""

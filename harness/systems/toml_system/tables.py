@@ -217,6 +217,8 @@ class AsStoreTable(msgspec.Struct, frozen=True):
     """Files to create in each candidate's working directory, as a map from name to content."""
     replicated: bool = True
     """False if the lock service can only run on a single server."""
+    servers: Annotated[int, Meta(ge=1, le=9)] | None = None
+    """The default number of servers. Default: 3 for a primary with replicas, and otherwise 1."""
     spread: bool = False
     """True if each candidate gets the address of only one server, instead of all addresses."""
     lease_s: Annotated[float, Meta(gt=0, le=3600)] = 10.0

@@ -106,7 +106,9 @@ def settings_in_force() -> dict[str, Any]:
     answer = _server_settings(servers[0]) if servers and os.environ.get("ONETHRONE_ROLE") != "service" else {}
     for process in sentinels:
         command = ("SENTINEL", "masters")
-        timeouts = _timeouts(call(connect(process, command, TIMEOUT_S), *command))
+        connection = connect(process, command, TIMEOUT_S)
+        timeouts = _timeouts(call(connection, *command))
+        answer.setdefault("client_port", connection.port)
         answer.update(decides=True, settings={**timeouts, **answer.get("settings", {})})
     return answer
 

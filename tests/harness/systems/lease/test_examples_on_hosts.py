@@ -77,6 +77,12 @@ def test_bisect_names_the_release_whose_work_ends_with_its_election(tmp_path: Pa
     assert (answer["kind"], answer["release"]) == ("first good", "36.0.3"), answer
 
 
+@pytest.mark.parametrize("example", ["advisory-lock.toml", "sentinel-lock.toml"])
+def test_a_failover_of_the_lock_service_exposes_a_careless_holder(example: str, tmp_path: Path) -> None:
+    verdict = run_and_check(tmp_path, example, "--set", "style=careless", "--seed", 1)
+    assert any("the lock service failed over" in violation.message for violation in verdict.violations)
+
+
 # ---- no false violations ---------------------------------------------------------------------------------------------
 
 
@@ -86,7 +92,9 @@ def assert_not_blamed(verdict: Verdict, seed: int) -> None:
     assert verdict.reasons == [] or seed == BUSY_SEED
 
 
-@pytest.mark.parametrize("example", ["kubernetes-corrected.toml", "kazoo-corrected.toml"])
+@pytest.mark.parametrize(
+    "example", ["kubernetes-corrected.toml", "kazoo-corrected.toml", "advisory-lock.toml", "sentinel-lock.toml"]
+)
 def test_a_corrected_candidate_is_not_blamed(example: str, seed: int, tmp_path: Path) -> None:
     assert_not_blamed(run_and_check(tmp_path, example, "--seed", seed), seed)
     assert {"pause", "kill"} <= {op.f for op in faults(latest_run(tmp_path), "ok")}
