@@ -604,7 +604,7 @@ def killed_primary(script: ScenarioScript) -> None:
     script.converge()
 
 
-@scenario(Sign.LONG_OUTAGE, tests_clients=True)
+@scenario(Sign.LONG_OUTAGE, lasts_long=True, tests_clients=True)
 def long_outage(script: ScenarioScript) -> None:
     """All connections of the application are refused for 40 s, which exhausts a limited number of retries."""
     _require_own_host(script)

@@ -14,6 +14,7 @@ import msgspec
 
 from onethrone.harness.shrink.search import SIMPLE_SHAPES, SIMPLE_TARGETS, Search, non_default, rank
 from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.nemesis.targets import APPLICATION
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.membership_validation import impossible, voters_to_keep
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
@@ -284,10 +285,10 @@ def fault_types(schedule: Schedule, id_: str) -> Steps:
     """Yields the schedule with the fault changed to each simpler type that needs no parameters.
 
     Where the new type needs a target or a shape that the fault lacks, it gets the simplest. Membership changes are
-    kept.
+    kept. So are faults on the application's connections, because a simpler type would kill or pause the application.
     """
     old = fault_by_id(schedule, id_)
-    if FAULT_TYPES[old.type].changes_members:
+    if FAULT_TYPES[old.type].changes_members or old.targets == APPLICATION:
         return
     simpler = [
         fault_type for fault_type in FAULT_TYPES.values() if fault_type.simplicity < FAULT_TYPES[old.type].simplicity

@@ -18,6 +18,7 @@ The rules:
 5.  A target's first run, and every seventh run after it, uses the full default mix, which has more fault types.
 6.  Shortened timeouts do not make hosts apply faults any faster, so faults then lose most races with an election.
     A target that has a fast variant therefore favors the race scenarios, and runs them before its first full mix.
+7.  The scenarios that test clients are only possible with an application. They are favored, as it is the run's subject.
 
 Example: of eight scenarios, the second run gets four, and the third run gets the others. The fourth run begins with the
 scenarios that were only tried at the other cluster size.
@@ -39,6 +40,8 @@ ALL_SCENARIOS_EVERY = 7
 """One in this many runs uses the full default mix. It is a prime, so that these runs go through all setups."""
 OTHER_SIZE, OTHER_THRESHOLDS, LONG, RACE = 0.2, 0.4, 2, 0.4
 """Weights of a scenario's attention: at another size, with other thresholds, if it is long, and if it is a race."""
+CLIENTS = 0.4
+"""The weight of the attention of a scenario that tests clients."""
 
 
 def takes_long(name: str) -> bool:
@@ -72,11 +75,7 @@ class Swarm:
         is_full_mix = (self._planned - first_full_mix) % ALL_SCENARIOS_EVERY == 0
         names = [] if is_full_mix else list(possible)
         random.Random(f"swarm {job.seed}").shuffle(names)
-        names.sort(
-            key=lambda name: (
-                (1 + self._attention(name, job)) * (RACE if has_fast_variant and SCENARIOS[name].is_race else 1)
-            )
-        )
+        names.sort(key=lambda name: (1 + self._attention(name, job)) * _weight(name, has_fast_variant))
         long = [name for name in names if takes_long(name)]
         return tuple(name for name in names if name not in long[1:])[:SCENARIOS_PER_RUN]
 
@@ -105,6 +104,13 @@ class Swarm:
                 self._misses[trial] = 0
             elif trial.scenario in skipped:
                 self._misses[trial] = max(0, self._misses[trial] - 1)
+
+
+def _weight(name: str, has_fast_variant: bool) -> float:
+    """Returns the factor for a scenario's attention. A scenario with a lower weight is picked more often."""
+    if SCENARIOS[name].tests_clients:
+        return CLIENTS
+    return RACE if has_fast_variant and SCENARIOS[name].is_race else 1
 
 
 def _trials(job: Job) -> list[ScenarioTrial]:

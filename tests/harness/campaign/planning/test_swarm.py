@@ -23,6 +23,8 @@ from onethrone.harness.campaign.state import CampaignState
 from onethrone.nemesis.scenarios import SCENARIOS
 from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, make_job
 
+OF_THE_CLUSTER = [name for name, scenario in SCENARIOS.items() if not scenario.tests_clients]
+
 
 def session(folder: Path, **keys: Any) -> closing[CampaignState]:
     state = CampaignState(folder, from_document({"targets": [{"system": "etcd"}], **keys}), lambda _: None)
@@ -92,7 +94,7 @@ def test_no_run_gets_a_scenario_that_its_fault_types_or_hosts_rule_out(keys: dic
 def test_a_scenario_that_is_never_reached_gets_a_small_share_of_a_campaign_and_combinations_vary() -> None:
     swarm, jobs = Swarm(), [make_job(number) for number in range(300)]
     for job in jobs:
-        job.scenarios = swarm.choose(job, SCENARIOS)
+        job.scenarios = swarm.choose(job, OF_THE_CLUSTER)
         swarm.plan(job)
         swarm.count(job, SCENARIOS.keys() - {"snapshot"})
     tries = Counter(name for job in jobs for name in job.scenarios)
@@ -111,8 +113,15 @@ def test_a_scenario_for_which_a_run_had_no_time_keeps_its_turn(tried: int, tmp_p
 
 
 def test_the_target_with_normal_timeouts_begins_with_the_scenarios_that_race_with_an_event() -> None:
-    chosen = Swarm().choose(make_job(1), SCENARIOS, has_fast_variant=True)
+    chosen = Swarm().choose(make_job(1), OF_THE_CLUSTER, has_fast_variant=True)
     assert [SCENARIOS[name].is_race for name in chosen[:3]] == [True] * 3
+
+
+def test_a_campaign_with_an_application_begins_with_the_scenarios_for_clients(tmp_path: Path) -> None:
+    with session(tmp_path, applications=[{"read": "http://n1:2379/health"}]) as state:
+        _, job = next_jobs(state, 2)
+    assert all(SCENARIOS[name].tests_clients for name in job.scenarios)
+    assert len(job.scenarios) == SCENARIOS_PER_RUN
 
 
 def test_the_campaign_report_adds_up_fast_variants_and_says_why_a_scenario_was_not_reached(tmp_path: Path) -> None:
