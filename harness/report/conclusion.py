@@ -284,8 +284,7 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     elif not verdict.failovers and has_other_warning:
         yield "failover time (no failover was checked against a deadline)"
     # Most stacks rule out some scenario for clients, so that alone must not hide more important gaps.
-    has_missed_client_scenario = any(one.name in scenarios for one in CLIENT_BASIC)
-    if has_missed_client_scenario:
+    if any(one.name in scenarios for one in CLIENT_BASIC):
         yield from _untested_client_scenarios(verdict)
     unchecked = {} if verdict.election == THROUGH_LEASE else verdict.untestable.guarantees
     seen = [result.name for result in verdict.results if result.warnings or result.violations or "lost" in result.stats]
@@ -300,8 +299,7 @@ def _untested(verdict: Verdict) -> Iterator[str]:
         text.format(leader=verdict.words.leader) for name, text in _UNTESTED_GUARANTEES.items() if name in guarantees
     )
     yield from (f"the {name} guarantee" for name in guarantees)
-    if not has_missed_client_scenario:
-        yield from _untested_client_scenarios(verdict)
+    yield from _untested_client_scenarios(verdict)
     if "long-partition" in scenarios:
         yield "a long partition"
     if scenarios:

@@ -14,12 +14,11 @@ import msgspec
 
 from onethrone.harness.shrink.search import SIMPLE_SHAPES, SIMPLE_TARGETS, Search, non_default, rank
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis.targets import APPLICATION
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.membership_validation import impossible, voters_to_keep
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import timed
-from onethrone.nemesis.targets import REPORTER
+from onethrone.nemesis.targets import APPLICATION, REPORTER
 
 FAULT_MIN_S = 0.05
 WARM_UP_S = 1.0
