@@ -118,7 +118,7 @@ def test_the_target_with_normal_timeouts_begins_with_the_scenarios_that_race_wit
 
 
 def test_a_campaign_with_an_application_begins_with_the_scenarios_for_clients(tmp_path: Path) -> None:
-    with session(tmp_path, applications=[{"read": "http://n1:2379/health"}]) as state:
+    with session(tmp_path, targets=[{"system": "etcd", "applications": [{"read": "http://n1:2379/health"}]}]) as state:
         _, job = next_jobs(state, 2)
     assert all(SCENARIOS[name].tests_clients for name in job.scenarios)
     assert len(job.scenarios) == SCENARIOS_PER_RUN
