@@ -19,7 +19,7 @@ HISTORIES = ROOT / "tests" / "histories"
 
 
 def test_results_come_with_safety_first(tmp_path: Path) -> None:
-    names = [name for name in catalog.guarantees_of(AMONG_SERVERS) if name != "settings"]  # only for a primary
+    names = [name for name in catalog.cluster_guarantees_of(AMONG_SERVERS) if name != "settings"]  # only for a primary
     assert list(good().check(tmp_path).to_dict()["results"]) == names
     assert names.index("unique-leader") < names.index("convergence")
 
