@@ -433,6 +433,7 @@ GUARANTEE = Guarantee(
     violation_types=(DID_NOT_RECONNECT, SLOW_RECONNECT, LONG_DOWNTIME, EXITED, RESTARTED),
     applies_to_history=lambda table: bool(table.run.applications or rules.automatic_client(table)),
     presumed=True,
+    is_about_cluster=False,
     per_group=False,
     condition="the application is down",
 )

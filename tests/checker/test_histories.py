@@ -86,8 +86,7 @@ def test_a_bad_history_is_found_by_exactly_the_guarantee_that_it_violates(path: 
 
 def test_every_guarantee_has_a_bad_history() -> None:
     guarantees = {guarantee for path in HISTORIES for guarantee in expected_verdict(path).get("violated", [])}
-    only_warn = {"stability", "service-recovery"}
-    assert guarantees == catalog.guarantees_of(AMONG_SERVERS).keys() - only_warn
+    assert guarantees == catalog.cluster_guarantees_of(AMONG_SERVERS).keys() - {"stability"}  # It only warns.
 
 
 def test_every_history_has_a_verdict_and_the_other_way_round() -> None:
