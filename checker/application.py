@@ -3,7 +3,8 @@
 An application is either one of the user's (`checker.facts.applications`), or the *automatic client*, which Onethrone
 runs through a proxy or the Sentinels. Its *route* consists of its own host, the services that it uses, and the
 coordinators. It is *required* to work while a healthy majority has a leader that accepts writes, and no fault or exit
-affects the route, that leader, or the links between them. A fault on the old leader is no excuse.
+affects the route, that leader, or the links between them. A fault on the old leader is no excuse. For the user's
+applications, neither is a fault on a minority of the coordinators.
 
     cluster       ok ok  x  x  x  ok ok ok ok ok ok ok ok ok ok ok ok ok
     application   ok ok  x  x  x  x  x  x  x  x  x  x  x  x  x  x  x  ok
@@ -17,7 +18,7 @@ An outage has two kinds of timers, which `checker.waits` measures:
 The rules:
 
 1.  For the user's applications, no timer runs until one failover deadline after the outage began.
-2.  Their strict timers need all faults to be healed, or only servers to be down that refuse connections, among them
+2.  Their strict timers need all faults to be healed, or only members to be down that refuse connections, among them
     the old leader. After a fault that dropped packets, they pause while TCP may still be backing off.
 3.  The automatic client has short timeouts and a single connection. So its strict timers run whenever it is required to
     work, and one success ends its outage.
@@ -31,13 +32,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, get_args
 
 from onethrone.checker.facts import applications, clients, outages, services, writes
 from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, leaders
-from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, ON_LINKS, Extent, Uncertainty
+from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, ON_LINKS, Extent, Uncertainty, View
 from onethrone.checker.facts.faults import RecordedFault
-from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, StepFunction, union
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, StepFunction, sweep, union
 from onethrone.checker.facts.outages import Outage
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
@@ -53,6 +54,8 @@ ROLE_LAG_NS: Final = 3_000_000_000
 """How far apart an outage and the change of roles that caused it may appear, since roles and requests are sampled."""
 REFUSING_FAULTS: Final = ("kill", "stop")
 """The fault types that close a server's connections, and make its host refuse new ones."""
+SILENCING: Final = ("down", "paused", "drops", "degraded", "no-clients", "unknown")
+"""The effects with which any other fault can leave a connection without an answer."""
 
 PROXY_HIT: Final = Reason("service-faulted", "the application's proxy had exited or been hit by a fault")
 FEW_TRIES: Final = Reason("few-tries", "the application did not keep trying")
@@ -203,8 +206,23 @@ def route_affected(table: Table, application: Application, leader: str) -> Exten
     With "" as the leader, only the route counts. The application's own exits are no excuse for it.
     """
     hosts = route(table, application) | {leader}
+    if application.is_automatic:
+        return _affected(table, hosts, frozenset())
+    own = frozenset([application.host])
+    coordinators = hosts.intersection(table.run.coordinators) - {leader} - own
+    each = {host: _affected(table, own | {host}, own) for host in coordinators}
+
+    def without_majority(view: View) -> Intervals:
+        counts = sweep({host: extent.seen(view) for host, extent in each.items()}, len)
+        return counts.where(lambda count: count > 0 and 2 * count >= len(coordinators))
+
+    return Extent.union([_affected(table, hosts - coordinators, own), Extent(*map(without_majority, get_args(View)))])
+
+
+def _affected(table: Table, hosts: frozenset[str], may_exit: frozenset[str]) -> Extent:
+    """Returns when a fault affected these hosts or a link between them, or one that is not in `may_exit` had exited."""
     links = [extent for fact, extent in table.rows(*ON_LINKS) if {fact.host, fact.peer} <= hosts]
-    exited = table.when("service-down", of=hosts - {application.host})
+    exited = table.when("service-down", of=hosts - may_exit)
     return Extent.union([*links, exited, table.when(*ON_HOSTS, "unknown", "no-clients", "stopped", of=hosts)])
 
 
@@ -298,26 +316,28 @@ def _excused(table: Table, since: int) -> Intervals:
         for start, end in extent.sure.overlapping(since, FOREVER)
         if table.when("leads", of=fact.host).may.overlapping(since - ROLE_LAG_NS, start)
     )
-    return others | (table.when(*EFFECTS).may - old_leader_down)
+    services_hit = table.when(*ON_HOSTS, of=frozenset(table.run.services)).may
+    return others | services_hit | (table.when(*EFFECTS).may - old_leader_down)
 
 
 def silent_faults(table: Table, since: int, until: int) -> list[RecordedFault]:
     """Returns the faults between two times that may have left a connection open without an answer."""
     near = (fault for fault in table.faults if fault.since < until and since < fault.until)
-    return [fault for fault in near if fault.effects and fault.f not in REFUSING_FAULTS]
+    silencing = (fault for fault in near if any(fact.kind in SILENCING for fact in fault.effects))
+    return [fault for fault in silencing if fault.f not in REFUSING_FAULTS]
 
 
 def _tcp_backoff(table: Table, since: int) -> Intervals:
     """Returns when TCP may not yet have retried a packet that a fault dropped in an outage that began at `since`.
 
-    TCP doubles the time between its retries, so the next one may take as long as the silence has lasted.
+    TCP doubles the time between its retries, so the next one may take as long as the silence has lasted. The host of a
+    paused server still acknowledges packets.
     """
-    faults = (fault for fault in silent_faults(table, since, FOREVER) if fault.until < FOREVER)
-    dropping = (fault for fault in faults if any(fact.kind != "paused" for fact in fault.effects))
-    return Intervals(
-        (fault.until, fault.until + min(TCP_BACKOFF_MAX_NS, fault.until - max(since, fault.since)))
-        for fault in dropping
-    )
+    faults = silent_faults(table, since, FOREVER)
+    dropping = [fault for fault in faults if any(fact.kind != "paused" for fact in fault.effects)]
+    silent_since = max(since, min((fault.since for fault in dropping), default=since))
+    ends = (fault.until for fault in dropping if fault.until < FOREVER)
+    return Intervals((end, end + min(TCP_BACKOFF_MAX_NS, end - silent_since)) for end in ends)
 
 
 def _uncertainties(table: Table, application: Application, outage: Outage, until: int) -> Iterator[Uncertainty]:

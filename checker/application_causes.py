@@ -76,6 +76,9 @@ def advice(table: Table, outage: Outage, wait: DutyWait, error: str) -> str:
     )
     if _READ_ONLY.search(error):
         return read_only
+    # A client may need the new address only after a later fault of the same scenario.
+    scenarios = {fault.value.scenario for fault in faults} - {""}
+    faults += [fault for fault in table.faults if fault.value.scenario in scenarios and fault.since < until]
     if any(op.value.moved for fault in faults for op in fault.ops):
         return "An address has changed. Resolve host names again for each new connection, and do not cache DNS answers"
     is_hanging = not error or _TIMEOUT.search(error)

@@ -1,7 +1,7 @@
 """Decides, while a run is in progress, whether to keep waiting for an application (docs/schedules.md, "Conditions").
 
 `checker.watch` asks once the cluster itself needs no more time. An application has *recovered* if it has no ongoing
-outage, and its requests have been succeeding for a moment since the last change in the cluster. Until then, the wait
+outage, and its requests have been succeeding for a few seconds since the last change in the cluster. Until then, the wait
 continues for as long as the application is required to work, and its timer (`checker.application`) has not yet proved
 a missed deadline.
 
@@ -33,7 +33,7 @@ from onethrone.checker.waits import Duty, best_case_waits
 
 MARGIN_NS: Final = 6_000_000_000
 """How long a timer runs past its deadline, to cover clock errors and late reports."""
-STEADY_NS: Final = 1_000_000_000
+STEADY_NS: Final = 3_000_000_000
 """How long requests must have been succeeding since the last change."""
 STEADY_AT_END_NS: Final = 5_000_000_000
 """Replaces `STEADY_NS` in full recovery, because no later wait would notice a few broken connections."""
@@ -84,14 +84,13 @@ class ApplicationWatch:
         requests = self._requests()
         if not any(request.is_ok for request in requests):
             return False
-        is_at_end = table.phases.at(now_ns) == "everyone"
         self._outage = outage = self._ongoing_outage(table, requests, changed_at, now_ns)
         if not any(rules.required(table, self.application, now_ns, now_ns + 1)):
             return False
         if outage is None:
-            return not self._is_steady(requests, changed_at, STEADY_AT_END_NS if is_at_end else STEADY_NS, now_ns)
+            return not self._is_steady(table, requests, changed_at, now_ns)
         is_cluster_serving = accepting.overlapping(now_ns - table.run.convergence_ns, now_ns)
-        if not is_cluster_serving or (outage.since <= self._missed_at and not is_at_end):
+        if not is_cluster_serving or (outage.since <= self._missed_at and not _is_at_end(table)):
             return False
         return self._has_time_left(table, outage, accepting, now_ns)
 
@@ -118,14 +117,17 @@ class ApplicationWatch:
         found = outages.find(requests, self._baseline, steps_at, now_ns)
         return found[-1] if found and not found[-1].is_over else None
 
-    def _is_steady(self, requests: list[Attempt], changed_at: int, steady_ns: int, now_ns: int) -> bool:
-        """Returns True if the requests since `changed_at` are enough to show that no outage has begun."""
-        if self.application.is_automatic:
+    def _is_steady(self, table: Table, requests: list[Attempt], changed_at: int, now_ns: int) -> bool:
+        """Returns True if the requests since `changed_at` are enough to show that no outage is beginning."""
+        if self.application.is_automatic or self._baseline is None:
             return True
-        if now_ns - changed_at > rules.DEADLINE_MIN_NS:  # our requests do not reach it, and waiting will not help
+        if now_ns - changed_at > rules.DEADLINE_MIN_NS:  # our requests may not reach it, and waiting will not help
             return True
-        sent = [request for request in requests if request.invoke.time >= changed_at and request.answer]
-        return any(request.invoke.time - sent[0].invoke.time >= steady_ns for request in sent[-1:] if request.is_ok)
+        steady_ns = STEADY_AT_END_NS if _is_at_end(table) else STEADY_NS
+        successes_at = [one.invoke.time for one in requests if one.is_ok and one.invoke.time >= changed_at]
+        if not successes_at or successes_at[-1] - changed_at < steady_ns:
+            return False
+        return not outages.has_open_burst(requests, self._baseline, rules.steps_at(table), now_ns)
 
     def _has_time_left(self, table: Table, outage: Outage, accepting: Intervals, now_ns: int) -> bool:
         """Returns True unless the timer that matters now has proved a missed deadline, and remembers a miss."""
@@ -136,6 +138,11 @@ class ApplicationWatch:
             self._missed_at, self.has_just_missed = now_ns, True
             return False
         return True
+
+
+def _is_at_end(table: Table) -> bool:
+    """Returns True if the run is in full recovery."""
+    return table.phases.at(FOREVER - 1) == "everyone"
 
 
 def _is_proven(table: Table, duty: Duty, now_ns: int) -> bool:

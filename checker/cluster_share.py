@@ -13,7 +13,7 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import Final
 
-from onethrone.checker.application import ROLE_LAG_NS
+from onethrone.checker.application import ROLE_LAG_NS, steps_at
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.conditions import leaders
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
@@ -29,8 +29,15 @@ def cluster_recovered_at(table: Table, since: int, until: int) -> int:
     for start, end in _cluster_outages(table).overlapping(since, until):
         if start - recovered_at > STEADY_NS:
             break
-        recovered_at = min(end, until)
+        if recovered_at == since or _is_explained(table, start, end):
+            recovered_at = min(end, until)
     return recovered_at
+
+
+def _is_explained(table: Table, since: int, until: int) -> bool:
+    """Returns True if a step of a fault or a change of the leader falls into a gap. A busy machine causes gaps too."""
+    has_step = any(since <= time <= until for time in steps_at(table))
+    return has_step or len(leaders(table).within(since, until)) > 1 or not leaders(table).at(since)
 
 
 @derived

@@ -25,7 +25,6 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import dropwhile, pairwise
-from statistics import median
 from typing import Final, NamedTuple
 
 from onethrone.checker.facts.applications import NOT_SENT
@@ -77,10 +76,11 @@ def baseline(requests: Iterable[Attempt], first_fault_at: int) -> Baseline:
     """
     started = dropwhile(lambda request: not request.is_ok, sent(requests))
     answered = [request for request in started if _answered_at(request) < first_fault_at]
-    latencies_ns = [_latency_ns(request) for request in answered if request.is_ok]
+    latencies_ns = sorted(_latency_ns(request) for request in answered if request.is_ok)
     errors = len(answered) - len(latencies_ns)
     share = (errors + 3 * math.sqrt(errors + 1) + 3) / max(1, len(answered))
-    stall_ns = max(OUTAGE_MIN_NS, round(3 * median(latencies_ns or [0])))
+    usual_ns = latencies_ns[len(latencies_ns) * 3 // 4] if latencies_ns else 0
+    stall_ns = max(OUTAGE_MIN_NS, 3 * usual_ns)
     return Baseline(min(ERROR_SHARE_MAX, max(ERROR_SHARE_MIN, share)), stall_ns)
 
 
@@ -113,6 +113,13 @@ def find(requests: Iterable[Attempt], normal: Baseline, steps_at: Sequence[int],
         Outage(since, until, known[bisect_left(sent_at, since) : bisect_left(sent_at, until)])
         for since, until in Intervals(spans)
     ]
+
+
+def has_open_burst(requests: Iterable[Attempt], normal: Baseline, steps_at: Sequence[int], now_ns: int) -> bool:
+    """Returns True if recent errors may yet turn out to be an outage. The arguments are as for `find`."""
+    known = list(dropwhile(lambda request: not request.is_ok, sent(requests)))
+    bursts = _bursts(_without_recent(known, normal, now_ns), normal, steps_at) if known else []
+    return bool(bursts) and not bursts[-1].is_over
 
 
 def commonest_error(requests: Iterable[Attempt]) -> tuple[str, int]:

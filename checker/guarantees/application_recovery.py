@@ -112,7 +112,8 @@ def _add_missed_deadline(
     """Adds a finding for a whole outage, in which `wait` missed its deadline."""
     name, until = application.via, min(outage.until, rules.observed_until(table, application))
     requests = _requests_during(outage, wait)
-    error, _ = outages.commonest_error(requests)
+    answered = [request for request in requests if request.answer and request.answer.time < wait.until]
+    error, _ = outages.commonest_error(answered)
     failed = sum(1 for request in requests if not request.is_ok)
     blame = application_causes.blame(table, application, wait)
     symptom = f"{name} was down for {_format(until - outage.since)}"
@@ -124,14 +125,13 @@ def _add_missed_deadline(
         symptom += " and never recovered"
     message = (
         f"{symptom}, although {_describe_situation(table, outage, wait)}"
-        f"{_describe_error(requests, 'it got') or '; its requests hung'}. {blame.evidence}"
+        f"{_describe_error(answered, 'it got') or '; its requests hung'}. {blame.evidence}"
     )
     finding = _new_finding(findings, kind, message, _proof(requests), wait.overdue_at, (outage.since, until))
     finding.application, finding.leader = name, min(leaders(table).at(wait.overdue_at), default=None)
     finding.numbers |= numbers
-    finding.numbers["cluster_s"] = seconds(
-        cluster_share.cluster_recovered_at(table, outage.since, until) - outage.since
-    )
+    cluster_ns = cluster_share.cluster_recovered_at(table, outage.since, until) - outage.since
+    finding.numbers["cluster_s"] = seconds(cluster_ns)
     if outage.is_over:
         finding.numbers["recovered_s"] = seconds(until - outage.since)
     if blame.is_application:
@@ -369,9 +369,15 @@ def _outage_impact(of: Phrases) -> str:
     symptom = "was down"
     if "failed_percent" in numbers:
         symptom = f"failed {numbers['failed_percent']}% of its requests"
-    if "recovered_s" in numbers:
-        return f"{name} {symptom} for {of.duration}, {although}"
-    return f"{name} did not recover: it {symptom} for {of.duration} until the run ended, {although}"
+    length = of.duration if "recovered_s" in numbers else f"at least {of.duration}"
+    subject = f"{name} did not reconnect: it" if of.worst.code == DID_NOT_RECONNECT.code else name
+    return f"{subject} {symptom} for {length}, {although}"
+
+
+def _restart_impact(of: Phrases) -> str:
+    """Describes the exits of the application that was restarted most often."""
+    count = int(of.worst.numbers["exits"])
+    return f"{of.worst.application} crashed {'once' if count == 1 else plural(count, 'time')} and was restarted"
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -417,9 +423,7 @@ RESTARTED = ViolationType(
     code="application-restarted",
     severity="medium",
     title="the application crashed and was restarted",
-    impact=lambda of: (
-        f"{of.worst.application} exited {plural(int(of.worst.numbers['exits']), 'time')} and had to be restarted"
-    ),
+    impact=_restart_impact,
     states_count=True,
     rank=26,
     extent=by_number("exits"),

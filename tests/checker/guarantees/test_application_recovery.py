@@ -141,7 +141,8 @@ def test_after_a_silent_fault_tcp_first_gets_time_to_retransmit(end_s: int, expe
         (partition("api", "n2"), PASSED),
         ([{"down": ["lb"]}], PASSED),
         ([{"paused": ["api"]}], PASSED),
-        ([{"down": ["d1"]}], PASSED),
+        ([{"down": ["d1", "d2"]}], PASSED),
+        ([{"down": ["d1"]}], SLOW),
         (partition("api", "n1"), SLOW),
     ],
 )
@@ -279,7 +280,7 @@ def waits_end_s(builder: PrimaryHistoryBuilder, *begin_s: float) -> list[float]:
 
 
 @pytest.mark.parametrize(
-    ("behavior", "end_s"), [(down_until(50), 56), (down_until(NEVER), 107), (failing(0.2), 107), (lambda _: OK, 36)]
+    ("behavior", "end_s"), [(down_until(50), 56), (down_until(NEVER), 107), (failing(0.2), 107), (lambda _: OK, 38)]
 )
 def test_a_wait_lasts_until_the_application_recovers_or_has_had_its_time(behavior: Behavior, end_s: int) -> None:
     builder = failover()
@@ -287,12 +288,19 @@ def test_a_wait_lasts_until_the_application_recovers_or_has_had_its_time(behavio
     assert waits_end_s(builder, 31) == [pytest.approx(end_s, abs=1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("how", "last_end_s"), [("host-kill", 110 + 80 + 66), ("kill", 120)])
 def test_after_a_missed_deadline_only_full_recovery_waits_and_only_without_a_verdict(how: str, last_end_s: int) -> None:
     builder = failover(how, 110, end_s=260)
     builder.phase("everyone", 119)
     send(builder, down_until(NEVER), 260)
     assert waits_end_s(builder, 31, 115, 120) == pytest.approx([107, 115, last_end_s], abs=1)
+
+
+def test_a_wait_does_not_end_while_a_few_errors_may_be_the_start_of_an_outage() -> None:
+    builder = failover()
+    send(builder, lambda time: ("read-only", 0.01) if time >= PROMOTED_S and time % 1 == 0 else OK)
+    assert waits_end_s(builder, 31) == [pytest.approx(PROMOTED_S + 10 + 66, abs=1)]
 
 
 def test_no_wait_includes_an_application_that_has_exited_for_good() -> None:

@@ -21,7 +21,7 @@ from tests.harness.report.pages import drawn_labels, expand
 from tests.support.browser import Open
 
 READ_ONLY = "HTTP 503: read-only transaction"
-WORST_FAILOVER = "api was down for 10.2 s in the worst failover: patroni recovered in 5.5 s; api needed another 4.7 s"
+WORST_FAILOVER = "api was down for 10.0 s in the worst failover: patroni recovered in 5.3 s; api needed another 4.7 s"
 
 
 def failover(
@@ -65,19 +65,19 @@ def rows_of(folder: Path, verdict: Verdict) -> list[str]:
 
 def test_a_passing_run_leads_with_the_application_and_every_output_agrees(tmp_path: Path) -> None:
     verdict = failover().check(tmp_path)
-    headline = "PASSED: api was down for at most 10.2 s in 1 failover, and no write was lost or duplicated"
+    headline = "PASSED: api was down for at most 10.0 s in 1 failover, and no write was lost or duplicated"
     requests = "api got 300 requests, of which 50 failed; 0 acknowledged writes lost, 0 duplicated"
     assert rows_of(tmp_path, verdict)[:3] == [headline, f"Downtime {WORST_FAILOVER}", f"Requests {requests}"]
     assert verdict.headline == headline
     assert WORST_FAILOVER in run_markdown(tmp_path, verdict)
     assert WORST_FAILOVER in run_junit(tmp_path, verdict).decode()
     view = build(tmp_path, verdict)
-    assert [figure.value for figure in view["figures"][:3]] == ["10.2 s", "0 of 250", "0"]
-    assert view["opening"].why.startswith("api was down for 10.2 s")
+    assert [figure.value for figure in view["figures"][:3]] == ["10.0 s", "0 of 250", "0"]
+    assert view["opening"].why.startswith("api was down for 10.0 s")
     assert READ_ONLY in view["opening"].why
     totals = ApplicationTotals.of(verdict.applications[0])
     assert (totals + totals).describe("api") == (
-        "api was down for 10.2 s in the worst failover; 0 acknowledged writes lost, 0 duplicated in 2 runs"
+        "api was down for 10.0 s in the worst failover; 0 acknowledged writes lost, 0 duplicated in 2 runs"
     )
 
 
@@ -124,7 +124,7 @@ def test_a_long_run_has_a_limited_number_of_bins_and_loses_no_request(tmp_path: 
 def test_the_page_shows_the_lane_and_finds_its_errors(open_report: Open, tmp_path: Path) -> None:
     page = open_report(tmp_path, failover(repeated=102).check(tmp_path))
     assert drawn_labels(page, "0") >= {"api", "duplicated"}
-    expect(page.locator("#applications tbody tr")).to_contain_text(["10.2 s"])
+    expect(page.locator("#applications tbody tr")).to_contain_text(["10.0 s"])
     page.fill("#find", "read-only")
     page.locator("#found button").first.click()
     expect(page.locator("#pinned")).to_contain_text(f"Requests to api{READ_ONLY}")
