@@ -1,9 +1,9 @@
 """Decides, while a run is in progress, whether to keep waiting for an application (docs/schedules.md, "Conditions").
 
 `checker.watch` asks once the cluster itself needs no more time. An application has *recovered* if it has no ongoing
-outage, and its requests have been succeeding for a few seconds since the last change in the cluster. Until then, the wait
-continues for as long as the application is required to work, and its timer (`checker.application`) has not yet proved
-a missed deadline.
+outage, and its requests have been succeeding for a few seconds since the last change in the cluster. Until then, the
+wait continues for as long as the application is required to work, and its timer (`checker.application`) has not yet
+proved a missed deadline.
 
     kill ... new primary ... 30 successes                        the wait ends
     kill ... new primary ... errors until the deadline + 6 s     the wait ends, and the application has failed

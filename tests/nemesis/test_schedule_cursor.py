@@ -137,6 +137,17 @@ def test_time_that_the_driver_lost_otherwise_counts_against_the_limit() -> None:
         assert len(cursor.recorded().faults) == faults
 
 
+@pytest.mark.parametrize(("exempt_s", "faults"), [(0.0, 1), (90.0, 2)])
+def test_the_exempt_part_of_a_wait_does_not_count_against_the_limit(exempt_s: float, faults: int) -> None:
+    cursor = ScheduleCursor(schedule(replace(HELD, after="converged"), NEXT, limit_s=10.0))
+    while cursor.next is not None:
+        if cursor.next.holds:
+            cursor.advance(90.0, exempt_s)
+        else:
+            cursor.advance()
+    assert (len(cursor.recorded().faults), cursor.recorded().waited_s["f1.stop"]) == (faults, 90.0)
+
+
 def test_a_run_that_broke_off_keeps_its_limit() -> None:
     assert ScheduleCursor(generate(1, 3)).recorded().limit_s == 60
 

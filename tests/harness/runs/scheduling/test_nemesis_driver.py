@@ -148,14 +148,23 @@ def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_p
     assert first.time - began >= 0.3e9
 
 
-@pytest.mark.parametrize(("detect_s", "is_named"), [(0.01, True), (60, False)])
+@pytest.mark.parametrize(
+    ("detect_s", "applications", "is_named"), [(0.01, [], True), (60, [], False), (60, ["api"], False)]
+)
 def test_a_wait_that_is_much_longer_than_an_election_is_named(
-    detect_s: float, is_named: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    detect_s: float,
+    applications: list[str],
+    is_named: bool,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.LONG_WAIT_MIN_S", 0.0)
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.APPLICATION_NOTICE_S", 0.0)
 
     class SlowCluster:
         outcomes = iter(["", "", "", "converged"])
+        awaited_applications = late_applications = applications
 
         def describe_deadline(self) -> str:
             return "the cluster did not recover in time"
@@ -181,7 +190,9 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
         schedule, lambda o, _: yes(o), addresses, record, monitor, progress, watch=watch, detect_s=detect_s
     ).run()
     record.close()
-    assert ("for the cluster to converge" in capsys.readouterr().err) is is_named
+    printed = capsys.readouterr().err
+    assert ("for the cluster to converge" in printed) is is_named
+    assert printed.count("waiting for api to recover") == printed.count("api did not recover") == len(applications)
 
 
 def test_a_timed_fault_is_held_while_a_fast_run_is_late(tmp_path: Path) -> None:
