@@ -72,9 +72,9 @@ def _supply_notices(packed: Pack, run: Path) -> Iterator[str]:
         how = item.how_to_upload if is_private else f"put it next to the pack as {item.name}, or {item.how_to_upload}"
         yield f"the pack does not include {origin}; send it separately. The recipient must {how}"
     marked = [str(packed.origins.get(item, item.name)) for item in packed.needed if item.kind == FILE]
-    for record in {record.origin: record for record in programs.recorded(run) if record.is_local}.values():
-        if not any(fnmatchcase(record.origin, f"*{path.replace('{version}', '*')}") for path in marked):
-            yield f"the pack does not include {record.origin}; send it separately"
+    for origin in _local_programs(run):
+        if not any(fnmatchcase(origin, f"*{path.replace('{version}', '*')}") for path in marked):
+            yield f"the pack does not include {origin}; send it separately"
     with contextlib.suppress(UsageError):  # a run may lack its plan
         plan = plan_file.read(run / "plan.toml")
         for file in dict.fromkeys(file for text in plan.hosts.systems.values() for file in notation.files_in(text)):
@@ -86,6 +86,18 @@ def _supply_notices(packed: Pack, run: Path) -> Iterator[str]:
                 yield f"the pack does not include the module {module}; the recipient needs it in the working directory"
     if variables := copies.variables_in(run):
         yield f"the recipient must set {join_with_and(list(variables))}"
+
+
+def _local_programs(run: Path) -> list[str]:
+    """Returns the paths of the uploads and local images that the run's system used.
+
+    The files of applications are left out, because the pack has a copy or a marker for each of them.
+    """
+    hosts: set[str] = set()
+    with contextlib.suppress(UsageError):  # a run may lack its plan
+        hosts = {one.name for one in plan_file.read(run / "plan.toml").applications or () if one.command}
+    records = [record for record in programs.recorded(run) if record.is_local and hosts.isdisjoint(record.hosts)]
+    return list(dict.fromkeys(record.origin for record in records))
 
 
 def _masking_notices(packed: Pack, run: Path) -> Iterator[str]:

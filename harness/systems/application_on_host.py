@@ -136,6 +136,9 @@ def copy_uploads(commands: commands_on_host.Commands) -> None:
             shutil.copytree(source, target, symlinks=True, dirs_exist_ok=True)
         else:
             shutil.copy(source, target)
+            with open(target, "rb") as file:
+                if file.read(2) == b"#!":  # a script that comes from a pack has lost its permissions
+                    os.chmod(target, 0o755)
     for folder, _, names in os.walk(commands.folder):
         for path in (folder, *(os.path.join(folder, name) for name in names)):
             if not os.path.islink(path):
