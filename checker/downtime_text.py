@@ -29,9 +29,12 @@ def longest(outages: Iterable[ApplicationOutage]) -> ApplicationOutage | None:
 
 
 def notable_outages(outages: Sequence[ApplicationOutage]) -> list[ApplicationOutage]:
-    """Returns the worst failover, followed by the longest outage of all if that was no failover."""
-    worst_failover, worst = longest(outage for outage in outages if outage.is_failover), longest(outages)
-    return [outage for outage in dict.fromkeys([worst_failover, worst]) if outage]
+    """Returns the worst failover, followed by the longest other outage if that was noticeably longer."""
+    failover = longest(outage for outage in outages if outage.is_failover)
+    other = longest(outage for outage in outages if not outage.is_failover)
+    if failover and other and (other.until - other.since) - (failover.until - failover.since) < OUTAGE_MIN_NS:
+        return [failover]
+    return [outage for outage in (failover, other) if outage]
 
 
 def length(outage: ApplicationOutage) -> str:
@@ -54,13 +57,27 @@ def _rounded(time_ns: int) -> int:
     return (round(time_ns / 1e6) + 50) // 100 * 100_000_000
 
 
+def percent(share: float) -> str:
+    """Formats a share of the requests, such as "20%". A share above zero is never "0%"."""
+    return f"{max(share, 0.01):.0%}"
+
+
+def describe_outage(outage: ApplicationOutage, name: str) -> str:
+    """Returns a clause such as "api was down for 21.0 s", with "partly down" if some of its requests succeeded."""
+    return f"{name} was {'partly down' if outage.failed_share < 1 else 'down'} for {length(outage)}"
+
+
 def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
     """Says how much of an outage was the cluster's, as in "etcd recovered in 2.0 s; api needed another 9.0 s"."""
-    if (
-        not cluster or describe_cluster(cluster) != cluster
-    ):  # A phrase such as "the cluster of pg1 and pg2" is too long.
+    # A name such as "the cluster of pg1 and pg2" would hide the numbers.
+    if not cluster or describe_cluster(cluster) != cluster:
         cluster = "the cluster"
     cluster_ns, own_ns = shares_ns(outage)
+    if outage.failed_share < 1 and own_ns:
+        start = f"{cluster} recovered in {_format(cluster_ns)}" if cluster_ns else f"{cluster} kept serving"
+        period = f"for {'another ' if cluster_ns else ''}{_format(own_ns)}"
+        ending = "" if outage.is_over else ", until the run ended"
+        return f"{start}; {name} failed {percent(outage.failed_share)} of its requests {period}{ending}"
     if not cluster_ns:
         start = f"{cluster} kept serving"
         return start if outage.is_over else f"{start}; {name} never recovered"
@@ -77,7 +94,7 @@ def describe_downtime(application: ApplicationSummary, cluster: str) -> list[str
     name, clauses = application.name, []
     for outage in notable_outages(application.outages):
         when = "in the worst failover" if outage.is_failover else "without a failover"
-        clauses.append(f"{name} was down for {length(outage)} {when}: {describe_shares(outage, name, cluster)}")
+        clauses.append(f"{describe_outage(outage, name)} {when}: {describe_shares(outage, name, cluster)}")
     if not application.succeeded:
         return [f"no request to {name} succeeded"]
     return clauses or [f"{name} was never down for {seconds(OUTAGE_MIN_NS):g} s or longer"]

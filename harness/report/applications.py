@@ -15,6 +15,7 @@ from onethrone.checker import downtime_text
 from onethrone.checker.downtime import ApplicationOutage, ApplicationSummary
 from onethrone.checker.facts.clients import APPLICATION_LIST
 from onethrone.checker.facts.intervals import Intervals
+from onethrone.checker.facts.outages import OUTAGE_MIN_NS
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.columns import StringTable, column
@@ -30,7 +31,7 @@ ERROR_MAX = 200
 """Maximum length of a quoted error, in characters."""
 ERRORS_BYTES_MAX = 50_000
 """Maximum total length of the distinct errors of one application."""
-OUTAGES_MAX = 50
+OUTAGES_MAX = 15
 """Maximum number of outages of one application that the table lists."""
 
 
@@ -46,6 +47,12 @@ class OutageRow(NamedTuple):
     faults: list[tuple[str, str]]
     """The ID and a short description of each fault that was active when the outage began."""
     error: str
+
+    @property
+    def remark(self) -> str:
+        """A note such as "20% of its requests failed" if the application partly worked meanwhile, or else ""."""
+        share = self.outage.failed_share
+        return f"{downtime_text.percent(share)} of its requests failed" if share < 1 else ""
 
 
 class ApplicationView(NamedTuple):
@@ -65,7 +72,7 @@ def application_views(verdict: Verdict, timeline: Timeline) -> list[ApplicationV
     """Returns the text and the table of outages for each of the run's applications."""
     views = []
     for application in verdict.applications:
-        longest = sorted(application.outages, key=lambda outage: outage.since - outage.until)[:OUTAGES_MAX]
+        longest = sorted(application.outages, key=_importance, reverse=True)[:OUTAGES_MAX]
         view = ApplicationView(
             visible(application.name),
             [visible(clause) for clause in downtime_text.describe_downtime(application, verdict.cluster_under_test)],
@@ -75,6 +82,11 @@ def application_views(verdict: Verdict, timeline: Timeline) -> list[ApplicationV
         )
         views.append(view)
     return views
+
+
+def _importance(outage: ApplicationOutage) -> tuple[int, bool]:
+    """Returns a sort key: longer outages matter more, and a failover matters more than one of about its length."""
+    return round((outage.until - outage.since) / OUTAGE_MIN_NS), outage.is_failover
 
 
 def _outage_row(outage: ApplicationOutage, timeline: Timeline) -> OutageRow:
@@ -212,7 +224,8 @@ def _outage_data(outage: ApplicationOutage, application: ApplicationSummary, ver
         "a": outage.since // US,
         "b": outage.until // US,
         "c": outage.cluster_recovered_at // US,
-        "length": downtime_text.length(outage),
+        "title": visible(downtime_text.describe_outage(outage, application.name)),
+        "state": "partly down" if outage.failed_share < 1 else "down",
         "parts": [duration(time_ns) for time_ns in downtime_text.shares_ns(outage)],
         "shares": visible(downtime_text.describe_shares(outage, application.name, verdict.cluster_under_test)),
         "error": _printable(outage.error),

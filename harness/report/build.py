@@ -36,6 +36,7 @@ from onethrone.harness.report.chart.history_lines import TRUNCATION_MARK, Histor
 from onethrone.harness.report.chart.lanes import Lanes
 from onethrone.harness.report.chart.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.clients import ClientRequests
+from onethrone.harness.report.conclusion import with_subject
 from onethrone.harness.report.elections.election_view import ElectionView, election_view, outages_after_startup
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.elections.lease_view import lease_view
@@ -226,9 +227,9 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "explanation_log": run.logs.leading_to(line.op for line in opening.lines if line.op is not None),
         "verdict": headline(verdict),
         "figures": key_figures(verdict, is_outage_on_timeline=not leaders["is_longest_elsewhere"]),
-        "impact": _printable(verdict.impact),
-        "warning_impact": _printable(verdict.warning_impact),
-        "accepted_impact": _printable(verdict.accepted_impact),
+        "impact": _printable(verdict.impact, verdict),
+        "warning_impact": _printable(verdict.warning_impact, verdict),
+        "accepted_impact": _printable(verdict.accepted_impact, verdict),
         "unharmed": verdict.unharmed,
         "untestable": visible(Untestable(verdict.untestable.faults).sentence),
         "violated": by_impact(rows, verdict.impact, verdict),
@@ -284,9 +285,10 @@ def _noted_on_page(groups: Iterable[NotedGroup]) -> list[ViolationRecord]:
     return findings
 
 
-def _printable(sentences: Iterable[ImpactSentence]) -> list[ImpactSentence]:
+def _printable(sentences: Iterable[ImpactSentence], verdict: Verdict) -> list[ImpactSentence]:
     """Returns the impact sentences with their control characters escaped."""
-    return [impact._replace(text=visible(impact.text), advice=visible(impact.advice)) for impact in sentences]
+    named = (with_subject(impact, verdict) for impact in sentences)
+    return [impact._replace(text=visible(impact.text), advice=visible(impact.advice)) for impact in named]
 
 
 def _facts(run: _Run) -> dict[str, Any]:

@@ -156,7 +156,14 @@ def _describe_settings(verdict: Verdict) -> list[str]:
 
 def _with_code(impact: ImpactSentence, verdict: Verdict) -> str:
     """Returns a warning's code and its first sentence, such as "lost-write: lost 3 of 90 acknowledged writes"."""
-    return f"{impact.code}: {_lowercase_opening(impact.brief, verdict).removesuffix('.')}"
+    return f"{impact.code}: {_lowercase_opening(with_subject(impact, verdict).brief, verdict).removesuffix('.')}"
+
+
+def with_subject(impact: ImpactSentence, verdict: Verdict) -> ImpactSentence:
+    """Names the cluster in a sentence about it, if a reader could take the sentence to be about an application."""
+    if not verdict.applications:
+        return impact
+    return impact._replace(text=name_cluster(impact.text, impact.code, verdict.cluster_under_test))
 
 
 def _advice_row(verdict: Verdict) -> dict[str, str]:
@@ -184,7 +191,7 @@ def _reason_row(verdict: Verdict) -> dict[str, str]:
 def _further_impact(verdict: Verdict) -> Iterator[str]:
     """Yields sentences (possibly empty) on the impact that neither the headline nor the warnings cover."""
     yield from (impact.text.removeprefix(impact.brief).strip() for impact in _main_impact(verdict)[:1])
-    yield from (impact.text for impact in verdict.impact[1:LISTED_MAX])
+    yield from (with_subject(impact, verdict).text for impact in verdict.impact[1:LISTED_MAX])
     fenced = [overlap for overlap in verdict.allowed_overlaps if overlap.level == "statistic"]
     for impact in impact_of(fenced, verdict.results, verdict.words):
         yield f"{impact.brief} That is harmless if the protected resource checks the fencing token."

@@ -66,6 +66,8 @@ def _downtime(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[Key
         label = f"downtime of {name} {'in the worst failover' if outage.is_failover else 'without a failover'}"
         cluster_ns, _ = downtime_text.shares_ns(outage)
         note = f"the cluster took {duration(cluster_ns)}" if cluster_ns else "the cluster kept serving"
+        if outage.failed_share < 1:
+            note += f", then {downtime_text.percent(outage.failed_share)} of the requests failed"
         waits = (one for one in findings if one.application == owners[outage] and one.since is not None)
         level = next((one.level for one in waits if span[0] <= one.time <= span[1]), "")
         yield KeyFigure(downtime_text.length(outage), label, note, span=span, level=level)

@@ -267,6 +267,8 @@ def violation_data(finding: ViolationRecord, words: Vocabulary, row: ViolationRo
 
 def _condition(finding: ViolationRecord, words: Vocabulary) -> str:
     """Returns a few words for the finding's bar on the timeline, such as "no agreement on a leader"."""
+    if finding.application and finding.guarantee == "application-recovery":
+        return f"{visible(finding.application)} is {'partly down' if 'failed_percent' in finding.numbers else 'down'}"
     labels = {"lost-write": "writes that were later lost", "two-primaries": "two primaries"}
     if finding.code in labels:
         return labels[finding.code]

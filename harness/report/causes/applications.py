@@ -13,7 +13,6 @@ the first line that mentions trouble, and says who is responsible only if the fi
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 
 from onethrone.checker import downtime_text
@@ -23,9 +22,9 @@ from onethrone.checker.guarantees.application_writes import EVIDENCE, LOST_BY_CL
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import ViolationRecord
-from onethrone.harness.report.causes import waits
+from onethrone.harness.report.causes import services, waits
 from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, elected_line, in_quotes
-from onethrone.harness.report.causes.own_words import QUOTE_MAX, quote
+from onethrone.harness.report.causes.own_words import QUOTE_MAX, is_error, quote
 from onethrone.harness.report.causes.record import SLACK_NS, Group
 from onethrone.harness.report.formatting import duration, timestamp
 
@@ -36,22 +35,13 @@ LOOK_BACK_NS = 1_000_000_000
 FAILOVER_MIN_NS = 60_000_000_000
 """How long after a lost write to look for the failover that lost it, unless the failover deadline is longer."""
 
-_TROUBLE = re.compile(
-    r"(?i)error|exception|fail|retry|retrying|attempt|timed? ?out|refused|reset|closed|read.?only|reconnect|lost"
-)
-_TRACEBACK = re.compile(r"\s|Traceback|Exception occurred during|-{10}")
-"""Matches the lines of a stack trace that do not name the error."""
-
 
 def _own_words(group: Group, name: str, since: int, until: int) -> ExplanationLine | None:
     """Returns a line that quotes the first trouble that an application logged in a period, or None."""
     if (entry := group.run.applications.get(name)) is None:
         return None
-    for line in group.record.logged(entry.host, since - SLACK_NS, until + SLACK_NS):
-        is_trouble = line.level in ("error", "warn") or _TROUBLE.search(line.message)
-        if is_trouble and not _TRACEBACK.match(line.text):
-            return quote(group, line, "" if entry.host in group.run.ensemble else name)
-    return None
+    errors = filter(is_error, group.record.logged(entry.host, since - SLACK_NS, until + SLACK_NS))
+    return next((quote(group, line) for line in errors), None)
 
 
 def _scope(group: Group, since: int, until: int) -> Scope:
@@ -139,25 +129,25 @@ def lost_write(group: Group, violation: ViolationRecord, proof: list[Op]) -> Dia
     if until - answer.time > SLACK_NS:
         text += f". More such writes follow until {timestamp(until)}"
     missing = plural(int(violation.numbers["writes"]), "acknowledged write")
-    lines = [
+    lines: list[ExplanationLine | None] = [
         ExplanationLine(answer.time, text, answer.index),
         ExplanationLine(listed.time, f"The final list of {name} is missing {missing}", listed.index),
     ]
+    why = f"Writes that {name} had acknowledged were lost"
     if "application_responsible" in violation.numbers:
-        why = f"{name} acknowledged writes that it had not stored. {EVIDENCE['application']}"
-        own_words = _own_words(group, name, since, until)
-        return Diagnosis(why, [*lines, own_words], (since, until), scope=_scope(group, since, until))
+        lines.append(_own_words(group, name, since, until))
+        return Diagnosis(f"{why}. {EVIDENCE['application']}", lines, (since, until), scope=_scope(group, since, until))
     # The fault that loses a write may come after the write, so look ahead to the next failover.
     horizon = until + max(FAILOVER_MIN_NS, group.run.convergence_ns)
     if successor := next((one for one in group.leaderships if since < one.since <= horizon), None):
         lines.append(elected_line(group, successor))
         until = max(until, successor.since)
     if violation.code == LOST_BY_CLUSTER.code:
-        why = f"Writes that {name} had acknowledged were lost. {EVIDENCE['cluster']}"
-        return Diagnosis(why, lines, (since, until), scope=_scope(group, since, until))
-    why = f"Writes that {name} had acknowledged were lost. {EVIDENCE['unknown']}"
-    own_words = _own_words(group, name, since, until)
-    return Diagnosis(why, [*lines, own_words], (since, until), scope=_scope(group, since, until))
+        why += f". {EVIDENCE['cluster']}"
+    else:
+        why += f". {EVIDENCE['unknown']}"
+        lines.append(_own_words(group, name, since, until))
+    return Diagnosis(why, lines, (since, until), scope=_scope(group, since, until))
 
 
 # ---- downtime --------------------------------------------------------------------------------------------------------
@@ -166,12 +156,10 @@ def lost_write(group: Group, violation: ViolationRecord, proof: list[Op]) -> Dia
 def outage(group: Group, name: str, measured: ApplicationOutage) -> Diagnosis:
     """Explains an outage of an application: when it began, when the cluster recovered, and what the application did."""
     since, until, recovered_at = measured.since, measured.until, measured.cluster_recovered_at
-    ending = f"After {duration(until - since)}, a request to {name} succeeds again"
+    ending = f"After {duration(until - since)}, {name} works again"
     if not measured.is_over:
-        ending = f"{name} is still down after {duration(until - since)}. The run ends here"
+        ending = f"{name} has still not recovered after {duration(until - since)}. The run ends here"
     start = f"The outage of {name} begins"
-    if measured.failed_share < 1:
-        start += f". Later, {measured.failed_share:.0%} of its requests keep failing"
     lines: list[ExplanationLine | None] = [ExplanationLine(since, start), ExplanationLine(until, ending)]
     if since < recovered_at < until:
         text = f"After {duration(downtime_text.shares_ns(measured)[0])}, the cluster accepts writes again"
@@ -180,7 +168,7 @@ def outage(group: Group, name: str, measured: ApplicationOutage) -> Diagnosis:
     stuck_since = recovered_at if until - recovered_at >= SLOW_NS else since
     lines.append(_own_words(group, name, stuck_since + SLACK_NS, until) or _own_words(group, name, since, until))
     shares = downtime_text.describe_shares(measured, name, group.run.cluster_under_test)
-    why = f"{name} was down for {downtime_text.length(measured)}: {shares}"
+    why = f"{downtime_text.describe_outage(measured, name)}: {shares}"
     why += f". {_describe_failures(group, name, stuck_since, until)}"
     scope = _scope(group, since - LOOK_BACK_NS, max(recovered_at, since + LOOK_BACK_NS))
     return Diagnosis(why, lines, (since, until), scope=scope)
@@ -201,17 +189,20 @@ def long_outage(group: Group, violation: ViolationRecord, proof: list[Op]) -> Di
         error="",
         failed_share=numbers.get("failed_percent", 100) / 100,
     )
-    return outage(group, violation.application, measured)
+    cause = outage(group, violation.application, measured)
+    if "application_responsible" not in numbers:
+        return cause
+    return cause._replace(why=f"{cause.why}. Onethrone's own clients could write, so the cause is in the application")
 
 
 def exited(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
-    """Explains an exit of an application, with the first trouble that it logged shortly before."""
+    """Explains an exit of an application, with the last errors that it logged."""
     name, time = violation.application, violation.time
     sequel = "Its restart policy restarts it" if "exits" in violation.numbers else "Nothing restarts it"
     since = time - max(LOOK_BACK_NS, group.run.convergence_ns)
     lines = [
         ExplanationLine(time, f"{name} exits. {sequel}", proof[0].index),
-        _own_words(group, name, time - LOOK_BACK_NS, time),
+        *services.last_errors(group, group.run.applications[name].host, since, time),
     ]
     return Diagnosis(violation.message, lines, (time, time), scope=_scope(group, since, time))
 
@@ -222,5 +213,5 @@ def _describe_failures(group: Group, name: str, since: int, until: int) -> str:
     if not errors:
         return "Its requests hung"
     error, count = errors.most_common(1)[0]
-    subject = "Its requests" if count == errors.total() else "Its requests mostly"
-    return f"{subject} ended with {in_quotes(str(error), QUOTE_MAX)}"
+    subject = "Its error was" if count == errors.total() else "Its most common error was"
+    return f"{subject} {in_quotes(str(error).removesuffix('.'), QUOTE_MAX)}"

@@ -36,6 +36,10 @@ _STEPS_DOWN = re.compile(
 )
 _REFUSAL = re.compile(r"(?i)\b(?:denied|forbidden|unauthorized)\b")
 _TIMEOUT = re.compile(r"(?i)\btimed out|(?:heartbeat|election) timeout|starting a new election")
+_ERROR_WORDS = re.compile(
+    r"(?i)error|exception|fatal|panic|fail|refused|timed out|timeout|cannot|could not|retry|reconnect|read.?only"
+)
+"""Finds errors in a log that has no levels."""
 _REPLICA_OF = re.compile(r"(?i)\b(?:replica|slave) ?of (?P<address>\S+):\d+ enabled")
 """Redis logs this when a Sentinel or a user makes it a replica."""
 
@@ -99,8 +103,10 @@ def own_replica_orders(group: Group) -> list[tuple[Leadership, LogLine]]:
     return orders
 
 
-def quote(group: Group, line: LogLine, author: str = "") -> ExplanationLine:
-    """Returns the explanation line that quotes a line of a log. `author` replaces the name of the log's host."""
+def quote(group: Group, line: LogLine) -> ExplanationLine:
+    """Returns the explanation line that quotes a line of a server's or a service's log."""
+    service = group.run.services.get(line.host)
+    author = service.name if service else ""
     group.record.cite(line)
     message = masking.masked(line.message).lstrip("*# ")  # Redis marks the level with one of these.
     return ExplanationLine(line.time, f"{author or line.host} logs {in_quotes(message, QUOTE_MAX)}", host=line.host)
@@ -110,6 +116,13 @@ def quote_error(error: Error) -> ExplanationLine:
     """Returns the explanation line that quotes a logged error from the history."""
     host = str(error.op.process)
     return ExplanationLine(error.op.time, f"{host} logs {in_quotes(error.text, QUOTE_MAX)}", error.op.index, host)
+
+
+def is_error(line: LogLine) -> bool:
+    """Returns True if a service's line reports an error or a warning, and is not a frame of a stack trace."""
+    if line.text[:1].isspace() or line.text.startswith("Traceback"):
+        return False
+    return line.level in ("error", "warn") or bool(_ERROR_WORDS.search(line.message))
 
 
 def _is_trouble(line: LogLine) -> bool:

@@ -8,8 +8,6 @@
 
 from __future__ import annotations
 
-import re
-
 from onethrone.checker.history import Op
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import HealthOp, ServiceEvent, Stopped
@@ -24,8 +22,6 @@ from onethrone.harness.timeline.transitions import typed
 ERRORS_QUOTED = 2
 RECENT_NS = 20 * 10**9
 """How long before a service's exit or last check its errors are searched for first."""
-_ERROR_WORDS = re.compile(r"(?i)error|exception|fatal|panic|fail|refused|timed out|timeout|cannot|could not")
-"""Finds errors in a log that has no levels."""
 
 
 def unhealthy(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis | None:
@@ -39,7 +35,7 @@ def unhealthy(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diag
         outcome = typed(as_dict(op.value), HealthOp).describe()
         return ExplanationLine(op.time, f"the health check of {name} {adverb}fails: it {outcome}", op.index, host)
 
-    lines = [check_line(first, ""), *_last_errors(group, host, first.time - RECENT_NS, last.time)]
+    lines = [check_line(first, ""), *last_errors(group, host, first.time - RECENT_NS, last.time)]
     if last is not first:
         lines.insert(1, check_line(last, "still "))
     late = duration(round(violation.numbers.get("late_s", 0) * 1e9))
@@ -51,7 +47,7 @@ def stayed_down(group: Group, violation: ViolationRecord, proof: list[Op]) -> Di
     """Explains a service that exited and was not restarted, with its last errors."""
     op, name, host = proof[0], violation.application, violation.servers[0]
     stopped = typed(as_dict(op.value), ServiceEvent).exit or Stopped()
-    errors = _last_errors(group, host, op.time - RECENT_NS, op.time)
+    errors = last_errors(group, host, op.time - RECENT_NS, op.time)
     last_words = f": {in_quotes(stopped.last_words, own_words.QUOTE_MAX)}" if stopped.last_words and not errors else ""
     exit_line = ExplanationLine(op.time, f"{name} {stopped.describe()}{last_words}", op.index, host)
     why = f"The service {name} {stopped.describe()}, and no restart policy started it again"
@@ -63,20 +59,13 @@ def _faults_before(group: Group, host: str, time: int) -> Scope:
     return Scope([host, *group.voters], group.start_of_faults_before(time), time)
 
 
-def _last_errors(group: Group, host: str, since: int, until: int) -> list[ExplanationLine]:
+def last_errors(group: Group, host: str, since: int, until: int) -> list[ExplanationLine]:
     """Returns lines that quote the last distinct errors that a service logged in a period, the latest first."""
     errors: list[LogLine] = []
     # Only a limited number of lines is read, so begin near the end, in case the service logged a flood of them.
     for start in (max(since, until - RECENT_NS), since):
-        errors = errors or list(filter(_is_error, group.record.logged(host, start, until + SLACK_NS)))
+        errors = errors or list(filter(own_words.is_error, group.record.logged(host, start, until + SLACK_NS)))
     latest: dict[str, LogLine] = {}
     for line in reversed(errors):
         latest.setdefault(without_numbers(line.message), line)
     return [own_words.quote(group, line) for line in list(latest.values())[:ERRORS_QUOTED]]
-
-
-def _is_error(line: LogLine) -> bool:
-    """Returns True for a line that reports an error or a warning, and is not a frame of a stack trace."""
-    if line.text[:1].isspace() or line.text.startswith("Traceback"):
-        return False
-    return line.level in ("error", "warn") or bool(_ERROR_WORDS.search(line.message))

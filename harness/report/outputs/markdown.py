@@ -177,12 +177,13 @@ def _applications(applications: Sequence[ApplicationView]) -> Iterator[str]:
 def _outage_cells(row: OutageRow) -> list[str]:
     """Returns the cells of an application's outage, unescaped."""
     faults = "; ".join(description for _, description in row.faults) or "none"
+    own = duration(row.own_ns or None) if row.outage.is_over else "never recovered"
     return [
         timestamp(row.outage.since),
         faults if row.outage.is_failover else f"{faults} (no failover)",
         row.length,
         duration(row.cluster_ns) if row.cluster_ns else "kept serving",
-        duration(row.own_ns or None) if row.outage.is_over else "never recovered",
+        f"{own} ({row.remark})" if row.remark else own,
         row.error or "none; requests hung",
     ]
 

@@ -54,14 +54,14 @@ const fillPeriod = (a, b, y, height, color) => {
   return [x, width];
 };
 
-const drawOutage = (lane, { a, b, c, length, parts: [cluster, own] }) => {
+const drawOutage = (lane, { a, b, c, state, parts: [cluster, own] }) => {
   const middle = lane.y + OUTAGES / 2;
   const [clusterX, clusterWidth] = fillPeriod(a, c, lane.y, OUTAGES, colors.leaderless);
   const [ownX, ownWidth] = fillPeriod(c, b, lane.y, OUTAGES, colors.e3);
   if (clusterWidth > 0) used.add('cluster-down');
   if (ownWidth > 0) used.add('application-down');
   drawLabel([`cluster recovers in ${cluster}`, cluster], clusterX + 4, middle, clusterWidth - 8, colors.ink);
-  const texts = c > a ? [`${lane.name} is down for another ${own}`, `+ ${own}`] : [`down for ${length}`, length];
+  const texts = c > a ? [`${state} for another ${own}`, `+ ${own}`] : [`${state} for ${own}`, own];
   drawLabel(texts, ownX + 4, middle, ownWidth - 8, colors.sheet, true);
 };
 

@@ -151,7 +151,7 @@ const applicationCard = ({ application, outage, bin, hanging }) => {
     ['to', timestamp(outage.b)],
     ['most common error', outage.error],
   ];
-  return card(`${application.name} is down for ${outage.length}`, rows, outage.shares);
+  return card(outage.title, rows, outage.shares);
 };
 
 const healthCard = (lane, { a, b, passed, status, text }) => {

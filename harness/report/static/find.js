@@ -78,9 +78,9 @@ const findApplications = (text, add) => {
   for (const application of applicationLanes()) {
     const { name, bin, numbers, error, errors } = application;
     for (const outage of application.outages) {
-      if (!`${name} is down, application, downtime, outage`.toLowerCase().includes(text)) break;
+      if (!`${name} was down, application, downtime, outage`.toLowerCase().includes(text)) break;
       const go = () => goToApplication({ application, outage }, outage.a, outage.b);
-      add(`${name} is down for ${outage.length}`, outage.a, go);
+      add(outage.title, outage.a, go);
     }
     errors.forEach((message, index) => {
       const k = message.toLowerCase().includes(text) ? error.indexOf(index) : -1;

@@ -40,7 +40,8 @@ export const isOnUpperLeader = (y) => y - leadersTop < BAR / 2;
 export const layoutTimeline = () => {
   size.width = stage.clientWidth;
   if (size.width < 1) return;
-  size.gutter = size.width < 640 ? 58 : 92;
+  const hasLongName = run.applications.some(({ name }) => name.length > 9);
+  size.gutter = size.width < 640 ? 58 : hasLongName ? 132 : 92;
   shortened.clear();
   leadersTop = layoutFaults(layoutNotes(layoutExplanation(SPANS_TOP + run.spanRows * SPAN + 3)));
   let y = layoutApplications(leadersTop + BAR + 2 * GAP + 2);

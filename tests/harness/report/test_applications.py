@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
+from onethrone.checker.downtime import ApplicationOutage, ApplicationSummary
+from onethrone.checker.downtime_text import describe_downtime
 from onethrone.checker.facts.applications import FIRST_PROCESS
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import Verdict
@@ -107,6 +109,14 @@ def test_a_duplicate_is_explained_with_its_fault_and_its_request(tmp_path: Path)
     assert "Onethrone sends the write 102 to api." in text
     assert "10.000 s" in text.splitlines()[1], "the kill of n1"
     assert f'the request ends with "{READ_ONLY}", so its outcome is unknown' in text
+
+
+def test_an_application_that_partly_works_is_not_called_down() -> None:
+    outage = ApplicationOutage(0, 30 * 10**9, True, 10 * 10**9, True, (), "", failed_share=0.2)
+    assert describe_downtime(ApplicationSummary("api", 9, 1, 0, 0, [outage]), "etcd") == [
+        "api was partly down for 30.0 s in the worst failover: "
+        "etcd recovered in 10.0 s; api failed 20% of its requests for another 20.0 s"
+    ]
 
 
 def test_a_long_run_has_a_limited_number_of_bins_and_loses_no_request(tmp_path: Path) -> None:
