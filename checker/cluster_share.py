@@ -17,6 +17,7 @@ from onethrone.checker.application import ROLE_LAG_NS, steps_at
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.conditions import leaders
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
+from onethrone.checker.facts.outages import Outage
 from onethrone.checker.facts.table import Table, derived
 
 STEADY_NS: Final = 3_000_000_000
@@ -38,6 +39,17 @@ def _is_explained(table: Table, since: int, until: int) -> bool:
     """Returns True if a step of a fault or a change of the leader falls into a gap. A busy machine causes gaps too."""
     has_step = any(since <= time <= until for time in steps_at(table))
     return has_step or len(leaders(table).within(since, until)) > 1 or not leaders(table).at(since)
+
+
+def failed_share(outage: Outage, recovered_at: int, until: int) -> float:
+    """Returns the share of an outage's requests that failed after the cluster had recovered, in whole percent.
+
+    It is 1 unless some requests succeeded in between. The success that ends the outage at `until` does not count.
+    """
+    later = [request for request in outage.requests if request.invoke.time >= recovered_at]
+    failed = sum(1 for request in later if not request.is_ok)
+    succeeded = sum(1 for request in later if request.answer and request.is_ok and request.answer.time < until)
+    return max(0.01, round(failed / (failed + succeeded), 2)) if failed else 1.0
 
 
 @derived

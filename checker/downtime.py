@@ -15,7 +15,7 @@ import msgspec
 
 from onethrone.checker import application as rules
 from onethrone.checker.application import Application
-from onethrone.checker.cluster_share import cluster_recovered_at, failovers
+from onethrone.checker.cluster_share import cluster_recovered_at, failed_share, failovers
 from onethrone.checker.facts import applications
 from onethrone.checker.facts.outages import OUTAGE_MIN_NS, Outage, commonest_error, sent
 from onethrone.checker.facts.table import Table
@@ -80,8 +80,6 @@ def _describe(table: Table, application: Application, outage: Outage) -> Applica
     since, until = outage.since, outage.until if outage.is_over else rules.observed_until(table, application)
     recovered_at = cluster_recovered_at(table, since, until)
     later = [request for request in outage.requests if request.invoke.time >= recovered_at]
-    is_partial = any(one.answer and one.is_ok and one.answer.time < until for one in later)
-    failed = sum(1 for request in later if not request.is_ok)
     return ApplicationOutage(
         since,
         until,
@@ -90,7 +88,7 @@ def _describe(table: Table, application: Application, outage: Outage) -> Applica
         is_failover=bool(failovers(table, since, until)),
         faults=_causes(table, since),
         error=commonest_error(later)[0] or commonest_error(outage.requests)[0],
-        failed_share=round(failed / len(later), 2) if is_partial and failed else 1.0,
+        failed_share=failed_share(outage, recovered_at, until),
     )
 
 

@@ -57,11 +57,6 @@ def _rounded(time_ns: int) -> int:
     return (round(time_ns / 1e6) + 50) // 100 * 100_000_000
 
 
-def percent(share: float) -> str:
-    """Formats a share of the requests, such as "20%". A share above zero is never "0%"."""
-    return f"{max(share, 0.01):.0%}"
-
-
 def describe_outage(outage: ApplicationOutage, name: str) -> str:
     """Returns a clause such as "api was down for 21.0 s", with "partly down" if some of its requests succeeded."""
     return f"{name} was {'partly down' if outage.failed_share < 1 else 'down'} for {length(outage)}"
@@ -77,7 +72,7 @@ def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
         start = f"{cluster} recovered in {_format(cluster_ns)}" if cluster_ns else f"{cluster} kept serving"
         period = f"for {'another ' if cluster_ns else ''}{_format(own_ns)}"
         ending = "" if outage.is_over else ", until the run ended"
-        return f"{start}; {name} failed {percent(outage.failed_share)} of its requests {period}{ending}"
+        return f"{start}; {name} failed {outage.failed_share:.0%} of its requests {period}{ending}"
     if not cluster_ns:
         start = f"{cluster} kept serving"
         return start if outage.is_over else f"{start}; {name} never recovered"

@@ -114,12 +114,12 @@ def _add_missed_deadline(
     requests = _requests_during(outage, wait)
     answered = [request for request in requests if request.answer and request.answer.time < wait.until]
     error, _ = outages.commonest_error(answered)
-    failed = sum(1 for request in requests if not request.is_ok)
+    recovered_at = cluster_share.cluster_recovered_at(table, outage.since, until)
     blame = application_causes.blame(table, application, wait)
     symptom = f"{name} was down for {_format(until - outage.since)}"
     numbers = {"waited_s": seconds(wait.counted.length_ns), "deadline_s": seconds(wait.deadline_ns)}
-    if 0 < failed < len(requests):
-        numbers["failed_percent"] = max(1, 100 * failed // len(requests))
+    if (failed_share := cluster_share.failed_share(outage, recovered_at, until)) < 1:
+        numbers["failed_percent"] = round(100 * failed_share)
         symptom = f"{name} failed {numbers['failed_percent']}% of its requests for {_format(until - outage.since)}"
     if not outage.is_over:
         symptom += " and never recovered"
@@ -130,8 +130,7 @@ def _add_missed_deadline(
     finding = _new_finding(findings, kind, message, _proof(requests), wait.overdue_at, (outage.since, until))
     finding.application, finding.leader = name, min(leaders(table).at(wait.overdue_at), default=None)
     finding.numbers |= numbers
-    cluster_ns = cluster_share.cluster_recovered_at(table, outage.since, until) - outage.since
-    finding.numbers["cluster_s"] = seconds(cluster_ns)
+    finding.numbers["cluster_s"] = seconds(recovered_at - outage.since)
     if outage.is_over:
         finding.numbers["recovered_s"] = seconds(until - outage.since)
     if blame.is_application:

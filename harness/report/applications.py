@@ -52,7 +52,7 @@ class OutageRow(NamedTuple):
     def remark(self) -> str:
         """A note such as "20% of its requests failed" if the application partly worked meanwhile, or else ""."""
         share = self.outage.failed_share
-        return f"{downtime_text.percent(share)} of its requests failed" if share < 1 else ""
+        return f"{share:.0%} of its requests failed" if share < 1 else ""
 
 
 class ApplicationView(NamedTuple):

@@ -67,7 +67,7 @@ def _downtime(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[Key
         cluster_ns, _ = downtime_text.shares_ns(outage)
         note = f"the cluster took {duration(cluster_ns)}" if cluster_ns else "the cluster kept serving"
         if outage.failed_share < 1:
-            note += f", then {downtime_text.percent(outage.failed_share)} of the requests failed"
+            note += f", then {outage.failed_share:.0%} of the requests failed"
         waits = (one for one in findings if one.application == owners[outage] and one.since is not None)
         level = next((one.level for one in waits if span[0] <= one.time <= span[1]), "")
         yield KeyFigure(downtime_text.length(outage), label, note, span=span, level=level)
