@@ -17,6 +17,7 @@ from onethrone.harness.pack import packing
 from onethrone.harness.pack.packing import Pack
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan import supplies
+from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.left_out import FILE
 from onethrone.harness.runs import programs
 from onethrone.harness.systems import notation
@@ -84,8 +85,20 @@ def _supply_notices(packed: Pack, run: Path) -> Iterator[str]:
             module = reference.rpartition(":")[0]
             if all(part.isidentifier() for part in module.split(".")) and not module.endswith(".py"):
                 yield f"the pack does not include the module {module}; the recipient needs it in the working directory"
-    if variables := copies.variables_in(run):
-        yield f"the recipient must set {join_with_and(list(variables))}"
+    if variables := list(dict.fromkeys([*copies.variables_in(run), *_application_variables(run)])):
+        yield f"the recipient must set {join_with_and(variables)}"
+
+
+def _applications(run: Path) -> tuple[ApplicationPlan, ...]:
+    """Returns the applications in a run's plan, or none if it lacks a readable plan."""
+    with contextlib.suppress(UsageError):
+        return plan_file.read(run / "plan.toml").applications or ()
+    return ()
+
+
+def _application_variables(run: Path) -> list[str]:
+    """Returns the names of the environment variables that the run's applications need."""
+    return [name for application in _applications(run) for _, name in application.variables()]
 
 
 def _local_programs(run: Path) -> list[str]:
@@ -93,9 +106,7 @@ def _local_programs(run: Path) -> list[str]:
 
     The files of applications are left out, because the pack has a copy or a marker for each of them.
     """
-    hosts: set[str] = set()
-    with contextlib.suppress(UsageError):  # a run may lack its plan
-        hosts = {one.name for one in plan_file.read(run / "plan.toml").applications or () if one.command}
+    hosts = {application.name for application in _applications(run) if application.command}
     records = [record for record in programs.recorded(run) if record.is_local and hosts.isdisjoint(record.hosts)]
     return list(dict.fromkeys(record.origin for record in records))
 

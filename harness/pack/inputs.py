@@ -349,7 +349,7 @@ class Inputs:
         headers = application.get("headers")
         for name, value in headers.items() if isinstance(headers, dict) else ():
             login = _LOGIN_HEADER.fullmatch(f"{name}: {value}")
-            if login and not (VARIABLE.search(value) or MARKER.search(value)):
+            if login and isinstance(value, str) and not (VARIABLE.search(value) or MARKER.search(value)):
                 headers[name] = value.removesuffix(login["secret"]) + self._secret_item(name, login["secret"]).marker
         application |= {key: self._marked(key, value) for key, value in application.items() if key != "files"}
 

@@ -13,6 +13,7 @@ Onethrone starts the HTTP service itself.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -91,6 +92,17 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
     def title(self) -> str:
         """The name that identifies the application in the history and the results."""
         return self.name or self.service
+
+    def variables(self) -> Iterator[tuple[str, str]]:
+        """Yields (key, name) for each `${NAME}` that the user's environment has to provide."""
+        texts = [(key, getattr(self, key)) for key in ("write", "body", "list", "read")]
+        texts += [("headers", value) for value in self.headers.values()]
+        texts += [("env", value) for value in self.env.values()]
+        for key, text in texts:
+            for name in VARIABLE.findall(text):
+                is_ours = key == "env" and name.startswith("ONETHRONE_")  # the run sets these on the host
+                if not is_ours:
+                    yield key, name
 
     def given_keys(self) -> dict[str, Any]:
         """Returns the keys that differ from their defaults, as plain data for a TOML table."""

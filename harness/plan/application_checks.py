@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.formats.toml import Problem, did_you_mean, out_of_range
-from onethrone.harness.plan.application import DEFAULT_NAME, VARIABLE, ApplicationPlan
+from onethrone.harness.plan.application import DEFAULT_NAME, ApplicationPlan
 from onethrone.harness.plan.schema import Plan, all_hosts, hosts_of_services, own_settings
 from onethrone.harness.systems import notation, registry, services
 from onethrone.harness.systems.compose import file as compose_file
@@ -245,17 +245,11 @@ def _command_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str |
 
 def _variable_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str]]:
     """Yields (key, message) for each `${NAME}` that is not set in the environment."""
-    texts = [(key, getattr(application, key)) for key in (*REQUESTS, "body")]
-    texts += [("headers", value) for value in application.headers.values()]
-    texts += [("env", value) for value in application.env.values()]
-    for key, text in texts:
-        for name in VARIABLE.findall(text):
-            if name == "value":
-                yield key, f"write {VALUE} without the $, which is for environment variables"
-            elif key == "env" and name.startswith("ONETHRONE_"):  # the run sets these on the application's host
-                continue
-            elif name not in os.environ:
-                yield key, f"the environment variable {name} is not set; export it first"
+    for key, name in application.variables():
+        if name == "value":
+            yield key, f"write {VALUE} without the $, which is for environment variables"
+        elif name not in os.environ:
+            yield key, f"the environment variable {name} is not set; export it first"
 
 
 def _why_not_jmespath(expression: str) -> str | None:

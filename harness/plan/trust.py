@@ -136,7 +136,7 @@ class UnsafeValue(NamedTuple):
     @property
     def is_application_file(self) -> bool:
         """True if the value is the path of a file or folder that is sent to an application's host."""
-        return self.key.startswith("applications.files.")
+        return self.key.startswith("applications.files.") and "\0" not in self.value
 
     @property
     def reaches_plug_in(self) -> bool:
