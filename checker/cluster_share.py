@@ -75,7 +75,10 @@ def failovers(table: Table, since: int, until: int) -> list[Span]:
 
     The next part begins with the last fault that started before the next change of the leader.
     """
-    if len(table.hosts("leads", since - ROLE_LAG_NS, until + ROLE_LAG_NS)) < 2:
+    # An isolated old leader may report its role for long after the failover, but it has no quorum.
+    near = leaders(table).within(since - ROLE_LAG_NS, until + ROLE_LAG_NS)
+    is_replaced = any(since - ROLE_LAG_NS < time < until + ROLE_LAG_NS for time in _leader_changes(table))
+    if not is_replaced and len({host for _, _, hosts in near for host in hosts}) < 2:
         return []
     changes_at = [time for time in _leader_changes(table) if since < time < until + ROLE_LAG_NS]
     starts = [since]

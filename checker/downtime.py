@@ -14,10 +14,10 @@ from __future__ import annotations
 import msgspec
 
 from onethrone.checker import application as rules
-from onethrone.checker.application import Application
+from onethrone.checker.application import ROLE_LAG_NS, Application
 from onethrone.checker.cluster_share import cluster_recovered_at, failed_share, failovers
 from onethrone.checker.facts import applications
-from onethrone.checker.facts.outages import OUTAGE_MIN_NS, Outage, commonest_error, sent
+from onethrone.checker.facts.outages import Outage, commonest_error, sent
 from onethrone.checker.facts.table import Table
 from onethrone.checker.guarantees import application_writes
 
@@ -86,16 +86,17 @@ def _describe(table: Table, application: Application, outage: Outage) -> Applica
         outage.is_over,
         recovered_at,
         is_failover=bool(failovers(table, since, until)),
-        faults=_causes(table, since),
+        faults=_causes(table, since, until),
         error=commonest_error(later)[0] or commonest_error(outage.requests)[0],
         failed_share=failed_share(outage, recovered_at, until),
     )
 
 
-def _causes(table: Table, since: int) -> tuple[str, ...]:
-    """Returns the ids of the faults that may have caused an outage that began at `since`, the most likely first."""
-    # A fault can hit a request that was sent just before it.
-    begun = [fault for fault in table.faults if fault.since <= since + OUTAGE_MIN_NS // 2 and not fault.had_no_effect]
-    active = [fault for fault in reversed(begun) if fault.until > since]
-    ended = sorted((fault for fault in begun if since - fault.until < table.run.convergence_ns), key=lambda f: f.until)
+def _causes(table: Table, since: int, until: int) -> tuple[str, ...]:
+    """Returns the ids of the faults that may have caused an outage, the most likely first."""
+    faults = [fault for fault in table.faults if fault.since < until and not fault.had_no_effect]
+    # A fault can hit a request that was sent shortly before it.
+    active = [fault for fault in reversed(faults) if fault.since <= since + ROLE_LAG_NS and since < fault.until]
+    ended = [fault for fault in faults if 0 <= since - fault.until < table.run.convergence_ns]
+    ended.sort(key=lambda fault: fault.until)
     return tuple(fault.name for fault in active or ended[-1:])

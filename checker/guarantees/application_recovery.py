@@ -12,7 +12,8 @@ applications, each outage is at most one of the first two findings:
 The rules:
 
 1.  The guarantee is enforced even if the cluster has no failover deadline.
-2.  A run that ends before an application has either recovered or failed is inconclusive.
+2.  A run that ends before an application has either recovered or failed is inconclusive. So is a run in which it
+    never worked.
 3.  `max_downtime_s` does not count the time in which faults left no healthy majority, or affected the route.
 4.  The automatic client fails whenever its strict timer runs out. It is slow if other clients could write for a whole
     failover deadline while it could not. If none of its writes is ever acknowledged, the run is inconclusive.
@@ -53,7 +54,12 @@ def check(table: Table) -> Result:
     if automatic := rules.automatic_client(written):
         reasons += _check_automatic_client(written, findings, automatic)
     for application in rules.of_user(table.run):
-        _check_exits(written, findings, application)
+        requests = applications.requests(written, application.via)
+        if (first_success := next((request for request in requests if request.is_ok), None)) is None:
+            message = f"no request to {application.via} succeeded{_describe_error(requests, 'it got')}"
+            reasons.append(Reason("no-application-writes", message))
+            continue
+        _check_exits(written, findings, application, first_success.invoke.time)
         reasons += _check_outages(written, findings, application)
         reasons += _check_downtime_limit(written, findings, application)
     return findings.result({"applications": len(table.run.applications)} if table.run.applications else {}, reasons)
@@ -159,8 +165,8 @@ def _describe_situation(table: Table, outage: Outage, wait: DutyWait) -> str:
     return f"{serving} and no fault kept it from that {word}"
 
 
-def _check_exits(table: Table, findings: Findings, application: Application) -> None:
-    """Adds a finding if an application exited for good, and another if its restart policy had to restart it."""
+def _check_exits(table: Table, findings: Findings, application: Application, working_since: int) -> None:
+    """Adds a finding if an application exited for good, and another if it had to be restarted once it had worked."""
     name, final_exit = application.via, rules.final_exit(table, application)
     advice = "Catch connection errors, including those of idle connections, and reconnect instead of exiting"
     if final_exit:
@@ -171,7 +177,7 @@ def _check_exits(table: Table, findings: Findings, application: Application) -> 
         finding = _new_finding(findings, EXITED, message, [final_exit.index], final_exit.time, span)
         finding.application, finding.advice = name, advice
         findings.append(finding, ["presence"])
-    if covered := [op for op in rules.exits(table, application) if op is not final_exit]:
+    if covered := [op for op in rules.exits(table, application) if op is not final_exit and op.time > working_since]:
         first = covered[0]
         message = f"{name} {_describe_exit(first)}, and its restart policy restarted it{_describe_last_line(first)}"
         if len(covered) > 1:

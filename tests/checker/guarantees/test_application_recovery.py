@@ -242,6 +242,12 @@ def test_an_exit_is_a_failure_unless_a_restart_helps(
     assert explanation_of(builder.ops, verdict)
 
 
+def test_an_application_that_never_worked_has_not_failed_to_recover(tmp_path: Path) -> None:
+    builder = failover(healed_s=40)
+    crash(builder, 0.9, restarts=False)
+    assert summary(checked(builder, lambda _: ("not running", 0.01), tmp_path)) == INCONCLUSIVE
+
+
 @pytest.mark.parametrize(
     ("back_s", "effects", "expected"),
     [
