@@ -18,7 +18,7 @@ The rules:
 5.  With a primary and replicas, rounds are long, so few fit. The fault phase begins with `PRIMARY_BASIC`, and only the
     primary is out during majority recovery.
 6.  With an application, the fault phase begins with `CLIENT_BASIC`. A default run then ends after a few more scenarios.
-    Its time limit is only reached if the application is slow to recover.
+    Its time limit is generous, so that a slow machine does not drop the last of them.
 
 Example: `generate(7, Context(5, ("kill", "partition")), 60.0)` is a minute for five servers.
 """
@@ -88,8 +88,8 @@ AFTER_CLIENT_BASIC = (
     scenarios.uncommitted_tail,
 )
 """The cluster's own scenarios in a default run with an application. They test its settings, and its durability."""
-APPLICATION_TIMEOUTS, APPLICATION_EXTRA_S = 22, 600
-"""The default time limit with an application, in timeouts plus seconds. It allows for a few slow recoveries."""
+APPLICATION_TIMEOUTS, APPLICATION_EXTRA_S = 20, 480
+"""The default time limit with an application, in timeouts plus seconds. It leaves room for a busy machine."""
 PRIMARY_TIMEOUTS, PRIMARY_EXTRA_S = 12, 90
 """About how long those scenarios and the recovery phases take: in timeouts, plus seconds for restarts."""
 SETTING_TIMEOUTS, SETTING_EXTRA_S = 2, 20
