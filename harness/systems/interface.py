@@ -404,7 +404,7 @@ class CandidateTraits:
         prints_act_lines: Whether they print `ACT` lines. If not, a pattern or a probe detects who works as leader.
         libraries: The candidates' programs and packages, each with its version, or "" if that is unknown.
         usual_hosts: The default number of hosts for the lock service and the candidates together.
-        store_detect_s: The lock service's `Timing.detect_s`, if the run centers on that service's failovers. Else 0.
+        store_detect_s: The lock service's `Timing.detect_s`, if it is a replicated database, and otherwise 0.
     """
 
     first_work_s: float = 0.0

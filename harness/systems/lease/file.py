@@ -128,7 +128,7 @@ class LeaseFile(msgspec.Struct, frozen=True):
         """The number of hosts that run the lock service, without its supporting services. 0 if there is none."""
         if self.store == NO_STORE:
             return 0
-        return self.stores or stores.create(self.store, Ensemble({})).usual_servers
+        return self.stores or stores.usual_servers(self.store)
 
     @property
     def failover_deadline_s(self) -> float | None:

@@ -143,7 +143,7 @@ def checked_store(options: CandidateOptions, folder: Path) -> str:
     if problem := file.count_problem(store, options.stores):
         raise UsageError(problem, where=Option("stores"))
     # Creating the lock service validates its settings and its number of servers.
-    count = options.stores or stores.create(store, Ensemble({})).usual_servers
+    count = options.stores or stores.usual_servers(store)
     stores.create(store, Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, count + 1)}))
     return store
 

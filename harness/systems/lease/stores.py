@@ -31,6 +31,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -197,6 +198,12 @@ class Store:
 def _service_endpoint(name: str, port: int | None) -> _Endpoint:
     """Returns the endpoint of a supporting service, which everybody reaches by its DNS name."""
     return _Endpoint(Node(name, 0, address=name, name=name), port)
+
+
+@functools.cache
+def usual_servers(text: str) -> int:
+    """Returns the default number of servers of the lock service that `text` names. Raises UsageError."""
+    return create(text, Ensemble({})).usual_servers
 
 
 def without_servers(text: str) -> Store | None:

@@ -176,7 +176,10 @@ class LeaseSystem:
         )
 
     def _store_detect_s(self, store: Profile) -> float:
-        """Returns `CandidateTraits.store_detect_s`. People choose a system that is replicated by default for that."""
+        """Returns how long the lock service takes to notice a failed primary, or 0 unless it is a replicated database.
+
+        A service such as etcd, which runs on one host by default, is not one.
+        """
         return store.timing.detect_s if min(self._store_count, self.store.usual_servers) > 1 else 0.0
 
     def _assumptions(self, store: Profile) -> Iterator[str]:
