@@ -22,7 +22,7 @@ async function findPrimary() {
 }
 
 async function main() {
-  await findPrimary();
+  while (!pool.options.host) await findPrimary();
   setInterval(findPrimary, 2000).unref();
   await pool.query(`CREATE TABLE IF NOT EXISTS ${table} (value integer)`);
   await serve(
