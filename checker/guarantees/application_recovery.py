@@ -370,7 +370,9 @@ def _outage_impact(of: Phrases) -> str:
     """Describes the worst outage that missed its deadline."""
     name, numbers, although = of.worst.application, of.worst.numbers, f"although the {of.words.leader} accepted writes"
     if not name:
-        return f"The application could not write for {of.duration}, {although}"
+        # Next to the user's own applications, the automatic client must not be mistaken for one of them.
+        client = "Onethrone's client of the proxy or Sentinels" if of.result.stats else "The application"
+        return f"{client} could not write for {of.duration}, {although}"
     symptom = "was down"
     if "failed_percent" in numbers:
         symptom = f"failed {numbers['failed_percent']}% of its requests"

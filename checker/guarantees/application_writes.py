@@ -28,6 +28,7 @@ from collections.abc import Sequence
 from typing import Final, Literal
 
 from onethrone.checker import failover_cost
+from onethrone.checker.application import ROLE_LAG_NS
 from onethrone.checker.facts import applications, values
 from onethrone.checker.facts.applications import FinalList
 from onethrone.checker.facts.intervals import Intervals
@@ -156,8 +157,11 @@ def _responsible_for_loss(table: Table, write: Attempt) -> Responsible:
         return "unknown"
     if _cluster_loss_times(table).touches(since, until):
         return "cluster"
+    # A server may accept writes shortly before it reports that it leads, and for as long as its role is unknown.
+    if table.when("booting", "assumed").may.touches(since, until):
+        return "unknown"
     for host in table.run.ensemble:
-        for _, ended in table.when("leads", of=host).may.overlapping(since, until):
+        for _, ended in table.when("leads", of=host).may.overlapping(since, until + ROLE_LAG_NS):
             kept = _kept_writes(table).get(host, [])
             position = bisect_left(kept, (until, 0))
             if position == len(kept) or kept[position][1] > ended:

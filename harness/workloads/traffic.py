@@ -76,7 +76,7 @@ def first_value() -> int:
     return (100 + int(time.time() // 60) % 900) * VALUES_PER_RUN + 1
 
 
-class Traffic:
+class ApplicationTraffic:
     """The requests to one application.
 
     Args:

@@ -19,7 +19,7 @@ from onethrone.harness.workloads.http_client import HttpClient, HttpRequests
 from onethrone.harness.workloads.interface import ClientNotStarted, SocketLike
 from onethrone.harness.workloads.operations import ClientOperations
 from onethrone.harness.workloads.program_client import ProgramClient
-from onethrone.harness.workloads.traffic import ApplicationClient, Traffic, first_value
+from onethrone.harness.workloads.traffic import ApplicationClient, ApplicationTraffic, first_value
 from onethrone.harness.workloads.workers import UnusableClients
 
 COPY_MARGIN_S = 5.0
@@ -44,7 +44,7 @@ def start_applications(context: RunContext, resources: contextlib.ExitStack) -> 
     endpoints = resources.enter_context(Endpoints(context.cluster, context.system))
     operations = ClientOperations(context.recorder.append_client, FIRST_PROCESS)
     for application in context.plan.applications:
-        traffic = Traffic(
+        traffic = ApplicationTraffic(
             application.title,
             _client_of(context, application, endpoints),
             operations,
@@ -55,7 +55,7 @@ def start_applications(context: RunContext, resources: contextlib.ExitStack) -> 
         )
         context.applications.append(traffic)
 
-    def verify_and_start(traffic: Traffic) -> None:
+    def verify_and_start(traffic: ApplicationTraffic) -> None:
         context.progress.log(f"checking that the application {traffic.name} works")
         _verify(context, traffic)
         traffic.start()
@@ -72,7 +72,7 @@ def stop_traffic(context: RunContext) -> None:
 def finish_applications(context: RunContext, *, with_final_reads: bool) -> None:
     """Ends the requests in flight after `stop_traffic`. `with_final_reads` also reads all values back."""
 
-    def finish(traffic: Traffic) -> None:
+    def finish(traffic: ApplicationTraffic) -> None:
         traffic.drain(is_patient=with_final_reads)
         if with_final_reads and (problem := traffic.final()):
             context.progress.log(f"the application {traffic.name} did not list its values: {problem}")
@@ -81,7 +81,7 @@ def finish_applications(context: RunContext, *, with_final_reads: bool) -> None:
     _for_each(context.applications, finish)
 
 
-def _for_each(applications: Iterable[Traffic], action: Callable[[Traffic], None]) -> None:
+def _for_each(applications: Iterable[ApplicationTraffic], action: Callable[[ApplicationTraffic], None]) -> None:
     """Calls `action` for all applications side by side, and raises the first error."""
     pool = ThreadPoolExecutor(max_workers=32)
     try:
@@ -90,7 +90,7 @@ def _for_each(applications: Iterable[Traffic], action: Callable[[Traffic], None]
         pool.shutdown(wait=False)  # so that Ctrl-C does not wait for an application that hangs
 
 
-def _verify(context: RunContext, traffic: Traffic) -> None:
+def _verify(context: RunContext, traffic: ApplicationTraffic) -> None:
     """Checks an application before the faults. Raises UsageError, with its last output if we have started it."""
     order = context.deployment.order
     try:

@@ -20,7 +20,7 @@ from onethrone.harness.runs.member_changes import MemberChanges
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.interface import System
 from onethrone.harness.terminal.progress import Progress
-from onethrone.harness.workloads.traffic import Traffic
+from onethrone.harness.workloads.traffic import ApplicationTraffic
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.scheduler import UndoFailure
 
@@ -48,7 +48,7 @@ class RunContext:
     """The faults that could not be undone."""
     test_workload_errors: list[str] = field(default_factory=list)
     """The errors of a workload that runs in the test's own process. Only a live cluster has such a workload."""
-    applications: list[Traffic] = field(default_factory=list)
+    applications: list[ApplicationTraffic] = field(default_factory=list)
     """The traffic to each of the user's applications."""
 
     def __post_init__(self) -> None:

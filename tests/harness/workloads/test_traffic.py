@@ -20,7 +20,7 @@ from onethrone.harness.workloads import traffic
 from onethrone.harness.workloads.http_client import HttpClient, HttpRequests
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.operations import ClientOperations
-from onethrone.harness.workloads.traffic import Traffic
+from onethrone.harness.workloads.traffic import ApplicationTraffic
 from onethrone.harness.workloads.workers import UnusableClients
 from tests.support.deadlines import wait_until
 
@@ -96,9 +96,9 @@ def client_of(shop: Shop, scheme: str = "http", **fields: Any) -> HttpClient:
     return HttpClient(requests, lambda _host, _port: socket.create_connection(("127.0.0.1", shop.server_port)))
 
 
-def traffic_to(client: HttpClient, ops: list[tuple[Any, ...]]) -> Traffic:
+def traffic_to(client: HttpClient, ops: list[tuple[Any, ...]]) -> ApplicationTraffic:
     operations = ClientOperations(lambda *op: ops.append(op))
-    return Traffic("api", client, operations, rate_per_s=100, writes=True, lists=True, first=FIRST)
+    return ApplicationTraffic("api", client, operations, rate_per_s=100, writes=True, lists=True, first=FIRST)
 
 
 @pytest.mark.parametrize(
