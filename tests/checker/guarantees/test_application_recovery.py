@@ -87,7 +87,8 @@ def summary(verdict: Verdict) -> tuple[object, list[str]]:
     return result.valid, [finding.code for finding in result.findings]
 
 
-PASSED, INCONCLUSIVE = (True, []), ("unknown", [])
+PASSED: tuple[object, list[str]] = (True, [])
+INCONCLUSIVE: tuple[object, list[str]] = ("unknown", [])
 SLOW, STUCK = (True, ["slow-reconnect"]), (False, ["did-not-reconnect"])
 
 
