@@ -41,11 +41,12 @@ markdown_extensions:
 nav:
   - Home: index.md
   - questions.md
-  - Tutorials: [tutorial.md, compose.md, lease-tutorial.md, writing-a-system.md, incident-tutorial.md]
+  - Tutorials: [tutorial.md, compose.md, application-tutorial.md, lease-tutorial.md, writing-a-system.md, incident-tutorial.md]
   - How-to guides:
       - install.md
       - running.md
       - warnings.md
+      - applications.md
       - hosts.md
       - ci.md
       - campaigns.md
@@ -72,7 +73,7 @@ nav:
       - glossary.md
       - SECURITY.md
       - CHANGELOG.md
-  - Background: [limits.md, checking.md, findings.md, recall.md, forty-incidents.md]
+  - Background: [limits.md, checking.md, findings.md, client-libraries.md, recall.md, forty-incidents.md]
   - The built-in test server:
       - node/simulation.md
       - node/bugs.md
