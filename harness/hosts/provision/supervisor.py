@@ -189,6 +189,16 @@ def _start_sweeper(directory: str, lifeline: int) -> subprocess.Popen[bytes]:
 # --- the lab's init ---------------------------------------------------------------------------------------------------
 
 
+def _use_own_tcp_tables() -> None:
+    """Gives each host that this process creates a small table of TCP connections of its own, on Linux 6.1 or later.
+
+    Hosts otherwise share the machine's table, and each read of /proc/net/tcp scans all of it. With 262,144 buckets that
+    takes 7 ms instead of 0.4 ms, which was most of the CPU time of an idle injector.
+    """
+    with contextlib.suppress(OSError), open("/proc/sys/net/ipv4/tcp_child_ehash_entries", "w") as setting:
+        setting.write("8192")
+
+
 def _run_init(
     directory: str, hosts: int, network: str, report: socket.socket, lifeline: int, factory: HostFactory, image: str
 ) -> NoReturn:
@@ -200,6 +210,7 @@ def _run_init(
         linux.die_with_parent()
         linux.unshare(linux.CLONE_NEWNET | linux.CLONE_NEWNS | linux.CLONE_NEWIPC, "network")
         linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
+        _use_own_tcp_tables()
         factory.prepare(directory, image)
         linux.ip(["link set lo up", "link add br0 type bridge", "link set br0 up"])
         children = []
