@@ -40,6 +40,9 @@ from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.fault_types.backends import RESOLVER, Backend
 from onethrone.nemesis.formatting import join_names
 
+LOGIN_S = 3.0
+"""How long a busy machine may take for one SSH login, in seconds."""
+
 
 @dataclass(frozen=True)
 class ConnectedHosts:
@@ -206,7 +209,9 @@ def connected(
 ) -> Iterator[tuple[dict[str, Remote], dict[str, str]]]:
     """Connects to the hosts. Yields the connections, and the command prefixes for running as root, both by host."""
     with contextlib.ExitStack() as stack:
-        remotes = {name: Remote(name, ssh_config, ssh=ssh) for name in names}
+        # The logins run side by side and compete for this machine's CPU, so each takes longer if there are many hosts.
+        deadline_s = max(CONNECT_DEADLINE_S, LOGIN_S * min(len(names), CONNECTING_AT_ONCE))
+        remotes = {name: Remote(name, ssh_config, ssh=ssh, connect_deadline_s=deadline_s) for name in names}
         for remote in remotes.values():
             stack.enter_context(remote)
         signals.thread_map(Remote.measure, remotes.values(), CONNECTING_AT_ONCE)

@@ -71,6 +71,7 @@ REVIVAL_S = 0.2
 
 QUICK_S = 0.5
 """A host that starts Python over SSH within this many seconds has a slowness of 1."""
+CONNECT_DEADLINE_S = 15.0
 SLOWNESS_MAX = 8.0
 
 OUTPUT_MAX_BYTES = 64 << 20
@@ -112,7 +113,7 @@ class Remote:
         ssh_config: Path | str | None = None,
         *,
         ssh: SshTransport = "paramiko",
-        connect_deadline_s: float = 15.0,
+        connect_deadline_s: float = CONNECT_DEADLINE_S,
     ) -> None:
         self.name = name
         self.ssh_config = None if ssh_config is None else Path(ssh_config)
