@@ -27,7 +27,7 @@ from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, PowerCommand
 from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE, Remote
+from onethrone.harness.hosts.ssh.remote import CONNECT_DEADLINE_S, CONNECTING_AT_ONCE, UNREACHABLE, Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
 from onethrone.harness.plan.schema import Plan, all_hosts, service_hosts, system_of
 from onethrone.harness.process import signals
