@@ -61,7 +61,7 @@ PROXY_HIT: Final = Reason("service-faulted", "the application's proxy had exited
 FEW_TRIES: Final = Reason("few-tries", "the application did not keep trying")
 
 
-class Application(NamedTuple):
+class TestedApplication(NamedTuple):
     """One of the user's applications, or the automatic client."""
 
     via: str
@@ -84,19 +84,19 @@ class Timers(NamedTuple):
     strict: list[Duty]
 
 
-def of_user(run: RunOp) -> list[Application]:
+def of_user(run: RunOp) -> list[TestedApplication]:
     """Returns the user's applications."""
-    return [Application(name, entry.host, entry.kind == "program") for name, entry in run.applications.items()]
+    return [TestedApplication(name, entry.host, entry.kind == "program") for name, entry in run.applications.items()]
 
 
 @derived
-def automatic_client(table: Table) -> Application | None:
+def automatic_client(table: Table) -> TestedApplication | None:
     """Returns the automatic client, or None if no such client tried to write."""
     vias = (op.via for op in table.record.clients if op.via and op.f not in clients.OF_APPLICATIONS)
-    return next((Application(via) for via in vias), None)
+    return next((TestedApplication(via) for via in vias), None)
 
 
-def deadline_ns(run: RunOp, application: Application) -> int:
+def deadline_ns(run: RunOp, application: TestedApplication) -> int:
     """Returns how long the timers of an application may run."""
     if application.is_automatic:
         return max(DEADLINE_MIN_NS, run.convergence_ns + run.client_timeout_ns)
@@ -107,14 +107,14 @@ def longest_proof_ns(run: RunOp) -> int:
     """Returns how long it can take to prove that any application has missed its deadline, if no timer restarts."""
     if run.applications:
         return DEADLINE_MIN_NS + max(run.convergence_ns + run.client_timeout_ns, TCP_BACKOFF_MAX_NS)
-    return deadline_ns(run, Application(""))
+    return deadline_ns(run, TestedApplication(""))
 
 
 # ---- what happened to it ---------------------------------------------------------------------------------------------
 
 
 @derived
-def outages_of(table: Table, application: Application) -> list[Outage]:
+def outages_of(table: Table, application: TestedApplication) -> list[Outage]:
     """Returns an application's outages after its first success, by time, given the table of a finished run."""
     if application.is_automatic:
         return list(_outages_of_automatic_client(table))
@@ -137,7 +137,7 @@ def automatic_attempts(table: Table, since: int, until: int) -> list[writes.Atte
 
 
 @derived
-def observed_until(table: Table, application: Application) -> int:
+def observed_until(table: Table, application: TestedApplication) -> int:
     """Returns the last time, in ns, at which a finished run's history shows how one of the user's applications was."""
     requests = applications.requests(table, application.via)
     if not requests:
@@ -154,7 +154,7 @@ def steps_at(table: Table) -> list[int]:
     return sorted(op.time for fault in table.faults for op in fault.ops)
 
 
-def exits(table: Table, application: Application) -> list[Op]:
+def exits(table: Table, application: TestedApplication) -> list[Op]:
     """Returns the `service-exited` ops of an application, except those that a fault on its own host explains."""
     service = table.run.services.get(application.host)
     if service is None:
@@ -164,7 +164,7 @@ def exits(table: Table, application: Application) -> list[Op]:
     return [op for op in named if not hit.touches(op.time - ROLE_LAG_NS, op.time)]
 
 
-def final_exit(table: Table, application: Application) -> Op | None:
+def final_exit(table: Table, application: TestedApplication) -> Op | None:
     """Returns the exit after which an application was not restarted, and will not be, or None if there is none."""
     is_down = FOREVER - 1 in table.when("service-down", of=application.host).sure
     for op in exits(table, application)[-1:]:
@@ -177,7 +177,7 @@ def final_exit(table: Table, application: Application) -> Op | None:
 
 
 @derived
-def proxies(table: Table, application: Application) -> frozenset[str]:
+def proxies(table: Table, application: TestedApplication) -> frozenset[str]:
     """Returns the services that an application goes through or uses, other than the coordinators."""
     hosts = table.run.services
     if application.is_automatic:
@@ -190,7 +190,7 @@ def proxies(table: Table, application: Application) -> frozenset[str]:
 
 
 @derived
-def route(table: Table, application: Application) -> frozenset[str]:
+def route(table: Table, application: TestedApplication) -> frozenset[str]:
     """Returns the hosts that an application needs besides the leader."""
     coordinators = table.run.coordinators
     if application.is_automatic:
@@ -200,7 +200,7 @@ def route(table: Table, application: Application) -> frozenset[str]:
 
 
 @derived
-def route_affected(table: Table, application: Application, leader: str) -> Extent:
+def route_affected(table: Table, application: TestedApplication, leader: str) -> Extent:
     """Returns when a fault or an exit affected the route, the leader, or a link between those hosts.
 
     With "" as the leader, only the route counts. The application's own exits are no excuse for it.
@@ -255,7 +255,7 @@ def accepting_writes(table: Table) -> Intervals:
     return Intervals((op.time, op.time + table.run.client_timeout_ns) for op in acknowledgements)
 
 
-def required(table: Table, application: Application, since: int, until: int) -> Iterator[tuple[int, int, str]]:
+def required(table: Table, application: TestedApplication, since: int, until: int) -> Iterator[tuple[int, int, str]]:
     """Yields each period between two times in which an application was required to work, with the leader."""
     for start, end, state in writable(table).within(max(since, table.started_at), min(until, _checked_until(table))):
         if state:
@@ -264,7 +264,7 @@ def required(table: Table, application: Application, since: int, until: int) -> 
                 yield *span, leader
 
 
-def timers(table: Table, application: Application, outage: Outage, accepting: Intervals, now_ns: int) -> Timers:
+def timers(table: Table, application: TestedApplication, outage: Outage, accepting: Intervals, now_ns: int) -> Timers:
     """Returns the timers of an outage, up to `now_ns`. `accepting` is as returned by `accepting_writes`."""
     since, until = outage.since, min(outage.until, now_ns, _checked_until(table))
     periods = list(required(table, application, since, until))
@@ -340,7 +340,7 @@ def _tcp_backoff(table: Table, since: int) -> Intervals:
     return Intervals((end, end + min(TCP_BACKOFF_MAX_NS, end - silent_since)) for end in ends)
 
 
-def _uncertainties(table: Table, application: Application, outage: Outage, until: int) -> Iterator[Uncertainty]:
+def _uncertainties(table: Table, application: TestedApplication, outage: Outage, until: int) -> Iterator[Uncertainty]:
     """Yields the reasons why an outage that is timed up to `until` may have lasted through no fault of the route."""
     if application.is_automatic:
         hits = table.when(*ON_HOSTS, "unknown", "service-down", of=proxies(table, application)).may

@@ -19,7 +19,7 @@ import re
 from typing import Final, NamedTuple
 
 from onethrone.checker import application as rules
-from onethrone.checker.application import Application
+from onethrone.checker.application import TestedApplication
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.outages import Outage
@@ -31,7 +31,7 @@ _READ_ONLY: Final = re.compile(r"(?i)read.?only|not.?(writable.?)?(primary|maste
 _TIMEOUT: Final = re.compile(r"(?i)time[d ]*out|no (answer|response)")
 
 
-class Blame(NamedTuple):
+class Responsibility(NamedTuple):
     """What the history shows about who is responsible for an outage."""
 
     evidence: str
@@ -42,7 +42,7 @@ class Blame(NamedTuple):
     """The proxy or the coordinators through which the automatic client could not write either, if any."""
 
 
-def blame(table: Table, application: Application, wait: DutyWait) -> Blame:
+def blame(table: Table, application: TestedApplication, wait: DutyWait) -> Responsibility:
     """Returns who is responsible for a wait in which one of the user's applications missed its deadline."""
     name, used, automatic = application.via, rules.proxies(table, application), rules.automatic_client(table)
     if automatic and rules.route(table, automatic) <= rules.route(table, application):
@@ -51,16 +51,18 @@ def blame(table: Table, application: Application, wait: DutyWait) -> Blame:
         if has_worked and 2 * (gaps & wait.counted).length_ns > wait.counted.length_ns:
             through = automatic.via
             evidence = f"Onethrone's own client could not write through {through} either, so {name} may not be at fault"
-            return Blame(evidence, suspect=through)
+            return Responsibility(evidence, suspect=through)
         if has_worked and used <= rules.proxies(table, automatic):
             evidence = f"{name} is responsible: Onethrone's own client could write through {automatic.via} at that time"
-            return Blame(evidence, is_application=True)
+            return Responsibility(evidence, is_application=True)
     if used:
         names = join_with_and(sorted(table.run.services[host].name or host for host in used))
-        return Blame(f"The history does not show whether the cause is in {name} or in {names}")
+        return Responsibility(f"The history does not show whether the cause is in {name} or in {names}")
     if table.run.workload or not writes.acknowledgements(table) or application.host in table.run.ensemble:
-        return Blame(f"The history does not show whether the cause is in {name} or in the cluster")
-    return Blame(f"{name} is responsible: Onethrone's own clients could write at that time", is_application=True)
+        return Responsibility(f"The history does not show whether the cause is in {name} or in the cluster")
+    return Responsibility(
+        f"{name} is responsible: Onethrone's own clients could write at that time", is_application=True
+    )
 
 
 def advice(table: Table, outage: Outage, wait: DutyWait, error: str) -> str:

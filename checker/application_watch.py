@@ -22,10 +22,10 @@ from collections import deque
 from typing import Final
 
 from onethrone.checker import application as rules
-from onethrone.checker.application import Application
+from onethrone.checker.application import TestedApplication
 from onethrone.checker.facts import outages
 from onethrone.checker.facts.intervals import FOREVER, Intervals
-from onethrone.checker.facts.outages import Baseline, Outage
+from onethrone.checker.facts.outages import NormalBehavior, Outage
 from onethrone.checker.facts.table import Table
 from onethrone.checker.facts.writes import Attempt
 from onethrone.checker.history import Op
@@ -44,7 +44,7 @@ REQUESTS_MAX: Final = 100_000
 class ApplicationWatch:
     """Follows the requests to one application, and decides whether the current wait must continue for it."""
 
-    def __init__(self, application: Application) -> None:
+    def __init__(self, application: TestedApplication) -> None:
         self.application = application
         self.has_failed = False
         """Whether it has certainly failed to recover, so that there is no point in waiting for it again."""
@@ -52,7 +52,7 @@ class ApplicationWatch:
         """Whether the latest wait gave up on it."""
         self._answered: deque[Attempt] = deque(maxlen=REQUESTS_MAX)
         self._in_flight: dict[object, Op] = {}
-        self._baseline: Baseline | None = None
+        self._baseline: NormalBehavior | None = None
         self._outage: Outage | None = None
         """The outage that was ongoing when `needs_time` was last called."""
         self._missed_at = -FOREVER

@@ -14,7 +14,7 @@ from __future__ import annotations
 import msgspec
 
 from onethrone.checker import application as rules
-from onethrone.checker.application import ROLE_LAG_NS, Application
+from onethrone.checker.application import ROLE_LAG_NS, TestedApplication
 from onethrone.checker.cluster_share import cluster_recovered_at, failed_share, failovers
 from onethrone.checker.facts import applications
 from onethrone.checker.facts.outages import Outage, commonest_error, sent
@@ -59,7 +59,7 @@ def summaries(table: Table) -> list[ApplicationSummary]:
     return [_summary(table, application) for application in rules.of_user(table.run)]
 
 
-def _summary(table: Table, application: Application) -> ApplicationSummary:
+def _summary(table: Table, application: TestedApplication) -> ApplicationSummary:
     """Counts an application's requests by outcome, and lists its outages."""
     name, written = application.via, table.written
     requests = sent(applications.requests(table, name))
@@ -75,7 +75,7 @@ def _summary(table: Table, application: Application) -> ApplicationSummary:
     )
 
 
-def _describe(table: Table, application: Application, outage: Outage) -> ApplicationOutage:
+def _describe(table: Table, application: TestedApplication, outage: Outage) -> ApplicationOutage:
     """Returns an outage with the cluster's share of it, and its causes."""
     since, until = outage.since, outage.until if outage.is_over else rules.observed_until(table, application)
     recovered_at = cluster_recovered_at(table, since, until)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from onethrone.checker import application
-from onethrone.checker.application import Application
+from onethrone.checker.application import TestedApplication
 from onethrone.checker.application_watch import ApplicationWatch
 from onethrone.checker.facts import clients, dns, restarts, writes
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
@@ -54,7 +54,7 @@ class LiveTable:
         self.tried_at: dict[str | None, int] = {}
         self.written_through: dict[str | None, int] = {}
         self.before_faults: writes.BeforeFaults | None = None
-        self.applications: dict[Application, ApplicationWatch] = {}
+        self.applications: dict[TestedApplication, ApplicationWatch] = {}
         self._accepting: list[Span] = []
         self._record: HistoryRecord | None = None
         self._table: Table | None = None
@@ -131,7 +131,7 @@ class LiveTable:
         if op.f in (clients.APPLICATION_WRITE, clients.APPLICATION_READ):
             owners = [one for one in application.of_user(run) if one.via == op.via]
         else:
-            owners = [Application(str(op.via))] if clients.class_of(op.f, run) in ("write", "connect") else []
+            owners = [TestedApplication(str(op.via))] if clients.class_of(op.f, run) in ("write", "connect") else []
         for owner in owners:
             if owner not in self.applications:
                 self.applications[owner] = ApplicationWatch(owner)

@@ -45,7 +45,7 @@ SHORT_STREAK_NS: Final = 5_000_000_000
 """A short streak also ends a burst if it lasted this long."""
 
 
-class Baseline(NamedTuple):
+class NormalBehavior(NamedTuple):
     """What is normal for an application, judging by its requests before the first fault."""
 
     error_share: float
@@ -69,7 +69,7 @@ class Outage(NamedTuple):
         return self.until < FOREVER
 
 
-def baseline(requests: Iterable[Attempt], first_fault_at: int) -> Baseline:
+def baseline(requests: Iterable[Attempt], first_fault_at: int) -> NormalBehavior:
     """Returns what is normal for an application, given its requests in the order in which they were sent.
 
     The tolerated share of errors is an upper confidence bound, so it is higher if there were few requests.
@@ -81,7 +81,7 @@ def baseline(requests: Iterable[Attempt], first_fault_at: int) -> Baseline:
     share = (errors + 3 * math.sqrt(errors + 1) + 3) / max(1, len(answered))
     usual_ns = latencies_ns[len(latencies_ns) * 3 // 4] if latencies_ns else 0
     stall_ns = max(OUTAGE_MIN_NS, 3 * usual_ns)
-    return Baseline(min(ERROR_SHARE_MAX, max(ERROR_SHARE_MIN, share)), stall_ns)
+    return NormalBehavior(min(ERROR_SHARE_MAX, max(ERROR_SHARE_MIN, share)), stall_ns)
 
 
 def sent(requests: Iterable[Attempt]) -> list[Attempt]:
@@ -89,7 +89,7 @@ def sent(requests: Iterable[Attempt]) -> list[Attempt]:
     return [one for one in requests if not (one.answer and (one.answer.error or "").startswith(NOT_SENT))]
 
 
-def find(requests: Iterable[Attempt], normal: Baseline, steps_at: Sequence[int], now_ns: int) -> list[Outage]:
+def find(requests: Iterable[Attempt], normal: NormalBehavior, steps_at: Sequence[int], now_ns: int) -> list[Outage]:
     """Returns an application's outages after its first success, by time.
 
     Args:
@@ -115,7 +115,7 @@ def find(requests: Iterable[Attempt], normal: Baseline, steps_at: Sequence[int],
     ]
 
 
-def has_open_burst(requests: Iterable[Attempt], normal: Baseline, steps_at: Sequence[int], now_ns: int) -> bool:
+def has_open_burst(requests: Iterable[Attempt], normal: NormalBehavior, steps_at: Sequence[int], now_ns: int) -> bool:
     """Returns True if recent errors may yet turn out to be an outage. The arguments are as for `find`."""
     known = list(dropwhile(lambda request: not request.is_ok, sent(requests)))
     bursts = _bursts(_without_recent(known, normal, now_ns), normal, steps_at) if known else []
@@ -138,7 +138,7 @@ def _latency_ns(request: Attempt) -> int:
     return _answered_at(request) - request.invoke.time
 
 
-def _stalls(requests: Sequence[Attempt], normal: Baseline, now_ns: int) -> Iterator[Span]:
+def _stalls(requests: Sequence[Attempt], normal: NormalBehavior, now_ns: int) -> Iterator[Span]:
     """Yields each long span from the first request after a success until the next success, or `FOREVER`."""
     sent_at = [request.invoke.time for request in requests]
     successes_at = sorted(_answered_at(request) for request in requests if request.is_ok)
@@ -148,7 +148,7 @@ def _stalls(requests: Sequence[Attempt], normal: Baseline, now_ns: int) -> Itera
             yield sent_at[position], next_at
 
 
-def _without_recent(requests: Sequence[Attempt], normal: Baseline, now_ns: int) -> list[Attempt]:
+def _without_recent(requests: Sequence[Attempt], normal: NormalBehavior, now_ns: int) -> list[Attempt]:
     """Leaves out the unanswered requests that have not yet taken much longer than the latest successful one."""
     latest = next(request for request in reversed(requests) if request.is_ok)
     overdue_before = now_ns - max(normal.stall_ns, 2 * _latency_ns(latest))
@@ -158,7 +158,7 @@ def _without_recent(requests: Sequence[Attempt], normal: Baseline, now_ns: int) 
 class _Burst:
     """The leaky bucket of one burst of errors, which begins at `since`."""
 
-    def __init__(self, since: int, normal: Baseline) -> None:
+    def __init__(self, since: int, normal: NormalBehavior) -> None:
         self.errors_at_peak = 0
         self.last_error_at = self._since = since
         self._leak = normal.error_share
@@ -197,7 +197,7 @@ class _Burst:
         self.is_over = self._level <= 0 or self.has_streak(SHORT_STREAK if is_steady else STREAK)
 
 
-def _bursts(requests: Sequence[Attempt], normal: Baseline, steps_at: Sequence[int]) -> list[_Burst]:
+def _bursts(requests: Sequence[Attempt], normal: NormalBehavior, steps_at: Sequence[int]) -> list[_Burst]:
     """Returns the bursts of errors among requests that are in the order in which they were sent."""
     bursts: list[_Burst] = []
     for request in requests:

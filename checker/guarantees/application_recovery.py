@@ -28,7 +28,7 @@ from typing import Final
 
 from onethrone.checker import application as rules
 from onethrone.checker import application_causes, cluster_share
-from onethrone.checker.application import Application
+from onethrone.checker.application import TestedApplication
 from onethrone.checker.facts import applications, outages, writes
 from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, expected_majority, leaders
 from onethrone.checker.facts.fact import Uncertainty, View
@@ -68,7 +68,7 @@ def check(table: Table) -> Result:
 # ---- the user's applications -----------------------------------------------------------------------------------------
 
 
-def _check_outages(table: Table, findings: Findings, application: Application) -> list[Reason]:
+def _check_outages(table: Table, findings: Findings, application: TestedApplication) -> list[Reason]:
     """Adds a finding for each outage that missed its deadline. Returns why it is unclear whether it recovered."""
     final_exit, reasons = rules.final_exit(table, application), []
     observed_until = final_exit.time if final_exit else rules.observed_until(table, application)
@@ -88,7 +88,7 @@ def _check_outages(table: Table, findings: Findings, application: Application) -
     return [] if has_failed else reasons
 
 
-def _undecided(application: Application, wait: DutyWait, why: Reason) -> Reason:
+def _undecided(application: TestedApplication, wait: DutyWait, why: Reason) -> Reason:
     """Returns the inconclusive reason for a wait that only possibly missed its deadline."""
     message = (
         f"{application.via} was down for {wait.describe_length()} starting at {seconds(wait.since)} s "
@@ -97,7 +97,7 @@ def _undecided(application: Application, wait: DutyWait, why: Reason) -> Reason:
     return Reason(why.code, message, why.servers)
 
 
-def _why_unfinished(table: Table, application: Application) -> Iterator[Reason]:
+def _why_unfinished(table: Table, application: TestedApplication) -> Iterator[Reason]:
     """Yields a reason unless the history shows that an application worked again after the last fault."""
     name, requests = application.via, applications.requests(table, application.via)
     ongoing = [outage for outage in rules.outages_of(table, application) if not outage.is_over]
@@ -113,7 +113,12 @@ def _why_unfinished(table: Table, application: Application) -> Iterator[Reason]:
 
 
 def _add_missed_deadline(
-    table: Table, findings: Findings, kind: ViolationType, application: Application, outage: Outage, wait: DutyWait
+    table: Table,
+    findings: Findings,
+    kind: ViolationType,
+    application: TestedApplication,
+    outage: Outage,
+    wait: DutyWait,
 ) -> None:
     """Adds a finding for a whole outage, in which `wait` missed its deadline."""
     name, until = application.via, min(outage.until, rules.observed_until(table, application))
@@ -165,7 +170,7 @@ def _describe_situation(table: Table, outage: Outage, wait: DutyWait) -> str:
     return f"{serving} and no fault kept it from that {word}"
 
 
-def _check_exits(table: Table, findings: Findings, application: Application, working_since: int) -> None:
+def _check_exits(table: Table, findings: Findings, application: TestedApplication, working_since: int) -> None:
     """Adds a finding if an application exited for good, and another if it had to be restarted once it had worked."""
     name, final_exit = application.via, rules.final_exit(table, application)
     advice = "Catch connection errors, including those of idle connections, and reconnect instead of exiting"
@@ -201,7 +206,7 @@ def _describe_last_line(op: Op) -> str:
 # ---- the limit on downtime -------------------------------------------------------------------------------------------
 
 
-def _check_downtime_limit(table: Table, findings: Findings, application: Application) -> list[Reason]:
+def _check_downtime_limit(table: Table, findings: Findings, application: TestedApplication) -> list[Reason]:
     """Adds a finding for each failover that cost more than `max_downtime_s`. Returns the uncertain ones as reasons."""
     if (limit_s := table.run.applications[application.via].max_downtime_s) is None:
         return []
@@ -221,7 +226,7 @@ def _check_downtime_limit(table: Table, findings: Findings, application: Applica
 
 
 def _possible(
-    table: Table, application: Application, majorities: StepFunction[HealthyMajority | None], view: View
+    table: Table, application: TestedApplication, majorities: StepFunction[HealthyMajority | None], view: View
 ) -> Intervals:
     """Returns when the faults left a healthy majority, and did not affect the route to it, in this view."""
     parts = []
@@ -234,7 +239,7 @@ def _possible(
 
 
 def _add_long_downtime(
-    table: Table, findings: Findings, application: Application, outage: Outage, wait: DutyWait
+    table: Table, findings: Findings, application: TestedApplication, outage: Outage, wait: DutyWait
 ) -> None:
     """Adds a finding for the part of an outage that one failover caused, which `wait` has measured."""
     name, span = application.via, (wait.duty.since, wait.duty.until)
@@ -260,7 +265,7 @@ def _add_long_downtime(
 # ---- the automatic client --------------------------------------------------------------------------------------------
 
 
-def _check_automatic_client(table: Table, findings: Findings, client: Application) -> list[Reason]:
+def _check_automatic_client(table: Table, findings: Findings, client: TestedApplication) -> list[Reason]:
     """Adds a finding for each time that the automatic client could not write although the primary accepted writes.
 
     Returns the inconclusive reasons for the waits that only possibly missed its deadline.
