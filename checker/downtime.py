@@ -39,6 +39,8 @@ class ApplicationOutage(msgspec.Struct, frozen=True):
     """The most common error of its requests, or "" if they only hung."""
     failed_share: float = 1.0
     """The share of its requests that failed after the cluster had recovered. It is 1 unless some succeeded."""
+    blocked_ns: int = 0
+    """For an outage without a failover, how long faults were acting on the application's route to the leader."""
 
 
 class ApplicationSummary(msgspec.Struct, frozen=True):
@@ -80,16 +82,24 @@ def _describe(table: Table, application: TestedApplication, outage: Outage) -> A
     since, until = outage.since, outage.until if outage.is_over else rules.observed_until(table, application)
     recovered_at = cluster_recovered_at(table, since, until)
     later = [request for request in outage.requests if request.invoke.time >= recovered_at]
+    is_failover = bool(failovers(table, since, until))
     return ApplicationOutage(
         since,
         until,
         outage.is_over,
         recovered_at,
-        is_failover=bool(failovers(table, since, until)),
+        is_failover=is_failover,
         faults=_causes(table, since, until),
         error=commonest_error(later)[0] or commonest_error(outage.requests)[0],
         failed_share=failed_share(outage, recovered_at, until),
+        blocked_ns=0 if is_failover or recovered_at > since else _blocked_ns(table, application, since, until),
     )
+
+
+def _blocked_ns(table: Table, application: Application, since: int, until: int) -> int:
+    """Returns for how long between two times a fault affected an application's route to the leader."""
+    leader = min(table.hosts("leads", since, until), default="")
+    return rules.route_affected(table, application, leader).recorded.within(since, until).length_ns
 
 
 def _causes(table: Table, since: int, until: int) -> tuple[str, ...]:

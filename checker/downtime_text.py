@@ -29,12 +29,20 @@ def longest(outages: Iterable[ApplicationOutage]) -> ApplicationOutage | None:
 
 
 def notable_outages(outages: Sequence[ApplicationOutage]) -> list[ApplicationOutage]:
-    """Returns the worst failover, followed by the longest other outage if that was noticeably longer."""
+    """Returns the worst failover, followed by the longest other outage if that was noticeably longer.
+
+    The time in which a fault blocked the application's route does not count, because the schedule decides how long.
+    """
     failover = longest(outage for outage in outages if outage.is_failover)
-    other = longest(outage for outage in outages if not outage.is_failover)
-    if failover and other and (other.until - other.since) - (failover.until - failover.since) < OUTAGE_MIN_NS:
+    other = max((outage for outage in outages if not outage.is_failover), key=_unblocked_ns, default=None)
+    if failover and other and _unblocked_ns(other) - _unblocked_ns(failover) < OUTAGE_MIN_NS:
         return [failover]
     return [outage for outage in (failover, other) if outage]
+
+
+def _unblocked_ns(outage: ApplicationOutage) -> int:
+    """Returns the length of an outage without the time in which a fault blocked the application's route."""
+    return outage.until - outage.since - outage.blocked_ns
 
 
 def length(outage: ApplicationOutage) -> str:
@@ -68,6 +76,9 @@ def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
     if not cluster or describe_cluster(cluster) != cluster:
         cluster = "the cluster"
     cluster_ns, own_ns = shares_ns(outage)
+    if outage.blocked_ns >= OUTAGE_MIN_NS:
+        start = f"{cluster} kept serving, but a fault disrupted the route to it for {_format(outage.blocked_ns)}"
+        return start if outage.is_over else f"{start}; {name} never recovered"
     if outage.failed_share < 1 and own_ns:
         start = f"{cluster} recovered in {_format(cluster_ns)}" if cluster_ns else f"{cluster} kept serving"
         period = f"for {'another ' if cluster_ns else ''}{_format(own_ns)}"

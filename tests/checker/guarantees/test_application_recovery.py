@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.downtime_text import describe_downtime
 from onethrone.checker.facts.applications import FIRST_PROCESS, NOT_SENT
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.watch import ConvergenceWatch
@@ -315,3 +316,18 @@ def test_no_wait_includes_an_application_that_has_exited_for_good() -> None:
     crash(builder, 30.1, restarts=False)
     send(builder, down_until(NEVER))
     assert waits_end_s(builder, 31) == [35]
+
+
+@pytest.mark.parametrize(("back_s", "is_notable"), [(91, False), (110, True)])
+def test_the_time_in_which_a_fault_blocks_the_route_makes_no_outage_notable(
+    back_s: int, is_notable: bool, tmp_path: Path
+) -> None:
+    builder = failover(healed_s=40)
+    builder.fault("f2", "refuse", partition("api", "n1 n2"), 50, 90)
+
+    def answer(time: float) -> Answer:
+        return ("refused", 0.01) if FAULT_S <= time < PROMOTED_S or 50 <= time < back_s else OK
+
+    (application,) = checked(builder, answer, tmp_path).applications
+    _, *others = describe_downtime(application, "patroni")
+    assert [clause.endswith("disrupted the route to it for 40.0 s") for clause in others] == [True] * is_notable
