@@ -96,7 +96,7 @@ def _describe(table: Table, application: TestedApplication, outage: Outage) -> A
     )
 
 
-def _blocked_ns(table: Table, application: Application, since: int, until: int) -> int:
+def _blocked_ns(table: Table, application: TestedApplication, since: int, until: int) -> int:
     """Returns for how long between two times a fault affected an application's route to the leader."""
     leader = min(table.hosts("leads", since, until), default="")
     return rules.route_affected(table, application, leader).recorded.within(since, until).length_ns
