@@ -346,8 +346,8 @@ class Inputs:
 
     def _mark_application_secrets(self, application: dict[str, Any]) -> None:
         """Replaces the secrets in an application's table with markers, in place. The keys of `files` name no secret."""
-        headers = application.get("headers")
-        for name, value in headers.items() if isinstance(headers, dict) else ():
+        headers = application["headers"] if isinstance(application.get("headers"), dict) else {}
+        for name, value in headers.items():
             login = _LOGIN_HEADER.fullmatch(f"{name}: {value}")
             if login and isinstance(value, str) and not (VARIABLE.search(value) or MARKER.search(value)):
                 headers[name] = value.removesuffix(login["secret"]) + self._secret_item(name, login["secret"]).marker

@@ -30,7 +30,7 @@ def candidates_of(options: Options) -> CandidateOptions:
         options.get("lease_time_s"),
         options.get("stores"),
         tuple(options["pypi"]) if "pypi" in own else (),
-        tuple(map(os.fspath, options["upload"])) if "upload" in own else (),
+        tuple(os.fspath(path) for path in options["upload"]) if "upload" in own else (),
         options.get("probe") or "",
     )
 

@@ -171,7 +171,7 @@ def _completed(
         raise _missing_items_error(missing, systems, folder, supplies)
     if not items:
         return data, {}
-    moved = {}
+    moved: dict[str, str] = {}
     for path in systems:
         if left_out.items_in(None, [path]):
             copy = _completed_system(path, values)

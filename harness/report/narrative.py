@@ -87,7 +87,8 @@ def _describe_controller(op: Op, value: Mapping[str, Any]) -> str:
         phase = str(value.get("phase"))
         return f"the next phase begins: {PHASE_NAMES.get(phase, phase)}"
     if op.f == "health":
-        result = {True: "passes", False: "fails"}.get(value.get("passed"), "is not running")
+        results: dict[object, str] = {True: "passes", False: "fails"}
+        result = results.get(value.get("passed"), "is not running")
         return f"the health check of {value.get('host')} {result} (status: {value.get('status')})"
     if op.f == "connected":
         return f"{value.get('host')} connects to the service on {value.get('to')}"

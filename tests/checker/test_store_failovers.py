@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.levels import Level
 from onethrone.checker.verdict import Verdict
 from tests.checker.history_builder import partition
 from tests.checker.lease_builder import LeaseHistoryBuilder
@@ -17,7 +18,7 @@ from tests.checker.lease_builder import LeaseHistoryBuilder
 PRIMARY: dict[str, Any] = {"replication": {}}
 
 
-def findings(verdict: Verdict) -> set[tuple[str, str]]:
+def findings(verdict: Verdict) -> set[tuple[str, Level]]:
     assert verdict.inconclusive == []
     return {(finding.code, finding.level) for result in verdict.results for finding in result.findings} - {
         ("worked-after-expiry", "statistic")

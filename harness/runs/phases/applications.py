@@ -99,9 +99,7 @@ def _verify(context: RunContext, traffic: ApplicationTraffic) -> None:
         host = context.run_op.applications[traffic.name].host
         if host not in context.deployment.application_hosts:
             raise
-        remedy = error.texts["remedy"]
-        if order.has_exited(host):
-            remedy = _EXIT_ADVICE
+        remedy = _EXIT_ADVICE if order.has_exited(host) else error.texts["remedy"]
         raise order.application_error(host, str(error.texts["message"]), remedy) from None
 
 

@@ -41,7 +41,7 @@ class Health:
         self._check: subprocess.Popen[bytes] | None = None
         self._output = b""
         self._has_passed = False
-        self._began_at = self._watched_until = 0.0
+        self._began_at = self._watched_until = self._due_at = 0.0
         self.on_start()
 
     def on_start(self) -> None:

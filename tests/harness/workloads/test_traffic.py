@@ -40,6 +40,11 @@ class Shop(ThreadingHTTPServer):
         self.is_answering = threading.Event()
         self.is_answering.set()
         self.last_headers: dict[str, str] = {}
+        self.tls: ssl.SSLContext | None = None
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        with self.tls.wrap_socket(request, server_side=True) if self.tls else request as connection:
+            super().finish_request(connection, client_address)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Ignores the clients that have hung up."""
@@ -91,8 +96,12 @@ def shop(monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
 
 
 def client_of(shop: Shop, scheme: str = "http", **fields: Any) -> HttpClient:
-    usual = {"write": f"{scheme}://api/orders", "body": '{"ref": "order-{value}"}', "list": f"{scheme}://api/orders"}
-    requests = HttpRequests(**usual | {"timeout_s": 60} | fields)
+    usual: dict[str, Any] = {
+        "write": f"{scheme}://api/orders",
+        "body": '{"ref": "order-{value}"}',
+        "list": f"{scheme}://api/orders",
+    }
+    requests = HttpRequests(timeout_s=60)._replace(**usual | fields)
     return HttpClient(requests, lambda _host, _port: socket.create_connection(("127.0.0.1", shop.server_port)))
 
 
@@ -131,9 +140,7 @@ def test_headers_are_sent_over_tls(shop: Shop, tmp_path: Path) -> None:
     subprocess.run(["openssl", "req", "-x509", *options, "-keyout", key, "-out", f"{key}.crt"], check=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(f"{key}.crt", key)
-    shop.finish_request = lambda request, address: Handler(  # type: ignore[method-assign, assignment, misc]
-        context.wrap_socket(request, server_side=True), address, shop
-    )
+    shop.tls = context
     client_of(shop, "https", headers={"authorization": "Bearer x"}).send(FIRST)
     assert (shop.last_headers["Authorization"], shop.last_headers["Content-Type"]) == ("Bearer x", "application/json")
 
