@@ -103,6 +103,8 @@ KINDS: dict[str, Callable[[], Path]] = {
     "primary": partial(unpack, "primary"),
     "primary with warnings": with_warnings,
     "primary with Sentinels": partial(unpack, "sentinel"),
+    "application": partial(unpack, "application"),
+    "application, untrusted": partial(unpack, "application"),
     "live cluster": partial(unpack, "live-cluster"),
     "attached": attached,
     "attached, untrusted": attached,

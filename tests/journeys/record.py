@@ -52,6 +52,17 @@ ssh_config = "lab/ssh_config"
 allowed = ["n1", "n2", "n3"]
 """
 
+PAUSE_AND_KILL = """
+[[fault]]
+type = "pause"
+targets = "leader"
+for_s = 1.0
+[[fault]]
+type = "kill"
+targets = "leader"
+for_s = 8.0
+"""
+
 CAMPAIGN = """
 name = "night"
 [hosts]
@@ -185,6 +196,14 @@ def sentinel() -> None:
     _run("--system redis-sentinel --max-lost-writes 0 --seed 1", 1)
 
 
+def application() -> None:
+    """A client program that repeats its writes while the primary is paused, so that Redis stores them twice."""
+    shutil.copy(HERE / "retrying_client.py", "client.py")
+    Path("app.toml").write_text('command = "python3 client.py"\nrate_per_s = 4\nrules_out = ["duplicate-writes"]\n')
+    Path("faults.toml").write_text(PAUSE_AND_KILL)
+    _run("--system redis-sentinel --application app.toml --schedule faults.toml", 1)
+
+
 def live_cluster() -> None:
     """A test's faults, with a note and an operation of its own."""
     Path("plan.toml").write_text(FEW_WRITES + FAST_SERVER)
@@ -244,6 +263,7 @@ RECORDINGS = {
         lease,
         primary,
         sentinel,
+        application,
         live_cluster,
         attached,
         campaign,

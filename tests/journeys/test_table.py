@@ -193,6 +193,7 @@ RELEASES = {
     "primary": "4.0.4,4.1.5",
     "primary with warnings": "4.0.4,4.1.5",
     "primary with Sentinels": "8.6.0,8.8.0",
+    "application": "8.6.0,8.8.0",
     "many groups": "2.12.3,2.12.4",
     "changed members": "0.3.7,0.3.8",
 }
