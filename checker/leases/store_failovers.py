@@ -38,7 +38,7 @@ NO_STORE_FAILOVER = Reason(
 )
 
 
-class Term(NamedTuple):
+class StoreLeadership(NamedTuple):
     """One period in which `host` may have been the lock service's primary or leader, in ns."""
 
     host: str
@@ -58,9 +58,9 @@ class StoreFailover(NamedTuple):
 
 
 @derived
-def terms(table: Table) -> list[Term]:
+def terms(table: Table) -> list[StoreLeadership]:
     """Returns the terms of the lock service's servers, in the order in which they began."""
-    found = [Term(host, *span) for host in table.run.voters for span in table.when("leads", of=host).may]
+    found = [StoreLeadership(host, *span) for host in table.run.voters for span in table.when("leads", of=host).may]
     return sorted(found, key=lambda term: term.since)
 
 
@@ -102,7 +102,7 @@ def may_differ_in_term(table: Table, one: str, one_at: int, other: str, other_at
 
 
 @derived
-def _reliance(table: Table, candidate: str, term: Term) -> Intervals:
+def _reliance(table: Table, candidate: str, term: StoreLeadership) -> Intervals:
     """Returns when a careful candidate may have believed that it held a lock which was granted in this term."""
     silent = table.when("down", "paused", of=term.host).sure | link(table, candidate, term.host, "drops").sure
     answering = Intervals([(term.since - POLL_NS, term.until)]) - silent  # A poll may notice a promotion late.

@@ -74,7 +74,9 @@ def completed(plan: Plan) -> Plan:
     uses = Counter(application.title for application in applications)
     for index, application in enumerate(applications):
         if not application.name:
-            names = {*_RESERVED_NAMES, *(other.name for other in applications), *(taken if application.command else ())}
+            names = {*_RESERVED_NAMES, *(other.name for other in applications)}
+            if application.command:
+                names.update(taken)
             choices = _possible_names(application, is_shared=uses[application.title] > 1)
             applications[index] = replace(application, name=next(name for name in choices if name not in names))
     return plan.replace(applications=tuple(applications))

@@ -58,7 +58,8 @@ def _as_in_toml(value: Any) -> Any:
 def specs_of(options: Mapping[str, Any]) -> list[ApplicationSpec]:
     """Returns the values of --application, without "none"."""
     given = options.get("application") or ()
-    return [spec for spec in (given if isinstance(given, list | tuple) else [given]) if spec != NONE]
+    specs = given if isinstance(given, list | tuple) else [given]
+    return [spec for spec in specs if spec != NONE]
 
 
 def applications_of(options: Mapping[str, Any]) -> Applications | None:
@@ -66,7 +67,8 @@ def applications_of(options: Mapping[str, Any]) -> Applications | None:
     applications = tuple(_application(spec, options) for spec in specs_of(options))
     if not any(application.command for application in applications):
         is_rerun = options.get("schedule") or options.get("plan")  # then --upload may supply the files of a pack
-        for keyword in ("pypi",) if is_rerun else ("pypi", "upload"):
+        keywords = ("pypi",) if is_rerun else ("pypi", "upload")
+        for keyword in keywords:
             if options.get(keyword):
                 message = "this option is for an application that is a command, and none of yours is; remove it"
                 raise UsageError(message, where=Option(keyword))

@@ -86,7 +86,8 @@ def refuse_application_file(document: toml.Document, path: Path, noun: str) -> N
     if is_application_file(document):
         remedy = Message("Pass it as ", Option("application", str(path)), ".")
         raise UsageError(f"this is an application file, not a {noun}", where=str(path), remedy=remedy)
-    for key in ("application",) if noun == "plan" else ("application", "applications"):
+    misplaced_keys = ("application",) if noun == "plan" else ("application", "applications")
+    for key in misplaced_keys:
         if isinstance(document.get(key), dict | list):
             remedy = Message(
                 "Move its keys into a file of their own, and pass that file to ",
