@@ -26,6 +26,8 @@ The rules:
     program that hangs on one request is still trying.
 5.  A proxy that a fault hit directly may not have recovered properly, so the rest of the automatic client's outage is
     uncertain.
+6.  While the cluster acknowledges Onethrone's own writes, it does not matter whether its servers lack CPU time. Only
+    the application's own waits for a CPU, and those of its proxies, are subtracted.
 """
 
 from __future__ import annotations
@@ -287,6 +289,8 @@ def timers(table: Table, application: TestedApplication, outage: Outage, accepti
     excused = NEVER
     if not application.is_automatic:
         excused = _excused(table, since)
+        if table.run.client_timeout_s and not table.run.workload:  # the timers run only while our own writes succeed
+            overall = overall._replace(only_delayed_by=own | proxies(table, application))
         paused |= _tcp_backoff(table, since)
     strict = [
         overall._replace(hosts=route(table, application) - own | {leader}, since=first, until=last, paused=paused)

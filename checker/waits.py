@@ -59,6 +59,11 @@ class Duty(NamedTuple):
     """The hosts whose DNS faults extend the deadline. Empty means all of `hosts`."""
     depends_on: frozenset[str] = frozenset()
     """Other servers that the hosts need, and whose waits for a CPU therefore delay them too."""
+    only_delayed_by: frozenset[str] = frozenset()
+    """If the history shows that the cluster kept serving, the only hosts whose lack of CPU time delays the duty.
+
+    No election has to start over then, so a stall only pauses the timer.
+    """
 
 
 class DutyWait(NamedTuple):
@@ -175,10 +180,10 @@ def best_case_waits(table: Table, duty: Duty, now_ns: int = FOREVER) -> Iterator
     """
     uncertainties = Intervals((uncertainty.since, uncertainty.until) for uncertainty in duty.uncertainties)
     for whole in _waits(table, duty):
-        starved = starvation.near(table, duty.hosts, whole.since, whole.until)
+        starved = starvation.near(table, duty.only_delayed_by or duty.hosts, whole.since, whole.until)
         lost = starvation.may_have_lost(starved, whole.since, whole.until)
         wait = whole._replace(counted=whole.counted - lost - table.when("failing").may)
-        stalls = _stalls(table, starved)
+        stalls = [] if duty.only_delayed_by else _stalls(table, starved)
         restarts = uncertainties | Intervals(
             (stall.earliest, stall.latest) for stall in stalls if not stall.stood_still
         )
@@ -189,6 +194,8 @@ def best_case_waits(table: Table, duty: Duty, now_ns: int = FOREVER) -> Iterator
 
 def _cpu_delay(table: Table, wait: DutyWait) -> cpu_waits.CpuDelay:
     """Returns how much waiting for a CPU delayed the wait's hosts and the servers that they depend on."""
+    if wait.duty.only_delayed_by:
+        return cpu_waits.delay_of_only(table, wait.duty.only_delayed_by, wait.counted)._replace(stalls=0)
     return cpu_waits.delay(table, wait.duty.hosts | wait.duty.depends_on, wait.counted)
 
 

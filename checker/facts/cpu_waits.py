@@ -58,11 +58,15 @@ class _Period(NamedTuple):
 
 def delay(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
     """Returns how much waiting for a CPU delayed these hosts, their coordinators and their services during `times`."""
+    return delay_of_only(table, _with_dependencies(table, hosts) if table.record.cpu_waits else hosts, times)
+
+
+def delay_of_only(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
+    """Returns how much waiting for a CPU delayed these hosts themselves during `times`."""
     if not table.record.cpu_waits or not times:
         return CpuDelay([], 0, 0)
-    involved = _with_dependencies(table, hosts)
     since, until = times.spans[0][0], times.spans[-1][1]
-    reports = [op for op in _overlapping(table, since, until) if op.process in involved]
+    reports = [op for op in _overlapping(table, since, until) if op.process in hosts]
     periods = list(_periods(reports, times))
     stalls = sum(1 for lost_ns in _severe_losses(periods) if lost_ns > 0 and lost_ns >= table.run.detection_ns)
     waiting = sorted({str(op.process) for op in reports}, key=table.run.sid)

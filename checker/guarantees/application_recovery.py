@@ -41,7 +41,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, Result, ViolationRecord, format_duration, seconds
-from onethrone.checker.waits import Duty, DutyWait, best_case_waits, measure
+from onethrone.checker.waits import Duty, DutyWait, measure
 from onethrone.checker.wording import Phrases
 
 ERROR_CHARS: Final = 200
@@ -80,8 +80,11 @@ def _check_outages(table: Table, findings: Findings, application: TestedApplicat
             has_failed = True
             _add_missed_deadline(table, findings, DID_NOT_RECONNECT, application, outage, stuck[0])
             continue
-        if slow := [*waits.overdue, *(wait for wait in best_case_waits(table, overall) if wait.is_overdue)]:
+        in_all = measure(table, [overall], [overall])
+        if slow := [*waits.overdue, *in_all.overdue]:
             _add_missed_deadline(table, findings, SLOW_RECONNECT, application, outage, slow[0])
+        elif in_all.unclear:
+            _add_missed_deadline(table, findings, SLOW_RECONNECT, application, outage, *in_all.unclear[0])
         reasons += [_undecided(application, wait, why) for wait, why in waits.unclear if wait.until < outage.until]
     if not (has_failed or reasons):
         reasons += _why_unfinished(table, application)
@@ -119,8 +122,9 @@ def _add_missed_deadline(
     application: TestedApplication,
     outage: Outage,
     wait: DutyWait,
+    uncertainty: Reason | None = None,
 ) -> None:
-    """Adds a finding for a whole outage, in which `wait` missed its deadline."""
+    """Adds a finding for a whole outage, in which `wait` missed its deadline. With `uncertainty`, it is unproven."""
     name, until = application.via, min(outage.until, rules.observed_until(table, application))
     requests = _requests_during(outage, wait)
     answered = [request for request in requests if request.answer and request.answer.time < wait.until]
@@ -149,7 +153,7 @@ def _add_missed_deadline(
     finding.advice = application_causes.advice(table, outage, wait, error)
     if blame.suspect:
         finding.advice = f"Check how {blame.suspect} finds the new {table.run.words.leader}"
-    findings.append(finding, ())
+    findings.append(finding, (), uncertainty)
 
 
 def _requests_during(outage: Outage, wait: DutyWait) -> Sequence[Attempt]:

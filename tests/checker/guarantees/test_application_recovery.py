@@ -193,6 +193,15 @@ def test_requests_that_were_not_sent_prove_nothing(tmp_path: Path) -> None:
     assert (summary(verdict), verdict.applications[0].outages) == (INCONCLUSIVE, [])
 
 
+@pytest.mark.parametrize(("starved", "outcome"), [("n2 d1 d2", "failed"), ("api", "inconclusive")])
+def test_only_the_application_is_excused_by_a_busy_machine_while_our_writes_succeed(
+    starved: str, outcome: str, tmp_path: Path
+) -> None:
+    builder = failover(healed_s=40, run={"client_timeout_s": 2})
+    builder.wait_for_cpu(starved, 45, 120)
+    assert checked(builder, down_until(NEVER), tmp_path).outcome == outcome
+
+
 def test_a_starved_host_leaves_the_outcome_open(tmp_path: Path) -> None:
     builder = failover(healed_s=40)
     builder.wait_for_cpu("api", 45, 120)
