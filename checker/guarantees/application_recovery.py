@@ -392,7 +392,7 @@ def _outage_impact(of: Phrases) -> str:
 
 def _restart_impact(of: Phrases) -> str:
     """Describes the exits of the application that was restarted most often."""
-    count = int(of.worst.numbers["exits"])
+    count = int(of.worst.numbers.get("exits", 1))
     return f"{of.worst.application} crashed {'once' if count == 1 else plural(count, 'time')} and was restarted"
 
 
@@ -420,7 +420,7 @@ LONG_DOWNTIME = ViolationType(
     title="a failover cost the application more downtime than its limit",
     impact=lambda of: (
         f"{of.worst.application} was down for {of.duration} in one failover, "
-        f"and its limit is {format_duration(of.worst.numbers['limit_s'])}"
+        f"and its limit is {format_duration(of.worst.numbers.get('limit_s', 0))}"
     ),
     rank=20,
     extent=by_number("duration_s"),

@@ -254,12 +254,13 @@ def _span(write: Attempt) -> tuple[int, int]:
 
 def _count(of: Phrases) -> int:
     """Returns the number of writes in all findings about the application with the worst finding."""
-    return int(sum(one.numbers["writes"] for one in of.violations if one.application == of.worst.application))
+    own = [one for one in of.violations if one.application == of.worst.application]
+    return int(sum(one.numbers.get("writes", 1) for one in own))
 
 
 def _share(of: Phrases) -> str:
     """Returns a phrase such as "3 of 120 acknowledged writes"."""
-    return f"{_count(of):,} of {plural(int(of.worst.numbers['acknowledged']), 'acknowledged write')}"
+    return f"{_count(of):,} of {plural(int(of.worst.numbers.get('acknowledged', 1)), 'acknowledged write')}"
 
 
 def _who_lost(of: Phrases) -> str:

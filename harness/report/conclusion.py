@@ -209,16 +209,11 @@ def _downtime(verdict: Verdict) -> list[str]:
 
 
 def _outage(verdict: Verdict) -> str:
-    """Describes the cluster's longest outages, or returns "" if none was measured.
-
-    A failed run only shows the outage through the proxy or the Sentinels, and an inconclusive run shows none.
-    """
-    if verdict.valid == "unknown":
+    """Describes the cluster's longest outages. Returns "" if none was measured, or the run did not pass."""
+    if verdict.valid is not True:
         return ""
     longest, leader = verdict.longest, "leader" if verdict.election == THROUGH_LEASE else verdict.words.leader
-    times_s: dict[str, float | None] = {}
-    if verdict.valid is True:
-        times_s = {f"without a {leader}": longest.leaderless_s, "without a successful write": longest.without_write_s}
+    times_s = {f"without a {leader}": longest.leaderless_s, "without a successful write": longest.without_write_s}
     # An isolated primary may keep acknowledging writes while a client that looks for the primary reaches none.
     times_s["without a write through the proxy or Sentinels"] = longest.application_wait_s
     parts = [f"{format_duration(time_s)} {what}" for what, time_s in times_s.items() if time_s is not None]

@@ -302,7 +302,7 @@ def test_saved_verdict_has_the_names_of_a_new_one(old: Path, name: str) -> None:
     assert [(one.name, one.valid, one.checked) for one in saved.results] == [
         (one.name, one.valid, one.checked)
         for one in new.results
-        if one.name not in ("settings", "stability", "service-recovery")
+        if one.name not in ("settings", "stability", "service-recovery", "application-recovery")
     ]
     assert [one.code for one in saved.violations] == [one.code for one in new.violations]
     translated = json.loads(_old_files.upgrade_saved(file.read_bytes(), file.name))

@@ -28,7 +28,7 @@ TOY = ROOT / "tests/toys/primary.toml"
             {"type": "kill", "targets": "lock4"},
             "you can also target these services by name: lock1, lock2, lock3, proxy",
         ),
-        ({"type": "new-address", "targets": "proxy"}, "can only target a server"),
+        ({"type": "isolate-clients", "targets": "proxy"}, "can only target a server"),
         ({"type": "kill", "targets": "leader", "when": {"event": "elected", "server": "voter"}}, "only servers report"),
     ],
 )

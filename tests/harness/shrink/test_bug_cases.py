@@ -63,6 +63,9 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
         "catch-up",
         "settings",
         "stability",
+        "application-writes",
+        "application-recovery",
+        "service-recovery",
     }
 
 

@@ -42,6 +42,7 @@ def test_the_plan_with_comments_says_what_the_defaults_are(tmp_path: Path) -> No
 
 def test_what_the_plan_with_comments_leaves_out_may_be_put_in(tmp_path: Path) -> None:
     before, targets, after = re.split(r"(?m)(^# \[\[targets\]\](?:.*\n#)*.*\n)", TEMPLATE.format(path="nightly.toml"))
+    (tmp_path / "shop.toml").write_text('command = "cat"\n')
     plan = load(write(tmp_path, before + re.sub(r"(?m)^# ?", "", targets) + after))
     assert [target.name for target in plan.targets] == ["plain", "observed", "planted", "zookeeper"]
     assert plan.target("planted").ensemble.bug == "half-quorum"
