@@ -33,7 +33,7 @@ The rules:
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import pairwise, zip_longest
 from typing import Final, NamedTuple, get_args
 
 from onethrone.checker.facts import applications, clients, outages, services, writes
@@ -54,6 +54,8 @@ TCP_BACKOFF_MAX_NS: Final = 120_000_000_000
 """The longest time between two retransmissions on Linux (TCP_RTO_MAX)."""
 ROLE_LAG_NS: Final = 3_000_000_000
 """How far apart an outage and the change of roles that caused it may appear, since roles and requests are sampled."""
+REQUEST_GAP_MAX_NS: Final = 3_000_000_000
+"""The longest time between two requests of steady traffic. At the lowest rate, they are 2 s apart."""
 REFUSING_FAULTS: Final = ("kill", "stop")
 """The fault types that close a server's connections, and make its host refuse new ones."""
 SILENCING: Final = ("down", "paused", "drops", "degraded", "no-clients", "unknown")
@@ -61,6 +63,7 @@ SILENCING: Final = ("down", "paused", "drops", "degraded", "no-clients", "unknow
 
 PROXY_HIT: Final = Reason("service-faulted", "the application's proxy had exited or been hit by a fault")
 FEW_TRIES: Final = Reason("few-tries", "the application did not keep trying")
+NO_REQUESTS: Final = Reason("few-tries", "Onethrone sent it no requests for part of that time")
 
 
 class TestedApplication(NamedTuple):
@@ -356,6 +359,22 @@ def _uncertainties(table: Table, application: TestedApplication, outage: Outage,
     for start, end in tries.gaps(outage.since, until):
         if 3 * (end - start) > deadline_ns(table.run, application):
             yield Uncertainty(FEW_TRIES, ("wait",), start, end)
+
+
+def unobserved(application: TestedApplication, outage: Outage, until: int) -> Iterator[Uncertainty]:
+    """Yields the pauses in the traffic during which an application may have recovered, in an outage up to `until`.
+
+    The traffic pauses if Onethrone cannot reach the host, or if too many requests hang.
+    """
+    for request, following in zip_longest(outage.requests, outage.requests[1:]):
+        if request.is_ok or (following and not following.is_ok):
+            continue
+        start = request.invoke.time
+        if application.is_program:
+            start = request.answer.time if request.answer else FOREVER
+        end = following.invoke.time if following else until
+        if end - start > REQUEST_GAP_MAX_NS:
+            yield Uncertainty(NO_REQUESTS, ("wait",), start, end)
 
 
 def _checked_until(table: Table) -> int:

@@ -219,9 +219,10 @@ def _check_downtime_limit(table: Table, findings: Findings, application: TestedA
     own, reasons = frozenset([application.host]), []
     for outage in rules.outages_of(table, application):
         until = min(outage.until, rules.observed_until(table, application))
+        pauses = list(rules.unobserved(application, outage, until))
         for span in cluster_share.failovers(table, outage.since, until):
             hosts = frozenset(table.run.ensemble) - rules.old_leaders(table, *span)
-            duty = Duty(hosts, *span, round(limit_s * 1e9), paused=best_case, depends_on=own)
+            duty = Duty(hosts, *span, round(limit_s * 1e9), paused=best_case, uncertainties=pauses, depends_on=own)
             waits = measure(table, [duty], [duty._replace(paused=worst_case)])
             for wait in waits.overdue[:1]:
                 _add_long_downtime(table, findings, application, outage, wait)

@@ -277,6 +277,21 @@ def test_the_limit_on_downtime_counts_only_time_in_which_service_was_possible(
     assert summary(checked(builder, down_until(back_s), tmp_path, 60)) == expected
 
 
+@pytest.mark.parametrize(
+    ("back_s", "sent_again_s", "expected"),
+    [(33, 48, INCONCLUSIVE), (33, NEVER, INCONCLUSIVE), (50, 48, (False, ["application-downtime"]))],
+    ids=["works at the next request", "no next request", "still down at the next request"],
+)
+def test_a_time_without_requests_is_downtime_only_if_the_next_request_fails(
+    back_s: int, sent_again_s: int, expected: object, tmp_path: Path
+) -> None:
+    def answer(time: float) -> Answer:
+        return (f"{NOT_SENT}no route", 0.01) if 33 <= time < sent_again_s else down_until(back_s)(time)
+
+    builder = failover(healed_s=50, end_s=60, max_downtime_s=10)
+    assert summary(checked(builder, answer, tmp_path, 60)) == expected
+
+
 # ---- the waits ----
 
 
