@@ -132,9 +132,9 @@ def _check_losses(table: Table, findings: Findings, name: str, listed: FinalList
 
 
 def _looks_paged(table: Table, acknowledged: Sequence[Attempt], lost: Sequence[Attempt], listed: FinalList) -> bool:
-    """Returns True if the list lacks only the oldest or only the newest writes, and no fault explains where it ends.
+    """Returns True if the list lacks the oldest or the newest writes, and no fault explains where it ends.
 
-    Requests overlap, so the order of the list may differ a little from the order of the writes.
+    Other writes may be missing too, because the cluster can lose writes within the page.
     """
     kept_at = [write.invoke.time for write in acknowledged if write.invoke.value in listed.values]
     if not kept_at:
@@ -145,7 +145,7 @@ def _looks_paged(table: Table, acknowledged: Sequence[Attempt], lost: Sequence[A
     ends = []
     if lost[-1] is acknowledged[-1] and acknowledged[-1].invoke.time > kept_at[-1]:
         ends.append(kept_at[-1])
-    if lost[0] is acknowledged[0] and all(write.invoke.time <= kept_at[0] + SAME_TIME_NS for write in lost):
+    if lost[0] is acknowledged[0]:
         ends.append(kept_at[0])
     return any(is_page_size or all(abs(time - end) > NEAR_FAULT_NS for time in steps_at) for end in ends)
 

@@ -104,6 +104,13 @@ def test_one_page_of_the_list_proves_no_loss(listed: range, tmp_path: Path) -> N
     assert verdict.valid == "unknown"
 
 
+def test_a_loss_within_the_newest_page_does_not_make_the_older_writes_lost(tmp_path: Path) -> None:
+    listed = ACKNOWLEDGED.difference(range(1, 10), [18, 19])
+    verdict = failover(listed, cluster_loses=[18, 19]).check(tmp_path)
+    assert not levels(verdict)
+    assert [reason.code for reason in result_of(verdict).inconclusive] == ["incomplete-list"]
+
+
 def test_a_list_that_ends_at_a_fault_has_lost_writes(tmp_path: Path) -> None:
     (finding,) = result_of(failover(range(1, 20)).check(tmp_path)).findings
     assert finding.numbers["writes"] == 35
