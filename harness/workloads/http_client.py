@@ -41,7 +41,7 @@ RESPONSE_BYTES_MAX = 64 << 20
 PAGES_MAX = 10_000
 QUOTED_CHARS = 120
 
-_VALUE = re.compile(r"(?<![0-9.])[1-9][0-9]{8}(?![0-9])")
+_VALUE = re.compile(r"(?<![0-9])(?<![0-9]\.)[1-9][0-9]{8}(?![0-9])")
 _NEXT_LINK = re.compile(r"""<([^>]*)>[^,<]*;\s*rel\s*=\s*"?next\b""")
 
 

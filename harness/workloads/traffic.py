@@ -71,9 +71,13 @@ class ApplicationClient(Protocol):
         """Ends the calls of `send` that are in progress with `OutcomeUnknown`, and leaves the application running."""
 
 
-def first_value() -> int:
-    """Returns the first value for a run that starts now. Runs up to 15 hours apart get different values."""
-    return (100 + int(time.time() // 60) % 900) * VALUES_PER_RUN + 1
+def first_values(count: int) -> list[int]:
+    """Returns the first value for each of `count` applications in a run that starts now.
+
+    Each application gets its own range, because several may share a table. So do runs up to 15 hours apart.
+    """
+    first = (100 + int(time.time() // 60) % 900) * VALUES_PER_RUN + 1
+    return [first + index * (VALUES_PER_RUN // count) for index in range(count)]
 
 
 class ApplicationTraffic:
@@ -123,15 +127,15 @@ class ApplicationTraffic:
             UnusableClients: The application or its description does not work.
         """
         self._await_first_success(timeout_s)
-        if not self._lists:
-            return
+        # The batch also shows how often requests usually fail. With few requests, the checker tolerates many errors.
         deadline = time.monotonic() + BATCH_S
         for _ in range(BATCH_WRITES):
             if not self._await_in_flight(min(BATCH_IN_FLIGHT, self._client.in_flight_max) - 1, deadline):
                 break
             self._send_in_background()
         self._await_in_flight(0, time.monotonic() + self._client.finish_s)
-        self._verify_list()
+        if self._lists:
+            self._verify_list()
 
     def _await_first_success(self, timeout_s: float) -> None:
         """Sends requests one after another until one succeeds. Raises UnusableClients if none does in time."""

@@ -19,7 +19,7 @@ from onethrone.harness.workloads.http_client import HttpClient, HttpRequests
 from onethrone.harness.workloads.interface import ClientNotStarted, SocketLike
 from onethrone.harness.workloads.operations import ClientOperations
 from onethrone.harness.workloads.program_client import ProgramClient
-from onethrone.harness.workloads.traffic import ApplicationClient, ApplicationTraffic, first_value
+from onethrone.harness.workloads.traffic import ApplicationClient, ApplicationTraffic, first_values
 from onethrone.harness.workloads.workers import UnusableClients
 
 COPY_MARGIN_S = 5.0
@@ -43,7 +43,8 @@ def start_applications(context: RunContext, resources: contextlib.ExitStack) -> 
     context.deployment.start_applications(context.plan.time.request_s)
     endpoints = resources.enter_context(Endpoints(context.cluster, context.system))
     operations = ClientOperations(context.recorder.append_client, FIRST_PROCESS)
-    for application in context.plan.applications:
+    applications = context.plan.applications
+    for application, first in zip(applications, first_values(len(applications)), strict=True):
         traffic = ApplicationTraffic(
             application.title,
             _client_of(context, application, endpoints),
@@ -51,7 +52,7 @@ def start_applications(context: RunContext, resources: contextlib.ExitStack) -> 
             rate_per_s=application.rate_per_s,
             writes=not application.read,
             lists=context.run_op.applications[application.title].lists,
-            first=first_value(),
+            first=first,
         )
         context.applications.append(traffic)
 

@@ -105,9 +105,9 @@ def client_of(shop: Shop, scheme: str = "http", **fields: Any) -> HttpClient:
     return HttpClient(requests, lambda _host, _port: socket.create_connection(("127.0.0.1", shop.server_port)))
 
 
-def traffic_to(client: HttpClient, ops: list[tuple[Any, ...]]) -> ApplicationTraffic:
+def traffic_to(client: HttpClient, ops: list[tuple[Any, ...]], first: int = FIRST) -> ApplicationTraffic:
     operations = ClientOperations(lambda *op: ops.append(op))
-    return ApplicationTraffic("api", client, operations, rate_per_s=100, writes=True, lists=True, first=FIRST)
+    return ApplicationTraffic("api", client, operations, rate_per_s=100, writes=True, lists=True, first=first)
 
 
 @pytest.mark.parametrize(
@@ -175,6 +175,25 @@ def test_the_final_list_has_the_values_and_the_duplicates(shop: Shop, fields: di
 def test_a_wrong_list_is_noticed_before_the_faults(shop: Shop, fields: dict[str, str], problem: str) -> None:
     with pytest.raises(UnusableClients, match=problem):
         traffic_to(client_of(shop, **fields), []).verify(60)
+
+
+def test_a_value_may_follow_a_dot_in_a_name(shop: Shop) -> None:
+    client = client_of(shop, body='{"ref": "user.{value}@example.com"}')
+    client.send(FIRST)
+    assert client.list_values(60) == [FIRST]
+
+
+def test_two_applications_that_share_a_table_do_not_write_the_same_values(shop: Shop) -> None:
+    for first in traffic.first_values(2):
+        traffic_to(client_of(shop), [], first).verify(60)
+    assert len(set(shop.orders)) == len(shop.orders)
+
+
+def test_a_single_url_also_gets_enough_requests_to_show_its_usual_errors(shop: Shop) -> None:
+    ops: list[tuple[Any, ...]] = []
+    client, operations = client_of(shop, read="http://api/orders"), ClientOperations(lambda *op: ops.append(op))
+    ApplicationTraffic("api", client, operations, rate_per_s=10, writes=False, lists=False, first=FIRST).verify(60)
+    assert len([op for op in ops if op[1] == "ok"]) > traffic.BATCH_WRITES
 
 
 def test_an_application_that_refuses_every_request_is_reported(shop: Shop) -> None:
