@@ -115,8 +115,7 @@ def _check_losses(table: Table, findings: Findings, name: str, listed: FinalList
     by_party: dict[Responsible, list[Attempt]] = defaultdict(list)
     for write in lost:
         by_party[_responsible_for_loss(table, write)].append(write)
-    # A fault that deleted a server's data may lose writes although everybody behaves correctly.
-    is_ruled_out = "lost-writes" in table.run.applications[name].rules_out and not table.when("data").may
+    is_ruled_out = "lost-writes" in table.run.applications[name].rules_out
     for party, writes in by_party.items():
         kind = LOST_BY_CLUSTER if party == "cluster" else LOST_WRITE
         text = f"is missing {plural(len(writes), 'acknowledged write')}"
@@ -127,7 +126,9 @@ def _check_losses(table: Table, findings: Findings, name: str, listed: FinalList
             finding.advice = "Acknowledge a write only after it is committed, and do not swallow database errors"
         elif party == "cluster" and table.run.replication and table.run.replication.loss_setting:
             finding.advice = f"Configure {table.run.replication.loss_setting} to lose fewer writes"
-        findings.append(finding, ["presence"], is_tolerated=not is_ruled_out)
+        # A fault that deleted a server's data may lose writes although everybody behaves correctly.
+        is_explained = party != "application" and bool(table.when("data").may)
+        findings.append(finding, ["presence"], is_tolerated=is_explained or not is_ruled_out)
     return []
 
 
