@@ -16,6 +16,8 @@ The rules:
 3.  A burst is also over after a streak of successes that is three times as long as any streak within it. The streak
     needs `STREAK` requests, or only a few if requests are rare, or if a step of the nemesis explains the next error.
 4.  A request that never reached the application does not count. Nor does one whose answer is not yet overdue.
+5.  A relapse belongs to the outage before it: the application worked for less time than either outage lasted, and the
+    nemesis did nothing in between.
 """
 
 from __future__ import annotations
@@ -109,10 +111,27 @@ def find(requests: Iterable[Attempt], normal: NormalBehavior, steps_at: Sequence
         if (is_long and burst.errors_at_peak >= BURST_MIN) or stalls.overlapping(since, until):
             spans.append((since, until))
     sent_at = [request.invoke.time for request in known]
-    return [
-        Outage(since, until, known[bisect_left(sent_at, since) : bisect_left(sent_at, until)])
-        for since, until in Intervals(spans)
-    ]
+
+    def outage(since: int, until: int) -> Outage:
+        return Outage(since, until, known[bisect_left(sent_at, since) : bisect_left(sent_at, until)])
+
+    found: list[Outage] = []
+    for since, until in Intervals(spans):
+        if found and _is_relapse(found[-1], outage(since, until), steps_at, now_ns):
+            found[-1] = outage(found[-1].since, until)
+        else:
+            found.append(outage(since, until))
+    return found
+
+
+def _is_relapse(earlier: Outage, later: Outage, steps_at: Sequence[int], now_ns: int) -> bool:
+    """Returns True if the service between two outages was too brief to count as a recovery, and no fault ended it."""
+    if all(request.is_ok or not request.answer for request in later.requests):  # a slow application only stalls
+        return False
+    shorter_ns = min(earlier.until - earlier.since, min(later.until, now_ns) - later.since)
+    # A fault can hit a request that is already in flight.
+    is_provoked = bisect_left(steps_at, earlier.until) < bisect_left(steps_at, later.since + OUTAGE_MIN_NS)
+    return later.since - earlier.until < shorter_ns and not is_provoked
 
 
 def has_open_burst(requests: Iterable[Attempt], normal: NormalBehavior, steps_at: Sequence[int], now_ns: int) -> bool:

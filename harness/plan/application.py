@@ -93,12 +93,15 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
         """The name that identifies the application in the history and the results."""
         return self.name or self.service
 
+    def texts_with_variables(self) -> Iterator[tuple[str, str]]:
+        """Yields (key, text) for each text in which `${NAME}` is replaced."""
+        yield from ((key, getattr(self, key)) for key in ("write", "body", "list", "read"))
+        yield from (("headers", value) for value in self.headers.values())
+        yield from (("env", value) for value in self.env.values())
+
     def variables(self) -> Iterator[tuple[str, str]]:
         """Yields (key, name) for each `${NAME}` that the user's environment has to provide."""
-        texts = [(key, getattr(self, key)) for key in ("write", "body", "list", "read")]
-        texts += [("headers", value) for value in self.headers.values()]
-        texts += [("env", value) for value in self.env.values()]
-        for key, text in texts:
+        for key, text in self.texts_with_variables():
             for name in VARIABLE.findall(text):
                 is_ours = key == "env" and name.startswith("ONETHRONE_")  # the run sets these on the host
                 if not is_ours:

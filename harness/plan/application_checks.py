@@ -41,6 +41,7 @@ _RESERVED_NAMES = ("controller", "nemesis")
 _LOCAL_HOSTS = ("localhost", "127.0.0.1", "0.0.0.0")
 _METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "QUERY")
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+_VARIABLE_WITH_MODIFIER = re.compile(r"\$\{(\w+):?[-?+=][^}]*\}")
 _NEEDS = {
     "body": "write",
     "list": "write",
@@ -230,6 +231,8 @@ def _command_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str |
     """Yields (key, message) for the mistakes in the keys that describe the command."""
     if any("\0" in text for text in (application.command, *application.env.values())):
         yield "command", "the command and its environment cannot contain a null character"
+    if application.command.isspace():
+        yield "command", "is blank; give the shell command that starts the application"
     if not services.RESTART_POLICY.fullmatch(application.restart):
         policies = "no, always, unless-stopped, on-failure or on-failure:COUNT"
         yield "restart", f"must be {policies}, not {application.restart!r}"
@@ -246,7 +249,10 @@ def _command_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str |
 
 
 def _variable_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str]]:
-    """Yields (key, message) for each `${NAME}` that is not set in the environment."""
+    """Yields (key, message) for each `${NAME}` that is not set in the environment, or that has a shell modifier."""
+    for key, text in application.texts_with_variables():
+        if match := _VARIABLE_WITH_MODIFIER.search(text):
+            yield key, f"{match[0]} is not supported; write ${{{match[1]}}}, and export that variable"
     for key, name in application.variables():
         if name == "value":
             yield key, f"write {VALUE} without the $, which is for environment variables"

@@ -123,7 +123,10 @@ def with_variables(text: str, ours: Mapping[str, str] | None = None) -> str:
         if ours and match[1] in ours:
             return ours[match[1]]
         if (value := os.environ.get(match[1])) is None:
-            raise UsageError(f"the application uses {match[0]}, which is not set", remedy="Export it.")
+            raise UsageError(
+                f"the application uses {match[0]}, which is not set",
+                remedy=f"Run `export {match[1]}=...` in the shell that starts Onethrone.",
+            )
         masking.hide([value])
         return value
 

@@ -216,7 +216,6 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "run": facts,
         "folder": str(folders.resolve(history)),
         "rerun": rerun_command(folders.resolve(history), options=verdict.policy_options),
-        "reason_groups": group_reasons(verdict),
         "opening": opening,
         "opens_with_downtime": downtime is not None,
         "applications": application_views(verdict, timeline),
@@ -225,22 +224,11 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "next_steps": next_steps(folders.resolve(history), verdict, timeline),
         "words": timeline.words,
         "explanation_log": run.logs.leading_to(line.op for line in opening.lines if line.op is not None),
-        "verdict": headline(verdict),
+        **_verdict_view(verdict, rows),
         "figures": key_figures(verdict, is_outage_on_timeline=not leaders["is_longest_elsewhere"]),
-        "impact": _printable(verdict.impact, verdict),
-        "warning_impact": _printable(verdict.warning_impact, verdict),
-        "accepted_impact": _printable(verdict.accepted_impact, verdict),
-        "unharmed": verdict.unharmed,
-        "untestable": visible(Untestable(verdict.untestable.faults).sentence),
-        "violated": by_impact(rows, verdict.impact, verdict),
-        "warned": by_impact(rows, verdict.warning_impact, verdict),
         "noted": noted,
-        "violation_count": len(verdict.violations),
-        "warning_count": len(verdict.warnings),
-        "failovers": verdict.failovers,
         "replay_command": _replay_command(run.folder, rows),
         "proofs": [_proof_row(op, timeline.words) for op in run.proofs.values()],
-        "setting_results": verdict.settings,
         "guarantees": [guarantee_row(result, facts["explanations"], timeline.words) for result in verdict.results],
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),
@@ -248,12 +236,10 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "faults": _fault_table(timeline),
         **({"members": members} if (members := member_table(timeline)) else {}),
         "clients": run.clients.view(),
-        "longest_without_write": verdict.without_write,
         "leaders": leaders,
         "changes": who_led.changes,
         "elections": who_led if isinstance(who_led, ElectionView) else None,
         "group_elections": {name: view for name, (_, view) in other_groups.items()},
-        "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
         "data": run_data(timeline, lanes, opening, rows, _noted_on_page(noted), on_timeline)
         | group_data(timeline, list(run.lanes), lanes, links, outages)
@@ -271,6 +257,27 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "run": facts | {"quorum": "", "deadlines": []},  # These belong to the lock service, which is not under test.
         "data": view["data"] | lease.data,
         "explanation_log": run.logs.during(opening.servers, opening.focus),
+    }
+
+
+def _verdict_view(verdict: Verdict, rows: list[ViolationRow]) -> Row:
+    """Returns the parts of the view that only restate the verdict. `rows` has a row for each of its findings."""
+    return {
+        "verdict": headline(verdict),
+        "reason_groups": group_reasons(verdict),
+        "impact": _printable(verdict.impact, verdict),
+        "warning_impact": _printable(verdict.warning_impact, verdict),
+        "accepted_impact": _printable(verdict.accepted_impact, verdict),
+        "unharmed": verdict.unharmed,
+        "untestable": visible(Untestable(verdict.untestable.faults).sentence),
+        "violated": by_impact(rows, verdict.impact, verdict),
+        "warned": by_impact(rows, verdict.warning_impact, verdict),
+        "violation_count": len(verdict.violations),
+        "warning_count": len(verdict.warnings),
+        "failovers": verdict.failovers,
+        "setting_results": verdict.settings,
+        "longest_without_write": verdict.without_write,
+        "reported_errors": _reported_errors(verdict),
     }
 
 

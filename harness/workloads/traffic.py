@@ -129,13 +129,21 @@ class ApplicationTraffic:
         self._await_first_success(timeout_s)
         # The batch also shows how often requests usually fail. With few requests, the checker tolerates many errors.
         deadline = time.monotonic() + BATCH_S
+        errors_at_start = self._count_errors()
         for _ in range(BATCH_WRITES):
             if not self._await_in_flight(min(BATCH_IN_FLIGHT, self._client.in_flight_max) - 1, deadline):
                 break
+            if self._count_errors() > errors_at_start:
+                time.sleep(self._period_s)  # the application may have a rate limit, whose errors are not its usual ones
             self._send_in_background()
         self._await_in_flight(0, time.monotonic() + self._client.finish_s)
         if self._lists:
             self._verify_list()
+
+    def _count_errors(self) -> int:
+        """Returns how many requests have failed so far, or had an unknown outcome."""
+        with self._changed:
+            return self._outcomes.total() - self._outcomes["ok"]
 
     def _await_first_success(self, timeout_s: float) -> None:
         """Sends requests one after another until one succeeds. Raises UnusableClients if none does in time."""
@@ -224,7 +232,7 @@ class ApplicationTraffic:
         def send() -> None:
             try:
                 self._send()
-            except Exception as error:
+            except Exception as error:  # a bug of ours must make the run inconclusive, and not just end this thread
                 LOG.exception("a request to %s crashed", self.name)
                 self.errors[:] = [f"a request to {self.name}: {describe_unexpected(error)}"]
             finally:

@@ -434,7 +434,7 @@ class ComposeSystem(TomlSystem):
             systems={host: service.name for host, service in self._members.items()},
             assumptions=list(self._assumptions(profile)),
             inferred=self._inferred(profile),
-            services=[replace(spec, client_port=ports.get(name, 0)) for name, spec in specs.items()],
+            services=[replace(spec, client_port=ports.get(name, spec.client_port)) for name, spec in specs.items()],
             fixed_hosts=len(self._member_names),
             provisional=needs_first_boot(file),
             replication=own.replication,

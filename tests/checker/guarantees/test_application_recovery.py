@@ -172,6 +172,17 @@ def test_a_pool_with_broken_connections_has_not_recovered_but_usual_errors_are_f
         assert outage.until < (PROMOTED_S + 3) * 10**9
 
 
+@pytest.mark.parametrize(("down_s", "up_s", "expected"), [(50, 8, SLOW), (8, 50, PASSED)])
+def test_brief_service_between_long_outages_is_no_recovery(
+    down_s: int, up_s: int, expected: object, tmp_path: Path
+) -> None:
+    def behavior(time: float) -> Answer:
+        is_down = FAULT_S <= time < 190 and (time - FAULT_S) % (down_s + up_s) < down_s
+        return ("HTTP 500", 0.01) if is_down else OK
+
+    assert summary(checked(failover(healed_s=40, end_s=200), behavior, tmp_path, 200)) == expected
+
+
 def test_late_answers_neither_end_nor_prolong_an_outage(tmp_path: Path) -> None:
     def behavior(time: float) -> Answer:
         return (None, 8.0) if time == FAULT_S + 1 else down_until(50, "timed out", took_s=10)(time)

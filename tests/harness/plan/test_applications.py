@@ -149,6 +149,8 @@ def test_localhost_becomes_the_service_that_publishes_the_port() -> None:
         ("write = 'http://n1/{value}'\nlist = 'http://n1/'\nvalues = 'a[.'", "values: 'a[.' is not a JMESPath"),
         ("write = 'http://n1/{value}'\nrules_out = ['lost-writes']", "counted only with `write` and `list`"),
         ("read = 'http://n1/'\nheaders.A = '${NO_SUCH_VARIABLE}'", "variable NO_SUCH_VARIABLE is not set"),
+        ("read = 'http://n1/${PAGE:-1}'", "read: ${PAGE:-1} is not supported; write ${PAGE}"),
+        ("command = ' '", "command: is blank"),
         ("read = 'http://n1/'\npypi = ['redis']", "pypi: has no effect without `command`"),
         ("read = 'http://n1/'\nrate_per_s = 1000", "rate_per_s: must be from 0.5 to 100"),
         ("command = 'true'\nname = 'n1'", "a server or service is already named n1"),

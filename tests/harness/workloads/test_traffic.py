@@ -196,6 +196,20 @@ def test_a_single_url_also_gets_enough_requests_to_show_its_usual_errors(shop: S
     assert len([op for op in ops if op[1] == "ok"]) > traffic.BATCH_WRITES
 
 
+def test_the_first_batch_slows_down_to_the_rate_once_a_request_fails(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse_after_the_first_success(*op: Any) -> None:
+        if op[1] == "ok":
+            shop.status = 429
+
+    monkeypatch.setattr(traffic, "BATCH_S", 1.0)
+    operations = ClientOperations(refuse_after_the_first_success)
+    sender = ApplicationTraffic("api", client_of(shop), operations, rate_per_s=2, writes=True, lists=False, first=FIRST)
+    sender.verify(60)
+    assert len(shop.orders) <= 1 + traffic.BATCH_IN_FLIGHT + 3
+
+
 def test_an_application_that_refuses_every_request_is_reported(shop: Shop) -> None:
     shop.status = 401
     with pytest.raises(UnusableClients, match="no request to the application api succeeded: HTTP 401"):
