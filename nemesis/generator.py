@@ -10,7 +10,8 @@ The rules:
 1.  The same arguments always give the same schedule. Its times are minimums, so it has more rounds than a run has time
     for, and `nemesis.schedule_cursor` leaves out the last rounds.
 2.  Every scenario runs once before any runs twice, starting with `BASIC`. Every third round has random faults, so that
-    all fault types get their turn. Each pass includes one long scenario, if the run has enough time.
+    all fault types get their turn. Each pass includes one long scenario, if the run has enough time. After the first
+    pass, half of the rounds are pairs of faults (`nemesis.pairs`).
 3.  What the user asks for runs most often. If the user chose scenarios, the schedule has only those, plus random faults
     of a few types: swarm testing (Groce et al., 2012). Scenarios for a chosen fault type get every second round.
 4.  During majority recovery, a minority is down, paused or isolated. The leader is isolated if partitions are allowed,
@@ -35,7 +36,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import scenarios, templates
+from onethrone.nemesis import pairs, scenarios, templates
 from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.member_rounds import REMOVE
@@ -98,6 +99,8 @@ OPENING = 3 * len(BASIC) // 2
 """The number of rounds until every `BASIC` scenario has run. These rounds never overlap."""
 OVERLAP = 0.15
 """The probability that a scenario begins before the previous one ends. That is less precise, but finds other bugs."""
+ROUNDS_PER_TURN = 3
+"""How many pairs of faults, and then how many scenarios, run in a row. Only neighboring scenarios can overlap."""
 SWARM = 4
 """The number of fault types used for random faults when the user has chosen scenarios."""
 LONG_SHARE = 1 / 3
@@ -149,7 +152,7 @@ def generate(
     rest_s = PERMANENT_APART_S * len(last) + majority_s + full_s
 
     possible = _possible(context, chosen)
-    order = _chosen_order(rng, possible) if chosen else _usual_order(rng, possible)
+    order = _chosen_order(rng, possible) if chosen else _usual_order(rng, possible, pairs.endless_pairs(context, rng))
     if only_opening and (opening := [each for each in CLIENT_BASIC + AFTER_CLIENT_BASIC if each in possible]):
         order = iter(opening)
     if stressed := [each for each in possible if set(each.introduces).intersection(chosen_fault_types)]:
@@ -182,16 +185,33 @@ def default_application_limit_s(detect_s: float) -> float:
     return 60.0 * math.ceil((APPLICATION_TIMEOUTS * detect_s + APPLICATION_EXTRA_S) / 60)
 
 
+def scenario_named(name: str) -> Scenario:
+    """Returns the hand-written scenario or the pair of faults with this name. Raises KeyError."""
+    return SCENARIOS[name] if name in SCENARIOS else pairs.PAIRS[name].scenario
+
+
 def _possible(context: Context, chosen: Sequence[str]) -> list[Scenario]:
     """Returns the chosen scenarios (default: all) that can run here. Raises ScheduleError if no chosen one can."""
-    lacks = {name: SCENARIOS[name].why_not(context) for name in chosen or SCENARIOS}
+    lacks = {name: scenario_named(name).why_not(context) for name in chosen or SCENARIOS}
     if chosen and all(lacks.values()):
         raise ScheduleError("; ".join(f"the scenario {name} needs {lack}" for name, lack in lacks.items()))
-    return [SCENARIOS[name] for name, lack in lacks.items() if not lack]
+    return [scenario_named(name) for name, lack in lacks.items() if not lack]
 
 
-def _usual_order(rng: random.Random, possible: Sequence[Scenario]) -> Iterator[Scenario]:
-    """Yields scenarios endlessly in the default order: basic scenarios first, and random faults every third round.
+def _usual_order(
+    rng: random.Random, possible: Sequence[Scenario], fault_pairs: Iterator[Scenario]
+) -> Iterator[Scenario]:
+    """Yields scenarios endlessly in the default order: one pass of all scenarios, then scenarios and pairs in turn."""
+    passes = _passes(rng, possible)
+    yield from next(passes)
+    later = itertools.chain.from_iterable(passes)
+    while True:
+        yield from itertools.islice(fault_pairs, ROUNDS_PER_TURN)
+        yield from itertools.islice(later, ROUNDS_PER_TURN)
+
+
+def _passes(rng: random.Random, possible: Sequence[Scenario]) -> Iterator[list[Scenario]]:
+    """Yields passes through the scenarios endlessly: basic scenarios first, and random faults every third round.
 
     A long scenario comes early in its pass, because the fault phase ends at the first round that does not fit.
     """
@@ -199,12 +219,13 @@ def _usual_order(rng: random.Random, possible: Sequence[Scenario]) -> Iterator[S
     long = templates.endless_shuffle(rng, [each for each in possible if each.lasts_long])
     rest = [each for each in possible if not (each in basic or each.lasts_long or each is scenarios.random_faults)]
     opening = [each for each in CLIENT_BASIC + PRIMARY_BASIC if each in possible]
-    yield from opening
     while True:
-        fresh, opening = [each for each in rest if each not in opening], []
+        fresh = [each for each in rest if each not in opening]
         in_pass = [*basic, *itertools.islice(long, 1), *rng.sample(fresh, len(fresh))]
+        rounds, opening = opening, []
         for index in range(0, len(in_pass) or 1, 2):
-            yield from (scenarios.random_faults, *in_pass[index : index + 2])
+            rounds += [scenarios.random_faults, *in_pass[index : index + 2]]
+        yield rounds
 
 
 def _chosen_order(rng: random.Random, chosen: Sequence[Scenario]) -> Iterator[Scenario]:
@@ -233,17 +254,16 @@ def _rounds(script: ScenarioScript, order: Iterator[Scenario], longest_s: float)
     opening = OPENING + len(CLIENT_BASIC) if script.context.application else OPENING
     for number, scenario in enumerate(order, 1):
         faults = [replace(fault, scenario=f"{scenario.name}.{number}") for fault in _scenario_faults(script, scenario)]
-        may_overlap = not (scenario.lasts_long or scenario.introduces or scenario.tests_clients)
         if not faults or (scenario.lasts_long and _end_s(faults) > longest_s):
             misses += 1
             if misses > 2 * len(SCENARIOS):
                 break
-        elif is_open and may_overlap and not _blocks(faults) and script.rng.random() < OVERLAP:
+        elif is_open and scenario.may_overlap and not _blocks(faults) and script.rng.random() < OVERLAP:
             current, is_open = current + _later(script.rng.uniform(0.6, 1) * _end_s(current), faults), False
         else:
             if current:
                 yield FaultRound(current, gap_s)
-            current, misses, is_open = faults, 0, may_overlap and number > opening
+            current, misses, is_open = faults, 0, scenario.may_overlap and number > opening
     yield FaultRound(current, gap_s)
 
 

@@ -164,18 +164,20 @@ class Scenario(NamedTuple):
         among: The types of cluster that it is for.
         has_setting: For a scenario that tests a setting of a primary, returns whether that setting is on.
         tests_clients: Whether it aims at the user's application, and so needs one.
+        may_overlap: Whether the generator may now and then let it overlap with the scenario before or after it.
     """
 
     name: str
     doc: str
     write: Callable[[ScenarioScript], None]
-    shows: tuple[Sign, ...]
-    introduces: tuple[str, ...]
-    lasts_long: bool
-    is_race: bool
-    among: Among
+    shows: tuple[Sign, ...] = ()
+    introduces: tuple[str, ...] = ()
+    lasts_long: bool = False
+    is_race: bool = False
+    among: Among = Among.VOTERS
     has_setting: Callable[[Primary], bool] | None = None
     tests_clients: bool = False
+    may_overlap: bool = True
 
     def suits(self, context: Context) -> bool:
         """Returns True if the scenario is for this type of cluster (voting servers, or a primary with replicas).
@@ -253,8 +255,9 @@ def scenario(
 
     def register(write: Callable[[ScenarioScript], None]) -> Scenario:
         name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
+        may_overlap = not (lasts_long or introduces or tests_clients)
         SCENARIOS[name] = Scenario(
-            name, doc, write, shows, introduces, lasts_long, is_race, among, has_setting, tests_clients
+            name, doc, write, shows, introduces, lasts_long, is_race, among, has_setting, tests_clients, may_overlap
         )
         return SCENARIOS[name]
 

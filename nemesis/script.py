@@ -175,8 +175,8 @@ class ScenarioScript:
         self.rng, self.context = rng, context
         self.minority = (context.servers - 1) // 2
         fault_types, detect_s = context.independent_fault_types, context.detect_s
-        self.deposing = templates.pool(rng, self._suited(templates.deposing()), fault_types)
-        self.others = templates.pool(rng, self._suited(templates.others()), swarm or fault_types)
+        self.deposing = templates.pool(rng, self.suited(templates.deposing()), fault_types)
+        self.others = templates.pool(rng, self.suited(templates.others()), swarm or fault_types)
         self.separating = templates.pool(rng, templates.permanent(), fault_types)
         self.damaging = templates.pool(rng, templates.permanent_damage_templates(), fault_types)
         self.members = MemberRounds(rng, context.fault_types, context.servers, context.changes, detect_s)
@@ -191,7 +191,7 @@ class ScenarioScript:
         self._ids = (f"s{number}" for number in itertools.count(1))
         self.begin()
 
-    def _suited(self, usual: list[FaultTemplate]) -> list[FaultTemplate]:
+    def suited(self, usual: list[FaultTemplate]) -> list[FaultTemplate]:
         """Returns the templates, adapted to the coordinators if the system has a primary with replicas."""
         primary = self.context.primary
         return usual if primary is None else templates.with_coordinators(usual, self.context.servers, primary.apart)

@@ -97,6 +97,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     """The id of the discarded run that this job reruns."""
     scenarios: tuple[str, ...] = ()
     """The scenarios of the run (`harness.campaign.planning.swarm`). Empty selects the full default mix of faults."""
+    pairs: tuple[str, ...] = ()
+    """The pairs of faults that take turns with the scenarios (`nemesis.pairs`), most urgent first."""
     has_spares: bool = False
     low_thresholds: bool = False
     attempt: int = 1
@@ -111,6 +113,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     def faults(self) -> str:
         """A description of the run's scenarios or fault set, for logs and reports."""
         selection = ", ".join(self.scenarios) or f"fault set {self.fault_set}"
+        if self.pairs:
+            selection += f" and {len(self.pairs)} fault pairs"
         return f"{selection}, low thresholds" if self.low_thresholds else selection
 
     @property

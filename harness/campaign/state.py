@@ -31,7 +31,7 @@ from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
-from onethrone.harness.campaign.planning.job_plan import can_lower_thresholds, possible_scenarios
+from onethrone.harness.campaign.planning.job_plan import can_lower_thresholds, possible_pairs, possible_scenarios
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.campaign.planning.rotation import Combination, combinations, nth_combination, targets_on
 from onethrone.harness.campaign.planning.swarm import takes_long
@@ -70,6 +70,7 @@ class CampaignState:
         """A cache for the runs on disk, so that each outcome is read only once."""
         self._possible: dict[tuple[str, Combination], dict[str, bool]] = {}
         """A cache of `possible_scenarios` by worker and combination, because they are slow to compute."""
+        self._possible_pairs: dict[tuple[str, Combination], list[str]] = {}
         self._log = log
         self._lock = lock(folder / ".lock", "campaign", trust)
         self.totals = read_totals(folder) if (folder / journal.FILE).exists() else Totals()
@@ -195,13 +196,15 @@ class CampaignState:
         return job
 
     def _choose_scenarios(self, job: Job, *, in_a_hurry: bool) -> None:
-        """Sets the job's scenarios, and whether it needs spare hosts. `in_a_hurry` excludes long scenarios."""
+        """Sets the job's scenarios and pairs, and its need for spare hosts. `in_a_hurry` excludes long scenarios."""
         setup = job.worker, Combination(job.target, job.servers, job.fault_set, job.low_thresholds)
         if setup not in self._possible:
             self._possible[setup] = possible_scenarios(self.plan, job)
+            self._possible_pairs[setup] = possible_pairs(self.plan, job)
         names = [name for name in self._possible[setup] if not (in_a_hurry and takes_long(name))]
         has_fast_variant = any(target.fast_variant_of == job.target for target in self.plan.targets)
         job.scenarios = self.totals.swarms[job.target].choose(job, names, has_fast_variant=has_fast_variant)
+        job.pairs = self.totals.swarms[job.target].choose_pairs(job, self._possible_pairs[setup])
         job.has_spares = any(self._possible[setup][name] for name in job.scenarios)
 
     def _canary(self, worker: str) -> Combination | None:

@@ -38,6 +38,7 @@ from onethrone.harness.systems.interface import Profile, System
 from onethrone.nemesis.fault_types.backends import HOST_CLOCK
 from onethrone.nemesis.fault_types.members import MembershipFaultType
 from onethrone.nemesis.faults import FAULT_TYPES, conflicts, fault_type_hint
+from onethrone.nemesis.pairs import PAIRS
 from onethrone.nemesis.scenarios import SCENARIOS
 
 Server = TypeVar("Server", str, int)
@@ -91,7 +92,7 @@ def problems(plan: Plan) -> list[Problem]:
     result += [
         Problem("nemesis", "scenarios", f"unknown scenario {name!r} (choose from: {', '.join(SCENARIOS)})")
         for name in plan.nemesis.scenarios or ()
-        if name not in SCENARIOS
+        if name not in SCENARIOS and name not in PAIRS
     ]
     result += [Problem("", "guarantees", message) for message in custom.name_problems(plan.guarantees or ())]
     result += [*conformance.limit_problems(plan.known_limits), *_limit_problems(plan), *warning_policy.problems(plan)]

@@ -145,6 +145,8 @@ class InjectedFault(msgspec.Struct):
     """What each host read back when the fault was stopped."""
     packets: int | None = None
     """The number of packets that it hit; None if no host counted."""
+    scenario: str = ""
+    """The occurrence of a scenario that the fault belongs to, such as "stale-voter.3"."""
     had_no_effect: bool = False
     """Whether the fault ended without affecting a packet, a sync or a lookup. Totals leave such faults out."""
 
@@ -666,6 +668,7 @@ def _describe(fault: InjectedFault, value: FaultOp, fields: dict[str, Any]) -> N
     if isinstance(began := fields.get("began"), dict):
         fault.began = min((time for time in began.values() if type(time) is int), default=None)
     fault.shape = str(fields.get("shape") or fault.shape)
+    fault.scenario = str(fields.get("scenario") or fault.scenario)
     fault.aimed_at = str(fields.get("reason") or fault.aimed_at)
     fault.parameters = {name: field for name, field in fields.items() if name not in _NO_PARAMETERS}
     if isinstance(fields.get("trigger"), dict):

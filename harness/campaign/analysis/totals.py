@@ -59,7 +59,7 @@ class RunCounts(Tally):
     reached: list[str] = msgspec.field(default_factory=list)
     """The job's scenarios that hit their target situation."""
     skipped: list[str] = msgspec.field(default_factory=list)
-    """The job's scenarios for which the run had no time."""
+    """The job's scenarios and pairs for which the run had no time."""
     codes: list[str] = msgspec.field(default_factory=list)
     """The codes of the run's violations, if it is a confirmation with normal timeouts."""
     promoted: list[str] = msgspec.field(default_factory=list)
@@ -536,6 +536,7 @@ class Totals:
         runs.system, runs.notable = outcome.system, self._notable(job, outcome.failures)
         runs.reached = [name for name in job.scenarios if outcome.coverage.scenarios.get(name, Reach()).reached]
         runs.skipped = [name for name in job.scenarios[1:] if outcome.coverage.scenarios.get(name) == Reach()]
+        runs.skipped += [name for name in job.pairs if name not in outcome.coverage.pairs]
         runs.codes = [code for failure in outcome.failures for code in failure.codes] if job.confirms else []
         for failure in outcome.failures:
             key = failure.signature.key

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from operator import itemgetter
@@ -44,6 +45,7 @@ from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.report.changes.lease_failovers import lease_failovers_of
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.harness.timeline.timeline import FaultStep, InjectedFault, Timeline
+from onethrone.nemesis.pairs import PAIRS
 from onethrone.nemesis.targets import TARGETS
 
 BINS_PER_DECADE = 20
@@ -118,6 +120,8 @@ class Coverage(msgspec.Struct):
     """Whether candidates competed for a lease."""
     scenarios: dict[str, Reach] = {}
     """For each scenario, how often it was tried, and how often it hit its target situation."""
+    pairs: dict[str, Reach] = {}
+    """For each pair of faults (`nemesis.pairs`), how often it was tried, and how often both faults took effect."""
     snapshots: Amount = 0
     """Number of snapshots that followers installed. Like `scenarios`, it is copied from the verdict."""
 
@@ -139,6 +143,8 @@ class Coverage(msgspec.Struct):
         self.snapshots += other.snapshots
         for name, reach in other.scenarios.items():
             self.scenarios[name] = self.scenarios[name] + reach if name in self.scenarios else reach
+        for name, reach in other.pairs.items():
+            self.pairs[name] = self.pairs.get(name, Reach()) + reach
 
     def record_election(self, ms: float, after: str, at_s: float) -> None:
         """Records an election that took `ms`, began `at_s` into the run, and followed the nemesis action `after`."""
@@ -146,6 +152,17 @@ class Coverage(msgspec.Struct):
         self.slowest.append(SlowElection(round(ms, 3), after, round(at_s, 3)))
         self.slowest.sort(key=lambda election: -election.ms)
         del self.slowest[SLOWEST:]
+
+    def record_faults(self, faults: Iterable[InjectedFault]) -> None:
+        """Counts all faults of a run, and the pairs that they form."""
+        by_occurrence: defaultdict[str, list[InjectedFault]] = defaultdict(list)
+        for fault in faults:
+            self.record_fault(fault)
+            by_occurrence[fault.scenario].append(fault)
+        for label, own in by_occurrence.items():
+            if (name := label.rpartition(".")[0]) in PAIRS:
+                is_complete = sum(1 for fault in own if fault.counts) == 2
+                self.pairs[name] = self.pairs.get(name, Reach()) + Reach(tried=1, reached=int(is_complete))
 
     def record_fault(self, fault: InjectedFault) -> None:
         """Counts a fault as verified, by type and target, or as refused. Ignores a fault whose trigger never fired."""
@@ -189,8 +206,7 @@ def of_server_elections(ops: Iterable[Op]) -> Coverage:
     table, timeline = load_readable(events), Timeline()
     steps = [(op.time, event) for op in ordered(events) for event in timeline.feed(op) if isinstance(event, FaultStep)]
     covered, actions = Coverage(epochs=len(timeline.leaderships)), list(_actions(steps))
-    for fault in timeline.faults.values():
-        covered.record_fault(fault)
+    covered.record_faults(timeline.faults.values())
     for since, until in run_stats.elections(table):
         # A majority that was broken up before it had a leader says nothing about election times.
         if until in run_stats.with_leader(table) and until in run_stats.undisturbed_majority(table):
@@ -222,8 +238,7 @@ def _actions(steps: Iterable[tuple[int, FaultStep]]) -> Iterator[tuple[int, str]
 def of_lease(timeline: Timeline) -> Coverage:
     """Returns the coverage of a run whose candidates compete for a lease."""
     covered = Coverage(epochs=timeline.lease_leaderships.count, lease=True)
-    for fault in timeline.faults.values():
-        covered.record_fault(fault)
+    covered.record_faults(timeline.faults.values())
     for failover in lease_failovers_of(timeline):
         if failover.old_leader != failover.new_leader and (cause := failover.blame.disruption):
             covered.record_election(max(0, failover.until - cause.since) / 1e6, cause.fault.type, cause.since / 1e9)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.plan import HOSTS_CANNOT, CampaignPlan, can_make_spares, hosts_of, run_plan
-from onethrone.harness.campaign.planning.swarm import takes_long
+from onethrone.harness.campaign.planning.swarm import PAIRS_PER_SCENARIO, takes_long
 from onethrone.harness.plan import thresholds
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
 from onethrone.harness.runs.scheduling import run_schedule
@@ -30,7 +30,19 @@ def plan_of(plan: CampaignPlan, job: Job) -> Plan:
         run = _with_spares(run)
     if more_s := extra_s(plan, job):
         run = run.with_key("time.limit_s", time_limit_s(run, system_of(run)) + more_s)
-    return run.with_key("nemesis.scenarios", (*job.scenarios, random_faults.name))  # any host can run random faults
+    return run.with_key("nemesis.scenarios", _rounds(job))
+
+
+def _rounds(job: Job) -> tuple[str, ...]:
+    """Returns the names of the job's scenarios and pairs in the order in which they run: they take turns.
+
+    Random faults, which any host can run, come halfway, because a run may not have time for all rounds.
+    """
+    names: list[str] = []
+    for index, scenario in enumerate(job.scenarios):
+        names += [scenario, *job.pairs[index * PAIRS_PER_SCENARIO : (index + 1) * PAIRS_PER_SCENARIO]]
+    names.insert((len(names) + 1) // 2, random_faults.name)
+    return tuple(names)
 
 
 def extra_s(plan: CampaignPlan, job: Job) -> float:
@@ -55,6 +67,15 @@ def possible_scenarios(plan: CampaignPlan, job: Job) -> dict[str, bool]:
     }
 
 
+def possible_pairs(plan: CampaignPlan, job: Job) -> list[str]:
+    """Returns the names of the pairs of faults that the job can run."""
+    run = _with_all_scenarios(plan, job)
+    try:
+        return run_schedule.pairs(run, system_of(run), ensemble_of(run), _assumed_capabilities(plan, run))
+    except ScheduleError:  # the run itself will report the unsupported fault types
+        return []
+
+
 def _with_all_scenarios(plan: CampaignPlan, job: Job) -> Plan:
     """Returns the plan of a job's run, before it is restricted to the job's scenarios."""
     hosts = hosts_of(plan, job.worker, job.servers)
@@ -70,21 +91,19 @@ def _with_spares(run: Plan) -> Plan:
 
 
 def _runnable_scenarios(plan: CampaignPlan, run: Plan) -> list[str]:
-    """Returns the names of the scenarios that this run can have.
+    """Returns the names of the scenarios that this run can have."""
+    try:
+        lacks = run_schedule.scenarios(run, system_of(run), ensemble_of(run), _assumed_capabilities(plan, run))
+    except ScheduleError:  # the run itself will report the unsupported fault types
+        return []
+    return [name for name, why in lacks.items() if not why]
 
-    Assumes that the hosts have no power command, but support every other fault backend that the host check did not rule
-    out.
-    """
+
+def _assumed_capabilities(plan: CampaignPlan, run: Plan) -> run_schedule.Capabilities:
+    """Returns what the run's hosts presumably support: no power command, and whatever else was not ruled out."""
     lacking = {
         POWER,
         *(backend for fault_type in plan.hosts.unsupported_faults for backend in FAULT_TYPES[fault_type].backends),
     }
     host = {name: HOSTS_CANNOT if backend in lacking else "" for name, backend in BACKENDS.items()}
-    system = system_of(run)
-    capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), host), system, run)
-    try:
-        return [
-            name for name, why in run_schedule.scenarios(run, system, ensemble_of(run), capabilities).items() if not why
-        ]
-    except ScheduleError:  # the run itself will report the unsupported fault types
-        return []
+    return run_schedule.usable_capabilities(dict.fromkeys(host_names(run), host), system_of(run), run)

@@ -19,6 +19,8 @@ The rules:
 6.  Shortened timeouts do not make hosts apply faults any faster, so faults then lose most races with an election.
     A target that has a fast variant therefore favors the race scenarios, and runs them before its first full mix.
 7.  The scenarios that test clients are only possible with an application. They are favored, as it is the run's subject.
+8.  A run with scenarios also gets the most urgent pairs of faults (`nemesis.pairs`), which take about half of its time.
+    A pair counts as tried as soon as it is planned, unless the run then ends before it gets to that pair.
 
 Example: of eight scenarios, the second run gets four, and the third run gets the others. The fourth run begins with the
 scenarios that were only tried at the other cluster size.
@@ -32,10 +34,13 @@ from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from onethrone.harness.campaign.journal import Job
+from onethrone.nemesis import pairs
 from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES
 from onethrone.nemesis.scenarios import SCENARIOS
 
 SCENARIOS_PER_RUN = 4
+PAIRS_PER_SCENARIO = 2
+"""A pair takes about half as long as an average scenario."""
 ALL_SCENARIOS_EVERY = 7
 """One in this many runs uses the full default mix. It is a prime, so that these runs go through all setups."""
 OTHER_SIZE, OTHER_THRESHOLDS, LONG, RACE = 0.2, 0.4, 2, 0.4
@@ -64,6 +69,7 @@ class Swarm:
         self._planned = 0
         self._reached: Counter[ScenarioTrial] = Counter()
         self._misses: Counter[ScenarioTrial] = Counter()
+        self._pair_attempts: Counter[str] = Counter()
 
     def choose(self, job: Job, possible: Iterable[str], *, has_fast_variant: bool = False) -> tuple[str, ...]:
         """Returns the least tested of the `possible` scenarios for a new job, or an empty tuple for the full default
@@ -79,6 +85,11 @@ class Swarm:
         long = [name for name in names if takes_long(name)]
         return tuple(name for name in names if name not in long[1:])[:SCENARIOS_PER_RUN]
 
+    def choose_pairs(self, job: Job, possible: Iterable[str]) -> tuple[str, ...]:
+        """Returns the most urgent of the `possible` pairs of faults for a new job, which already has its scenarios."""
+        rng, count = random.Random(f"pairs {job.seed}"), PAIRS_PER_SCENARIO * len(job.scenarios)
+        return tuple(pairs.least_tried(possible, self._pair_attempts, rng, count))
+
     def _attention(self, name: str, job: Job) -> float:
         """Returns a score for how much testing a scenario has had. Runs with another size or thresholds count less."""
         return (LONG if takes_long(name) else 1) * sum(
@@ -93,11 +104,16 @@ class Swarm:
         """Records a newly planned run. Its scenarios count as misses until the run shows otherwise."""
         self._planned += 1
         self._misses.update(_trials(job))
+        self._pair_attempts.update(name for name in job.pairs if name in pairs.PAIRS)  # a journal may hold anything
 
     def count(self, job: Job, reached: Collection[str], skipped: Collection[str] = ()) -> None:
-        """Records a finished run: the scenarios that hit their target (`reached`), and those that had no time
-        (`skipped`).
+        """Records a finished run.
+
+        Args:
+            reached: The scenarios that hit their target situation.
+            skipped: The scenarios and pairs for which the run had no time.
         """
+        self._pair_attempts -= Counter(name for name in job.pairs if name in skipped)
         for trial in _trials(job):
             if trial.scenario in reached:
                 self._reached[trial] += 1

@@ -103,6 +103,9 @@ class ElectionRules(Protocol):
     ) -> dict[str, Impossible | None]:
         """Maps each scenario to what it lacks, or to None if it is possible. See `generate` for the arguments."""
 
+    def pairs(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> list[str]:
+        """Returns the names of the possible pairs of faults (`nemesis.pairs`). See `generate` for the arguments."""
+
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """Yields a warning for each part of a written schedule that cannot prove anything."""
 

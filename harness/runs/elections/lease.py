@@ -61,6 +61,10 @@ class LeaseRules:
         """Returns no scenarios, because every lease schedule already covers all that a lease has to survive."""
         return {}
 
+    def pairs(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> list[str]:
+        """Returns no pairs, because a lease schedule has no scenarios."""
+        return []
+
     def _roles(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
     ) -> lease_generator.Roles:

@@ -25,6 +25,7 @@ from onethrone.nemesis.faults import FAULT_TYPES, resolve
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.member_rounds import MembershipOptions
+from onethrone.nemesis.pairs import possible_pairs
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import AGAINST_CLIENTS, SUPPORTING, Context, Impossible
@@ -66,6 +67,10 @@ class ServerRules:
         """Maps each scenario that suits this system to what it lacks, or to None if it can be generated."""
         context = self._context(plan, capabilities, run)
         return {name: scenario.why_not(context) for name, scenario in SCENARIOS.items() if scenario.suits(context)}
+
+    def pairs(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> list[str]:
+        """Returns the names of the pairs of faults that can be generated."""
+        return possible_pairs(self._context(plan, capabilities, run))
 
     def _context(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> Context:
         """Returns the generator's context, with only the fault types that every host supports, since any may lead."""

@@ -574,6 +574,12 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
     return {name: _describe_lack(lack, impossible) if lack else "" for name, lack in lacks.items()}
 
 
+def pairs(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> list[str]:
+    """Returns the names of the pairs of faults that the plan can generate. Raises ScheduleError."""
+    present = _capabilities_for_generator(plan, _available_backends(_of_servers(capabilities, ensemble)))
+    return rules_of(system).pairs(plan, present, run_op_value(plan, system, ensemble))
+
+
 def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:
     """Returns a phrase that says what a scenario needs. `impossible` maps unsupported fault types to the reason."""
     if unused := [fault_type for fault_type in lack.fault_types if fault_type not in impossible]:

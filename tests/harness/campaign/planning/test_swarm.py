@@ -144,3 +144,14 @@ def test_the_campaign_report_adds_up_fast_variants_and_says_why_a_scenario_was_n
         (folder / "report.html").read_text(),
     ):
         assert all(part in text for part in ("stale-voter", "8 snapshots", "Load"))
+
+
+def test_parallel_runs_get_different_pairs_and_a_pair_without_time_keeps_its_turn(tmp_path: Path) -> None:
+    with session(tmp_path) as state:
+        _, first, second = next_jobs(state, 3)
+        assert first.pairs
+        assert set(first.pairs).isdisjoint(second.pairs)
+        assert set(plan_of(state.plan, first).nemesis.scenarios or ()) > set(first.pairs)
+        tried, skipped = first.pairs[0], first.pairs[1]
+        state.count(first, JobOutcome(passed=1, coverage=Coverage(pairs={tried: Reach(1, 1)})))
+    assert state.totals.swarms["etcd"].choose_pairs(first, [tried, skipped])[0] == skipped

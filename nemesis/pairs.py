@@ -1,0 +1,303 @@
+"""Fault pairs: every family of faults, on every role, during and just after every other one (docs/scenarios.md).
+
+Many bugs need two faults in the right order. The first puts a server into an unusual state, and the second forces a
+recovery that depends on that state. Nobody can write a scenario for each such bug, so this module enumerates them:
+
+    with    first   |----------|              then    first   |-------|
+            second        |-----------|               second            |-----------|
+
+A pair is a scenario whose name says what it does. In `partition-leader-then-crash-same`, the leader is partitioned, and
+that same server crashes soon after the partition has healed.
+
+The rules:
+
+1.  A pair fixes only two families, two roles and the order. The fault types, shapes and times vary with each attempt.
+2.  The first fault hits the leader, a follower or some coordinators. The second may also hit the same server again, or
+    all the other servers.
+3.  There are hundreds of pairs, and a short campaign has time for a few dozen. `least_tried` therefore begins with the
+    pairs that disturb the most, and spreads them over the roles and families. It gets to every pair in the end.
+
+Example: the first pairs for three voting servers, if the run can only kill them.
+
+    >>> names = least_tried(possible_pairs(Context(3, ("kill",))), {}, random.Random(1), count=2)
+    >>> names[0]
+    'crash-leader-then-crash-same'
+"""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import random
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from onethrone.nemesis import templates
+from onethrone.nemesis.fault_types.clock import JUMP, SKEW
+from onethrone.nemesis.fault_types.interface import FaultTemplate, log_uniform
+from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
+from onethrone.nemesis.scenarios import BRIEF, Among, Scenario
+from onethrone.nemesis.schedule import with_scaled_params
+from onethrone.nemesis.script import DETECTED, Context, Impossible, ScenarioScript, all_but
+
+LEADER, FOLLOWER, COORDINATORS, SAME, OTHERS = "leader", "follower", "coordinators", "same", "others"
+FIRST_ROLES = {LEADER: 1.0, FOLLOWER: 0.7, COORDINATORS: 0.5}
+SECOND_ROLES = {SAME: 1.0, OTHERS: 0.8, LEADER: 0.7, FOLLOWER: 0.4, COORDINATORS: 0.4}
+"""The roles that each fault of a pair can hit, with their weights in `FaultPair.weight`."""
+DURING, AFTER = "with", "then"
+
+LATENCY = (0.2, 0.6)
+"""The range of a slow link's or disk's delay, in timeouts: long enough to matter, but too short to be a failure."""
+VARIETY = 4
+"""How strongly `least_tried` avoids the roles and families that have had a large share of the attempts."""
+
+
+class FaultFamily(NamedTuple):
+    """Fault types that have a similar effect on a server.
+
+    Attributes:
+        variants: The faults to pick from, without targets. One that is listed twice is picked twice as often.
+        first_weight: How likely the family is to leave a server in an unusual state, from 0 to 1.
+        second_weight: How likely it is to force a recovery.
+    """
+
+    variants: tuple[FaultTemplate, ...]
+    first_weight: float
+    second_weight: float
+
+
+def _variants(*fault_types: str, shapes: Iterable[str] = ("",), variant: str = "") -> tuple[FaultTemplate, ...]:
+    """Returns a template without targets for each of these fault types in each of these shapes."""
+    return tuple(FaultTemplate(name, "", shape, variant=variant) for shape in shapes for name in fault_types)
+
+
+FAMILIES = {
+    "crash": FaultFamily(_variants("kill", "kill", "host-kill", "power-cut", "stop"), 0.7, 1.0),
+    "partition": FaultFamily(
+        _variants("partition", "refuse", shapes=("isolate", "isolate", FROM_PEERS, FROM_STORE))
+        + _variants("partition", shapes=("mute", "mute", "deaf")),
+        1.0,
+        1.0,
+    ),
+    "pause": FaultFamily(_variants("pause", "freeze"), 0.6, 0.5),
+    "latency": FaultFamily(_variants("delay", shapes=("isolate", "deaf")) + _variants("slow-store"), 0.8, 0.25),
+    "disk": FaultFamily(_variants("disk-slow", "disk-failing", "disk-full"), 0.6, 0.25),
+    "clock": FaultFamily(_variants("clock", variant=JUMP) + _variants("clock", variant=SKEW), 0.5, 0.25),
+}
+_LEAVE_SERVER_BEHIND = ("crash", "partition", "pause")
+"""The families after which a server has to catch up. The others matter most while they last."""
+_ON_LINKS = ("partition", "latency")
+"""The families that work on a server which is not running."""
+
+
+class Aim(NamedTuple):
+    """One half of a pair: a family of faults, and the role that it hits."""
+
+    family: str
+    role: str
+
+
+class FaultPair(NamedTuple):
+    """Two faults. `order` is `DURING` if the second begins while the first is active, and otherwise `AFTER`."""
+
+    first: Aim
+    order: str
+    second: Aim
+
+    @property
+    def name(self) -> str:
+        """The pair's name as a scenario, such as "latency-leader-with-partition-same"."""
+        return "-".join([*self.first, self.order, *self.second])
+
+    @property
+    def weight(self) -> float:
+        """A rough guess at how likely the pair is to expose a bug, from 0 to 1. It only decides which come first."""
+        first = FAMILIES[self.first.family].first_weight * FIRST_ROLES[self.first.role]
+        if self.order == AFTER and self.first.family not in _LEAVE_SERVER_BEHIND:
+            first /= 2
+        return first * FAMILIES[self.second.family].second_weight * SECOND_ROLES[self.second.role]
+
+    @property
+    def scenario(self) -> Scenario:
+        """The pair as a scenario that the generator can schedule."""
+        write = functools.partial(_write_during if self.order == DURING else _write_after, self)
+        return Scenario(self.name, "A pair of faults.", write, among=Among.ANY, may_overlap=False)
+
+
+def _is_meaningful(pair: FaultPair) -> bool:
+    """Returns False if the pair repeats another one, or if its second fault could have no effect."""
+    first, order, second = pair
+    if first.role == COORDINATORS and second.role == SAME:
+        return False
+    hits_same_hosts = second.role == SAME or first.role == second.role == COORDINATORS
+    if order == AFTER or not hits_same_hosts:
+        return True
+    if first.family == "crash":
+        return second.family in _ON_LINKS
+    if first.family == "pause":
+        return second.family in ("crash", *_ON_LINKS)
+    return first.family != second.family
+
+
+def _aims(roles: Iterable[str]) -> list[Aim]:
+    """Returns every family on each of these roles."""
+    return [Aim(family, role) for role in roles for family in FAMILIES]
+
+
+FIRST_AIMS, SECOND_AIMS = _aims(FIRST_ROLES), _aims(SECOND_ROLES)
+"""The rows and the columns of the grid of pairs."""
+_GRID = itertools.starmap(FaultPair, itertools.product(FIRST_AIMS, (DURING, AFTER), SECOND_AIMS))
+PAIRS = {pair.name: pair for pair in _GRID if _is_meaningful(pair)}
+"""Every pair by its name."""
+
+
+# ---- which pairs to try ----------------------------------------------------------------------------------------------
+
+
+def possible_pairs(context: Context) -> list[str]:
+    """Returns the names of the pairs that can run on this cluster, with its fault types and within its limits."""
+    script = ScenarioScript(random.Random(0), context)
+    usable = {aim for aim in SECOND_AIMS if _templates(script, aim)}
+    pairs = [pair for pair in PAIRS.values() if pair.first in usable and _resolved_second(pair) in usable]
+    if context.servers < 3:  # the only other server is already covered as the leader or a follower
+        pairs = [pair for pair in pairs if _suits_two_servers(pair)]
+    if context.max_down is not None:
+        pairs = [pair for pair in pairs if not pair.scenario.why_not(context)]
+    return [pair.name for pair in pairs]
+
+
+def _resolved_second(pair: FaultPair) -> Aim:
+    """Returns the pair's second aim, with the role of the first in place of `SAME`."""
+    return pair.second._replace(role=pair.first.role) if pair.second.role == SAME else pair.second
+
+
+def _suits_two_servers(pair: FaultPair) -> bool:
+    """Returns False if the pair's second fault would find no server in a cluster of two, or repeat another pair."""
+    return pair.first.role == COORDINATORS or pair.second.role != FOLLOWER
+
+
+def least_tried(possible: Iterable[str], attempts: Mapping[str, float], rng: random.Random, count: int) -> list[str]:
+    """Returns the `count` pairs to try next, most urgent first, or all of them if there are fewer.
+
+    Args:
+        possible: The names of the pairs to choose from.
+        attempts: How often each pair has been tried or planned so far, by name.
+        rng: Breaks ties, so that campaigns with different seeds begin differently.
+    """
+    candidates = {name: PAIRS[name].weight * rng.uniform(0.8, 1) for name in possible}
+    by_trait: Counter[object] = Counter()
+    for name, tried in attempts.items():
+        by_trait.update(dict.fromkeys(_traits(PAIRS[name]), tried))
+    total = sum(attempts.values())
+
+    def urgency(name: str) -> float:
+        share = sum(by_trait[trait] for trait in _traits(PAIRS[name])) / (total + 1)
+        # With the third power, the heaviest pair gets at most three attempts before the lightest gets its first.
+        return candidates[name] / (1 + attempts.get(name, 0)) ** 3 / (1 + VARIETY * share)
+
+    chosen: list[str] = []
+    while candidates and len(chosen) < count:
+        chosen.append(max(candidates, key=urgency))
+        del candidates[chosen[-1]]
+        by_trait.update(_traits(PAIRS[chosen[-1]]))
+        total += 1
+    return chosen
+
+
+def _traits(pair: FaultPair) -> tuple[object, object]:
+    """Returns what a pair has in common with similar pairs: its two roles, and its two families."""
+    return (pair.first.role, pair.second.role), (pair.first.family, pair.second.family)
+
+
+def endless_pairs(context: Context, rng: random.Random) -> Iterator[Scenario]:
+    """Yields the possible pairs as scenarios, always the most urgent one next. Yields nothing if none is possible."""
+    possible, attempts = possible_pairs(context), Counter[str]()
+    while names := least_tried(possible, attempts, rng, count=10):
+        attempts.update(names)
+        yield from (PAIRS[name].scenario for name in names)
+
+
+# ---- the faults of a pair --------------------------------------------------------------------------------------------
+
+
+def _write_during(pair: FaultPair, script: ScenarioScript) -> None:
+    """Starts the second fault during the first, either before or after the cluster has dealt with the first."""
+    first = _start(script, pair.first)
+    if script.rng.random() < 0.4:
+        script.converge()
+    else:
+        script.sleep(script.rng.uniform(0.3, 1))
+    _start(script, pair.second, pair.first, first)
+    script.sleep(script.rng.uniform(0.1, 0.8))
+    script.stop(first)
+    _hold_second(script, pair.second)
+
+
+def _write_after(pair: FaultPair, script: ScenarioScript) -> None:
+    """Starts the second fault while the cluster is recovering from the first, or as soon as it has recovered."""
+    first = _start(script, pair.first)
+    if script.rng.random() < 0.7:
+        script.converge()
+    else:
+        script.sleep(script.rng.uniform(BRIEF, 0.6))
+    script.stop(first)
+    if script.rng.random() < 0.5:
+        script.converge()
+    else:
+        script.sleep(seconds=log_uniform(script.rng, 30, 1000 * script.context.settle_s) / 1000)
+    _start(script, pair.second, pair.first, first)
+    _hold_second(script, pair.second)
+
+
+def _hold_second(script: ScenarioScript, aim: Aim) -> None:
+    """Keeps the second fault active until the cluster has dealt with it. Some crashes are quick restarts instead."""
+    if aim.family == "crash" and script.rng.random() < 0.25:
+        script.sleep(script.rng.uniform(BRIEF, 0.4))
+        return
+    if aim.role in (OTHERS, COORDINATORS):
+        script.sleep(DETECTED)  # no failover is required, so the wait below may end before anybody has noticed
+    script.converge()
+
+
+def _start(script: ScenarioScript, aim: Aim, earlier: Aim | None = None, reference: str = "") -> str:
+    """Starts a fault of the aim's family, and returns its reference. Raises Impossible.
+
+    For the second fault of a pair, `earlier` and `reference` are the aim and the reference of the first.
+    """
+    role = earlier.role if earlier and aim.role == SAME else aim.role
+    if not (usable := _templates(script, aim._replace(role=role))):
+        raise Impossible([template.type for template in FAMILIES[aim.family].variants])
+    template = script.rng.choice(usable)
+    if earlier and earlier.role != COORDINATORS:
+        relative = {SAME: reference, OTHERS: all_but(reference), FOLLOWER: f"follower except {reference}"}
+        template = template._replace(targets=relative.get(aim.role, template.targets))
+    fault = templates.generate_fault(script.rng, template, script.context.detect_s)
+    if "delay_ms" in fault.params:
+        params = {"delay_ms": script.ms(script.rng.uniform(*LATENCY))}
+        fault = with_scaled_params(replace(fault, params=params), 1)  # keeps the delay within its range
+    return script.add(fault)
+
+
+def _templates(script: ScenarioScript, aim: Aim) -> list[FaultTemplate]:
+    """Returns the faults of the aim's family that this run can inject on that role, with the role's usual targets."""
+    primary = script.context.primary
+    has_coordinators = bool(primary and primary.apart)
+    if aim.role == COORDINATORS and not has_coordinators:
+        return []
+    targets = {LEADER: ["leader"], FOLLOWER: ["follower"], COORDINATORS: ["majority", "majority", "minority"]}
+    aimed = [
+        template._replace(targets=target)
+        for template in FAMILIES[aim.family].variants
+        if script.available([template.type]) and _suits_shape(template.shape, aim.role, has_coordinators)
+        for target in targets.get(aim.role, ["all"])
+    ]
+    suited = set(script.suited(aimed))
+    return [template for template in aimed if template in suited]
+
+
+def _suits_shape(shape: str, role: str, has_coordinators: bool) -> bool:
+    """Returns False for a shape that separates members from their peers or coordinators, unless there are both."""
+    return shape not in (FROM_PEERS, FROM_STORE) or (has_coordinators and role != COORDINATORS)

@@ -1,0 +1,54 @@
+"""Every pair of faults is a valid schedule, does what its name says, and gets its turn."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+
+import pytest
+
+from onethrone.nemesis import generator
+from onethrone.nemesis.faults import DefaultUse, default_fault_types
+from onethrone.nemesis.pairs import DURING, FAMILIES, PAIRS, least_tried, possible_pairs
+from onethrone.nemesis.schedule import Schedule, parse
+from onethrone.nemesis.script import SUPPORTING, Context, Primary, ScenarioScript
+
+VOTERS = Context(3, default_fault_types(DefaultUse.SERVERS | DefaultUse.DURABLE), SUPPORTING, detect_s=2.0)
+PRIMARY = VOTERS._replace(servers=2, primary=Primary(coordinators=3), detect_s=20.0)
+
+
+@pytest.mark.parametrize("context", [VOTERS, PRIMARY], ids=["voters", "primary"])
+def test_each_possible_pair_is_a_valid_schedule_of_two_faults_in_its_order(context: Context) -> None:
+    script = ScenarioScript(random.Random(1), context)
+    for pair in map(PAIRS.__getitem__, possible_pairs(context)):
+        first, second = faults = pair.scenario.generate(script)
+        for fault, aim in ((first, pair.first), (second, pair.second)):
+            assert fault.type in {template.type for template in FAMILIES[aim.family].variants}
+        assert (second.at_s < first.at_s + (first.for_s or 0)) == (pair.order == DURING), pair.name
+        assert (second.targets == f"@{first.id}") == (pair.second.role == "same")
+        end_s = second.at_s + (second.for_s or 0) + 1
+        parse(Schedule.fault_phase_only(faults, servers=context.servers, end_s=end_s).to_json())
+
+
+def test_only_the_available_fault_types_roles_and_limits_make_a_pair_possible() -> None:
+    assert not any("coordinators" in name for name in possible_pairs(VOTERS))
+    assert "pause-coordinators-with-crash-leader" in possible_pairs(PRIMARY)
+    assert {PAIRS[name].first.family for name in possible_pairs(Context(3, ["pause", "stop"]))} == {"pause", "crash"}
+    limited = possible_pairs(Context(3, ["kill"], max_down=1))
+    assert "crash-leader-then-crash-same" in limited
+    assert "crash-leader-with-crash-others" not in limited
+
+
+def test_the_first_pairs_cover_all_roles_and_every_pair_gets_its_turn() -> None:
+    possible, attempts, rng = possible_pairs(VOTERS), Counter[str](), random.Random(1)
+    attempts.update(least_tried(possible, attempts, rng, 30))
+    assert len({(PAIRS[name].first.role, PAIRS[name].second.role) for name in attempts}) >= 6
+    while attempts.total() < 2 * len(possible):
+        attempts.update(least_tried(possible, attempts, rng, 50))
+    assert attempts.keys() == set(possible)
+
+
+def test_a_long_default_run_gets_to_the_pairs_after_its_scenarios() -> None:
+    names = [fault.scenario.partition(".")[0] for fault in generator.generate(1, VOTERS, 600.0).faults]
+    first_pair = next(index for index, name in enumerate(names) if name in PAIRS)
+    assert {"stale-voter", "split-vote", "snapshot"} <= set(names[:first_pair])
