@@ -54,7 +54,7 @@ from onethrone.harness.campaign.journal import OLD_BATCH, SIMULATOR, SPEC, Job, 
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import Notifier
 from onethrone.harness.campaign.planning import forecast
-from onethrone.harness.campaign.planning.job_plan import LONG_S, extra_s, plan_of
+from onethrone.harness.campaign.planning.job_plan import LONG_S, extra_s, pairs_by_target, plan_of
 from onethrone.harness.campaign.planning.plan import (
     CampaignPlan,
     local_ensembles,
@@ -184,6 +184,7 @@ class Controller:
             length_s=self._length_s,
             untestable=msgspec.to_builtins(untestable),
             fault_types=forecast.fault_types(self.plan),
+            pairs=pairs_by_target(self.plan),
         )
         for target, lacking in untestable.items():
             for line in lacking.reasons:

@@ -6,7 +6,7 @@ The format
 `campaign.jsonl` in the campaign's folder has one JSON object per line: `{"at": Unix time, "what": ..., ...}`.
 
 =============  ========================================================================================================
-`session`      a controller started: `pid`, `length_s` (how long it intends to run), `untestable`, `fault_types`
+`session`      a controller started: `pid`, `length_s` (its intended length), `untestable`, `fault_types`, `pairs`
 `plan`         a job was planned: `job`. So every job has an id before it starts.
 `begin`        its process started: `id`, and `pid` or the Dask worker that it is `on`
 `lost`         that worker sent no result, so the job will `begin` again: `id`, `why`

@@ -140,8 +140,8 @@ class OutcomeSum(msgspec.Struct, forbid_unknown_fields=True):
         return total
 
 
-def read(campaign: Path) -> tuple[Totals, OutcomeSum]:
-    """Returns a campaign's journal totals and the sum of its outcomes, and updates the cache. Raises UsageError."""
+def read(campaign: Path, *, update_cache: bool = True) -> tuple[Totals, OutcomeSum]:
+    """Returns a campaign's journal totals and the sum of its outcomes. Raises UsageError."""
     aggregate = files.read_record(campaign / CACHE, OutcomeSum) or OutcomeSum()
     cached, numbers = aggregate.jobs, itertools.count(1)
 
@@ -152,8 +152,9 @@ def read(campaign: Path) -> tuple[Totals, OutcomeSum]:
 
     totals = read_totals(campaign, add)
     _forget_removed_folders(aggregate, campaign)
-    with suppress(OSError):  # the folder may be read-only
-        _save(aggregate, campaign)
+    if update_cache:
+        with suppress(OSError):  # the folder may be read-only
+            _save(aggregate, campaign)
     return totals, aggregate
 
 

@@ -200,6 +200,7 @@ class DiscardedRuns:
 
     def __init__(self) -> None:
         self.causes: Counter[str] = Counter()
+        self.by_target: Counter[str] = Counter()
         self.occasions = 0
         """How often runs were discarded. Parallel runs count once, because one suspension discards them all."""
         self.given_up: list[tuple[Job, str]] = []
@@ -209,6 +210,7 @@ class DiscardedRuns:
     def add(self, job: Job, runs: RunCounts, pending: Iterable[PendingJob]) -> None:
         """Counts a discarded run. The `pending` jobs that are running now will not count as another occasion."""
         self.causes[runs.repeat or runs.given_up] += 1
+        self.by_target[job.target] += 1
         if runs.given_up:
             self.given_up.append((job, runs.given_up))
         if job.id not in self._bystanders:
@@ -302,6 +304,7 @@ class _EntryFields(msgspec.Struct):
     rss_mb: Measure = 0
     untestable: dict[str, Untestable] = {}
     fault_types: dict[str, list[str]] = {}
+    pairs: dict[str, list[str]] = {}
     result: FollowUp | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="said")
 
 
@@ -332,6 +335,8 @@ class Totals:
         """By target."""
         self.fault_types: dict[str, list[str]] = {}
         """Target -> the fault types that its runs pick from."""
+        self.pairs: dict[str, list[str]] = {}
+        """Target -> the pairs of faults that are possible for it, as the report's grid shows them."""
         self.canary = CanaryStats()
         self.workers: dict[str, WorkerStats] = {}
         self.groups: dict[str, FailureGroup] = {}
@@ -372,7 +377,7 @@ class Totals:
         if kind == "session":
             self.sessions += 1
             self.untestable = msgspec.convert(entry.get("untestable", {}), dict[str, Untestable])
-            self.fault_types = entry.get("fault_types", {})
+            self.fault_types, self.pairs = entry.get("fault_types", {}), entry.get("pairs", {})
             self.stop_reason, self.no_room = None, ""
             self.started_at = self.started_at or at
         elif self.stop_reason is None and self.no_room:

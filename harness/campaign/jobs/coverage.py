@@ -116,6 +116,8 @@ class Coverage(msgspec.Struct):
     slowest: list[SlowElection] = []
     epochs: Amount = 0
     """The number of leaderships, with or without an epoch."""
+    failovers: Amount | None = None
+    """The failovers that the runs' verdicts count (`checker.failovers`). None if no run recorded the number."""
     lease: bool = False
     """Whether candidates competed for a lease."""
     scenarios: dict[str, Reach] = {}
@@ -139,6 +141,8 @@ class Coverage(msgspec.Struct):
             self.elections.setdefault(after, Histogram()).add(histogram)
         self.slowest = sorted(self.slowest + other.slowest, key=lambda s: -s.ms)[:SLOWEST]
         self.epochs += other.epochs
+        if other.failovers is not None:
+            self.failovers = (self.failovers or 0) + other.failovers
         self.lease |= other.lease
         self.snapshots += other.snapshots
         for name, reach in other.scenarios.items():

@@ -151,6 +151,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
         if has_statistics:
             outcome.coverage = coverage.read_history(run)
             outcome.coverage.scenarios, outcome.coverage.snapshots = verdict.scenarios, verdict.snapshots
+            outcome.coverage.failovers = verdict.failovers
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
     if not (run / "results.json").exists():

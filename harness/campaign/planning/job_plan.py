@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.plan import HOSTS_CANNOT, CampaignPlan, can_make_spares, hosts_of, run_plan
+from onethrone.harness.campaign.planning.rotation import combinations
 from onethrone.harness.campaign.planning.swarm import PAIRS_PER_SCENARIO, takes_long
 from onethrone.harness.plan import thresholds
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
@@ -74,6 +75,16 @@ def possible_pairs(plan: CampaignPlan, job: Job) -> list[str]:
         return run_schedule.pairs(run, system_of(run), ensemble_of(run), _assumed_capabilities(plan, run))
     except ScheduleError:  # the run itself will report the unsupported fault types
         return []
+
+
+def pairs_by_target(plan: CampaignPlan) -> dict[str, list[str]]:
+    """Maps each target's name to the pairs of faults that are possible with any of its sizes and fault sets."""
+    possible: dict[str, set[str]] = {}
+    for worker in plan.hosts.ensembles:
+        for target, servers, fault_set, _ in combinations(plan, worker):
+            job = Job("any", "hosts", worker, target, servers, fault_set)
+            possible.setdefault(target, set()).update(possible_pairs(plan, job))
+    return {target: sorted(names) for target, names in possible.items()}
 
 
 def _with_all_scenarios(plan: CampaignPlan, job: Job) -> Plan:
