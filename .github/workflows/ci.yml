@@ -53,3 +53,24 @@ jobs:
           persist-credentials: false
       - name: Run the suite
         run: git config --global --add safe.directory "$PWD" && make suite NAME=${{ matrix.name }}
+
+  recall:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        # One job could not search for all bugs in six hours.  The largest group, etcd-raft, has 17 ten-minute campaigns.
+        library: [etcd-raft, hashicorp-raft, lease-holder, patroni, pysyncobj-kv, real, zookeeper]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    container:
+      image: debian:12
+      options: --privileged --init
+    steps:
+      - name: Install what the README asks for
+        run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates git make python3-venv
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Search for the known bugs
+        run: git config --global --add safe.directory "$PWD" && make recall ARGS='--library ${{ matrix.library }}'

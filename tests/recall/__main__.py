@@ -1,7 +1,7 @@
 """Gives default campaigns the known bugs, and prints which they found (docs/recall.md).
 
-It skips the bugs that have a result in the results folder.  It exits with 1 if a control failed, and with 2 if an
-attempt did not finish.  A bug that was not found is a result, and no failure.
+It skips the bugs that have a result in the results folder.  It exits with 1 if a control failed or if fewer bugs were
+found than expected, and with 2 if an attempt did not finish.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     add("names", nargs="*", metavar="BUG", help="Search for these bugs. Default: all.")
     add("--library", action="append", default=[], help="Search for the bugs of this folder, or for the `real` ones.")
     add("--runs", dest="way", action="store_const", const=RUNS, default=CAMPAIGN, help="Use two default runs a bug.")
-    add("--for", dest="budget", default="10m", help="Give each campaign this long. Default: 10m.")
+    add("--for", dest="budget", help="Give each campaign this long. Default: 10m, or what the bug's recipe says.")
     add("--jobs", type=int, default=0, help="Give each campaign this many labs. Default: its own choice.")
     add("--side-by-side", type=int, default=1, metavar="N", help="Search for N bugs at a time. Default: 1.")
     add("--results", type=Path, default=libraries.BUILDS.parent, help="Keep the results here. Default: build/recall.")
@@ -45,8 +45,13 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     if options.side_by_side < 1 or options.jobs < 0:
         raise UsageError("--side-by-side and --jobs must be at least 1")
-    options.budget_s = durations.duration_s(options.budget, "--for") if options.way == CAMPAIGN else 0
+    options.budget_s = durations.duration_s(options.budget, "--for") if options.budget else None
     return options
+
+
+def budget_s(bug: Bug, options: argparse.Namespace) -> float:
+    """Returns the length of the bug's campaign, or 0 with --runs."""
+    return (options.budget_s or bug.budget_s) if options.way == CAMPAIGN else 0
 
 
 def choose(names: Sequence[str], library_names: Sequence[str]) -> list[Bug]:
@@ -68,8 +73,12 @@ def build(bugs: Sequence[Bug]) -> None:
 
 
 def unsettled(bugs: Sequence[Bug], options: argparse.Namespace) -> list[Bug]:
-    settled = {a.bug for a in attempts.read(options.results / FILE) if a.settles(options.way, options.budget_s)}
-    return [bug for bug in bugs if options.again or bug.name not in settled]
+    made = attempts.read(options.results / FILE)
+
+    def is_settled(bug: Bug) -> bool:
+        return any(each.bug == bug.name and each.settles(options.way, budget_s(bug, options)) for each in made)
+
+    return [bug for bug in bugs if options.again or not is_settled(bug)]
 
 
 def search(bugs: Sequence[Bug], options: argparse.Namespace) -> None:
@@ -81,7 +90,7 @@ def search(bugs: Sequence[Bug], options: argparse.Namespace) -> None:
         if interrupted.is_set():
             return
         now = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
-        attempt = Attempt(bug.name, options.way, options.budget_s, bug.seed, now, commit)
+        attempt = Attempt(bug.name, options.way, budget_s(bug, options), bug.seed, now, commit)
         attempt.jobs, attempt.side_by_side = options.jobs, options.side_by_side
         attempt.folder = f"{bug.name}/{now}-{options.way}"
         folder = options.results.resolve() / attempt.folder
@@ -95,6 +104,11 @@ def search(bugs: Sequence[Bug], options: argparse.Namespace) -> None:
         signals.thread_map(search_for, bugs, options.side_by_side)
 
 
+def should_find(bug: Bug, attempt: Attempt) -> bool:
+    """Whether the bug is expected of this attempt.  Nothing is expected of a shortened or unfinished campaign."""
+    return bug.is_expected and not attempt.error and attempt.budget_s >= bug.budget_s
+
+
 def show(bugs: Sequence[Bug], made: Sequence[Attempt]) -> int:
     """Prints every attempt, counts each bug's last one, and returns the exit code."""
     last = {bug.name: attempt for bug in bugs for attempt in made if attempt.bug == bug.name}
@@ -103,7 +117,14 @@ def show(bugs: Sequence[Bug], made: Sequence[Attempt]) -> int:
         print(f"\n{library}: found {sum(last[name].is_found for name in names if name in last)} of {len(names)}")
         for name in names:
             print("\n".join(attempt.line for attempt in made if attempt.bug == name) or f"{name:28} not tried")
-    if any(FAILED in attempt.controls for attempt in last.values()):
+    found = [name for name, attempt in last.items() if attempt.is_found]
+    expected = [bug.name for bug in bugs if bug.name in last and should_find(bug, last[bug.name])]
+    problems = [f"the control of {name} failed" for name, attempt in last.items() if FAILED in attempt.controls]
+    if len(found) < len(expected):
+        missed = ", ".join(name for name in expected if name not in found)
+        problems.append(f"expected to find {len(expected)}, but found {len(found)} (missed: {missed})")
+    if problems:
+        print(f"\nFAILED: {'; '.join(problems)}")
         return exit_codes.FAILED
     is_complete = len(last) == len(bugs) and not any(attempt.error for attempt in last.values())
     return exit_codes.PASSED if is_complete else exit_codes.INCONCLUSIVE

@@ -30,13 +30,18 @@ class Bug:
     cure: str = ""
     """What `--set` needs for the control; empty if we cannot run one."""
     symptom: Symptom | None = None
-    """Tells this bug from others in a real release.  For a mutant, any violation will do."""
+    """Tells this bug from others in a real release.  Without it, any violation will do."""
     hosts: str = "lab:3"
-    """Of a default run.  A campaign chooses its own."""
+    """Of a default run.  A campaign chooses its own.  `more_options` can override both."""
+    more_options: tuple[str, ...] = ()
+    budget_s: float = libraries.CAMPAIGN_MINUTES * 60
+    """The length of its campaign."""
+    is_expected: bool = False
+    """Whether a campaign of that length is expected to find it."""
 
     @property
     def options(self) -> list[str]:
-        return ["--system", self.system, *(["--set", self.setting] if self.setting else [])]
+        return ["--system", self.system, *(["--set", self.setting] if self.setting else []), *self.more_options]
 
     def shows_in(self, run: Run) -> bool:
         return run.verdict.valid is False and (self.symptom is None or self.symptom(run))
@@ -67,8 +72,16 @@ REAL_BUGS = (
     Bug("nats-two-leaders", REAL, 5500, "nats", "version=2.9.10", "version=2.10.12", resembles("two leaders")),
     Bug("forgets-term", REAL, 5600, "pysyncobj", "version=0.3.14", "version=0.3.16", resembles("forgets its term")),
     Bug("counts-itself", REAL, 5700, "pysyncobj", "version=0.3.7", "version=0.3.8", resembles("counts itself")),
-    Bug("two-removals", REAL, 6000, "pysyncobj", "version=0.3.17", symptom=resembles("removes its followers")),
-    Bug("nomad-handover", REAL, 6100, "nomad", "version=1.11.3", symptom=rows.stuck_handover),
+    Bug(
+        "two-removals",
+        REAL,
+        6000,
+        "pysyncobj",
+        "version=0.3.17",
+        symptom=resembles("removes its followers"),
+        is_expected=True,
+    ),
+    Bug("nomad-handover", REAL, 6100, "nomad", "version=1.11.3", symptom=rows.stuck_handover, is_expected=True),
     Bug(
         "zookeeper-own-name",
         REAL,
@@ -90,11 +103,30 @@ REAL_BUGS = (
 """By the names of their rows.  They get none of the timeouts or the load of the rows' plans."""
 
 
+def _planted_bug(name: str, library: str, recipe: libraries.Recipe) -> Bug:
+    mutant, build = recipe.bugs[name], libraries.BUILDS / library
+
+    def violates_its_guarantees(run: Run) -> bool:
+        return not set(mutant.violates).isdisjoint(run.verdict.violated)
+
+    return Bug(
+        name,
+        library,
+        mutant.seed,
+        system=recipe.system or str(build / f"{library}.toml"),
+        setting=recipe.switch.format(mutant=name),
+        cure=recipe.switch.format(mutant="none"),
+        symptom=violates_its_guarantees if mutant.violates else None,
+        more_options=tuple(option.format(build=build) for option in mutant.options),
+        budget_s=mutant.minutes * 60,
+        is_expected=mutant.expected,
+    )
+
+
 def known_bugs() -> list[Bug]:
     """Raises UsageError."""
     planted = []
     for folder in libraries.folders():
-        system = str(libraries.BUILDS / folder.name / f"{folder.name}.toml")
-        for name, mutant in libraries.recipe_of(folder).bugs.items():
-            planted.append(Bug(name, folder.name, mutant.seed, system, f"mutant={name}", "mutant=none"))
+        recipe = libraries.recipe_of(folder)
+        planted += [_planted_bug(name, folder.name, recipe) for name in recipe.bugs]
     return [*planted, *REAL_BUGS]

@@ -21,6 +21,7 @@ HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 BUILDS = ROOT / "build" / "recall" / "libraries"
 RECIPE = "bugs.toml"
+CAMPAIGN_MINUTES = 10
 STEP_S = 900
 """Maximum number of seconds for one step of a build."""
 
@@ -50,14 +51,27 @@ class Mutant(msgspec.Struct, forbid_unknown_fields=True):
     title: str
     seed: int
     edits: list[Edit] = []
+    options: list[str] = []
+    """More options for `onethrone`.  `{build}` stands for the folder of the build."""
+    minutes: int = CAMPAIGN_MINUTES
+    violates: list[str] = []
+    """The guarantees that this bug can violate, if the release may also have bugs of its own."""
+    expected: bool = True
+    """False if campaigns are known to miss this bug."""
 
 
 class Recipe(msgspec.Struct, forbid_unknown_fields=True):
-    fetch: str
     bugs: dict[str, Mutant]
     requires: list[str] = []
+    includes: list[str] = []
+    """Folders of this repository whose files are copied into the build."""
+    fetch: str = ""
     edits: list[Edit] = []
     build: str = ""
+    system: str = ""
+    """A built-in system to run, instead of the folder's system file."""
+    switch: str = "mutant={mutant}"
+    """The argument of `--set` that selects a bug."""
 
 
 def folders() -> list[Path]:
@@ -74,11 +88,14 @@ def recipe_of(folder: Path) -> Recipe:
 
 def build(folder: Path, target: Path) -> None:
     """Builds a copy of the folder in `target`, unless that is up to date.  Raises UsageError."""
-    recipe, stamp, digest = recipe_of(folder), target / ".built", _digest(folder)
+    recipe, stamp = recipe_of(folder), target / ".built"
+    sources = [*(ROOT / name for name in recipe.includes), folder]
+    digest = _digest(sources)
     if stamp.exists() and stamp.read_text() == digest:
         return
     shutil.rmtree(target, ignore_errors=True)
-    shutil.copytree(folder, target)
+    for source in sources:
+        shutil.copytree(source, target, dirs_exist_ok=True)
     _run("requires", [str(ROOT / "tools" / "require"), *recipe.requires], target)
     _run("fetch", ["sh", "-ec", recipe.fetch], target)
     for edit in recipe.edits + [edit for mutant in recipe.bugs.values() for edit in mutant.edits]:
@@ -90,8 +107,9 @@ def build(folder: Path, target: Path) -> None:
     stamp.write_text(digest)
 
 
-def _digest(folder: Path) -> str:
-    files = sorted(path for path in folder.rglob("*") if path.is_file())
+def _digest(sources: list[Path]) -> str:
+    paths = sorted(path for source in sources for path in source.rglob("*"))
+    files = [path for path in paths if path.is_file() and path.suffix != ".pyc"]
     return hashlib.sha256(b"".join(path.name.encode() + path.read_bytes() for path in files)).hexdigest()
 
 

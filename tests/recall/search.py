@@ -2,10 +2,9 @@
 
 The rules:
 
-1.  A *find* is a failed run with the bug's symptom.  An inconclusive run is none.  Neither is a fast run whose
-   violation
-    is unconfirmed: the campaign repeats that one at the user's settings, and the repeat may be a find.
-2.  A campaign is interrupted at its first find, or when the budget is spent, counted from the start of its journal.
+1.  A *find* is a failed run with the bug's symptom.  An inconclusive run is none.  Neither is a run with shortened
+    timeouts whose violation is unconfirmed: the campaign repeats it with normal timeouts, and that may be a find.
+2.  A campaign is interrupted at its first find, or if it overruns its length by more than `--for` allows.
     It then checks the runs that it had to stop, and those may be finds too.
 3.  The control repeats the find's plan and schedule without the bug.  It passes if it is no find, and not unknown.
     Only an unknown control gets another try.
@@ -16,6 +15,7 @@ Example: the third run of a campaign loses a write.  So does the control, and th
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 import subprocess
 import sys
@@ -24,8 +24,6 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.process import exit_codes
 from onethrone.harness.results import verdict_file
 from tests.findings.rows import Run
@@ -33,9 +31,10 @@ from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, Attemp
 from tests.recall.bugs import Bug
 
 DEFAULT_RUNS = CONTROL_TRIES = 2
-POLL_S = 0.5
+POLL_S = 1.0
+VERDICT_FILE = "results.json"
 RUN_S, STOP_S = 1200, 180
-"""Maximum number of seconds for a run or the start of a campaign, and for a command to end after SIGINT."""
+"""Maximum number of seconds for a run, and for a command to end after SIGINT."""
 
 
 class SearchError(Exception):
@@ -47,6 +46,15 @@ def control_result(bug: Bug, control: Run) -> str:
     return (
         FAILED if bug.shows_in(control) else INCONCLUSIVE if control.verdict.valid_in_campaign == "unknown" else PASSED
     )
+
+
+def checked_runs(folder: Path) -> Iterator[Path]:
+    """Yields the folder of each run that has a verdict, at any depth in `folder`."""
+    for parent, subfolders, names in os.walk(folder):
+        subfolders.sort()
+        if VERDICT_FILE in names:
+            subfolders.clear()
+            yield Path(parent)
 
 
 class Search:
@@ -69,21 +77,25 @@ class Search:
             self._attempt.error = str(error)
 
     def note_new_runs(self) -> None:
-        """Takes in the runs that the campaign has checked since the last call."""
-        for file in sorted(set(self._folder.glob(f"{CAMPAIGN}/*/*Z*/runs/*/{outcomes.FILE}")) - self._seen):
-            self._seen.add(file)
-            if outcome := outcomes.load(file.parent):
-                self._note(outcome.word, file.parents[2] / outcome.folder)
+        """Counts the runs that the campaign has checked since the last call.
 
-    def _note(self, word: str, folder: Path) -> None:
-        attempt = self._attempt
+        It reads the runs' own verdicts, because the campaign updates summary.json only every few minutes.
+        """
+        for runs in self._folder.glob(f"{CAMPAIGN}/*/*Z*/runs"):
+            for folder in checked_runs(runs):
+                if folder not in self._seen and (verdict := verdict_file.read(folder / VERDICT_FILE)):
+                    self._seen.add(folder)
+                    self._note(Run(folder, verdict))
+
+    def _note(self, run: Run) -> None:
+        attempt, verdict = self._attempt, run.verdict
         if attempt.find:
             return
+        word = {True: PASSED, False: FAILED, "unknown": INCONCLUSIVE}[verdict.valid_in_campaign]
         attempt.runs[word] = attempt.runs.get(word, 0) + 1
         attempt.took_s = round(time.monotonic() - self._started, 1)
-        verdict = verdict_file.read(folder / "results.json") if word == "failed" else None
-        if verdict and self._bug.shows_in(Run(folder, verdict)):
-            attempt.find = str(folder.relative_to(self._folder))
+        if self._bug.shows_in(run):
+            attempt.find = str(run.folder.relative_to(self._folder))
             attempt.violations = list(dict.fromkeys(f"{each.guarantee} ({each.code})" for each in verdict.violations))
 
     def _run_campaign(self) -> None:
@@ -91,11 +103,7 @@ class Search:
         options = [*self._bug.options, "--for", f"{attempt.budget_s:g}s", "--seed", str(attempt.seed)]
         options += ["--jobs", str(attempt.jobs)] if attempt.jobs else []
         with self._command(CAMPAIGN, "campaign", *options) as process:
-            for _ in self._polls(process, RUN_S):
-                if any(self._folder.glob(f"{CAMPAIGN}/*/*/{journal.FILE}")):
-                    break
-            self._started = time.monotonic()
-            for _ in self._polls(process, attempt.budget_s):
+            for _ in self._polls(process, attempt.budget_s + max(60, 0.05 * attempt.budget_s)):
                 self.note_new_runs()
                 if attempt.find:
                     break
@@ -105,9 +113,8 @@ class Search:
 
     def _run_defaults(self) -> None:
         for seed in range(self._attempt.seed, self._attempt.seed + DEFAULT_RUNS):
-            run = self._run_once(f"seed-{seed}", *self._bug.options, "--hosts", self._bug.hosts, "--seed", str(seed))
-            valid = run.verdict.valid
-            self._note("passed" if valid is True else "failed" if valid is False else INCONCLUSIVE, run.folder)
+            options = ["--hosts", self._bug.hosts, *self._bug.options, "--seed", str(seed)]
+            self._note(self._run_once(f"seed-{seed}", *options))
             if self._attempt.find:
                 break
 
@@ -123,7 +130,7 @@ class Search:
             for _ in self._polls(process, RUN_S):
                 pass
         folder = (self._folder / name / "latest").resolve()
-        verdict = verdict_file.read(folder / "results.json")
+        verdict = verdict_file.read(folder / VERDICT_FILE)
         if verdict is None or process.returncode not in exit_codes.VERDICTS:
             raise self._failure(name, process)
         return Run(folder, verdict)

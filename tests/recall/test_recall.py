@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import threading
+import tomllib
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,7 +12,6 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.jobs import outcome
 from onethrone.harness.results import verdict_file
 from tests.findings.__main__ import PAGE
 from tests.findings.rows import FINDINGS, HERE, Run
@@ -60,12 +61,9 @@ def test_the_find_is_the_first_failed_run_with_the_symptom(bug: Bug, find: str, 
     attempt = Attempt(bug.name, CAMPAIGN, 600)
     search = Search(bug, attempt, tmp_path, threading.Event())
     for history in (GOOD, CUT_OFF, TWO_LEADERS, LOST):
-        verdict, result = run_of(history).verdict, outcome.JobOutcome(folder=f"runs/{history}")
-        result.count_verdict(verdict.valid)
-        folder = tmp_path / CAMPAIGN / "library" / "20261230T060000Z" / result.folder
+        folder = tmp_path / CAMPAIGN / "library" / "20261230T060000Z" / "runs" / "h00001" / history
         folder.mkdir(parents=True)
-        verdict_file.write(verdict, folder / "results.json")
-        outcome.save(result, folder)
+        verdict_file.write(run_of(history).verdict, folder / "results.json")
         search.note_new_runs()
     assert Path(attempt.find).name == find
     assert attempt.runs == {"passed": 1, "inconclusive": 1, "failed": failed}
@@ -106,7 +104,41 @@ def test_it_resumes_with_the_bugs_that_lack_such_a_result(tmp_path: Path) -> Non
     bugs = choose(names, [])
     assert [bug.name for bug in unsettled(bugs, parse(results))] == names[2:]
     assert unsettled(bugs, parse([*results, "--again"])) == bugs
-    assert [main([name, "--show", *results]) for name in names] == [0, 1, 2, 0, 2]
+    assert [main([name, "--show", *results]) for name in names] == [1, 1, 2, 0, 2]
+
+
+@pytest.mark.parametrize(
+    ("found", "missed", "exit_code"),
+    [
+        (["never-syncs"], ["figure-8"], 0),
+        (["figure-8"], ["never-syncs"], 0),
+        (["votes-twice"], ["never-syncs", "figure-8"], 1),
+        ([], ["lock-result-ignored"], 0),  # it may take thirty minutes
+    ],
+)
+def test_it_fails_if_it_finds_fewer_bugs_than_expected(
+    found: list[str], missed: list[str], exit_code: int, tmp_path: Path
+) -> None:
+    for name in found:
+        attempts.append(tmp_path / FILE, Attempt(name, CAMPAIGN, 600, find="run", controls=[PASSED]))
+    for name in missed:
+        attempts.append(tmp_path / FILE, Attempt(name, CAMPAIGN, 600))
+    assert main([*found, *missed, "--show", "--results", str(tmp_path)]) == exit_code
+
+
+def test_the_edits_of_patronis_system_file_still_apply() -> None:
+    recipe = libraries.recipe_of(libraries.HERE / "patroni")
+    text = (libraries.ROOT / recipe.includes[0] / "system.toml").read_text(encoding="utf-8")
+    for edit in recipe.edits:
+        if edit.file == "system.toml":
+            text = edit.applied_to(text)
+    assert "MUTANT={mutant}" in tomllib.loads(text)["start"]
+
+
+def test_the_workflow_searches_for_every_bug() -> None:
+    workflow = (libraries.ROOT / ".github/workflows/ci.yml").read_text(encoding="utf-8")
+    (matrix,) = re.findall(r"library: \[([^]]*)\]", workflow)
+    assert set(matrix.split(", ")) == {bug.library for bug in known_bugs()}
 
 
 def test_the_track_record_shows_the_recorded_attempts() -> None:
