@@ -28,7 +28,7 @@ from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import url_of
-from onethrone.harness.campaign.planning import fast_targets, forecast
+from onethrone.harness.campaign.planning import fast_targets, forecast, hints
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import PLAN
 from onethrone.harness.campaign.planning.plan_template import TEMPLATE, short_plan
@@ -292,7 +292,7 @@ def _start(options: _Options) -> int:
     expected = forecast.forecast(plan, plan.length_s)
     forecast.refuse_if_too_short(expected)
     if options.dry_run:
-        return _print_forecast(expected, options.as_json, speeds)
+        return _print_forecast(expected, options.as_json, [*speeds, *hints.for_campaign(plan)])
     if options.own_hosts:
         plan = plans.with_consent(plan)
     url_of(plan)
@@ -302,6 +302,8 @@ def _start(options: _Options) -> int:
     progress.announce(_opening(plan))
     for notice in dict.fromkeys(chain(*(application_options.notices(target.applications) for target in plan.targets))):
         progress.announce(notice)
+    for hint in hints.for_campaign(plan):
+        progress.announce(hint)
     for line in speeds:
         progress.log(line)
     for target in expected.targets:

@@ -131,7 +131,7 @@ class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     workers: Annotated[int, Meta(gt=0, le=MAX_WORKERS)] = 3
     """The number of writing clients. Each server gets at least one."""
     rate_per_s: Annotated[float, Meta(gt=0, le=MAX_RATE_PER_S)] | None = None
-    """Total operations per second, across all clients. The default depends on the client (`ClientSpec.lightweight`)."""
+    """Total operations per second, across all clients. The default depends on the client."""
     deadline_s: Annotated[float, Meta(gt=0, le=60)] | None = None
     """The clients' request timeout. Default: 2 s, or as low as 1 s with `speedup`."""
     client: str | None = None
@@ -430,9 +430,9 @@ class RunOptions(TypedDict, total=False):
         float,
         Meta(ge=0.001, le=MAX_RATE_PER_S),
         Flag(
-            "Send N client operations per second in total, half of them writes. Without this option, etcd, "
-            "ZooKeeper, NATS and the built-in server get 20 writes per second, and each of their servers also gets "
-            "15 reads per second. Other systems, custom workloads and running clusters get 10 operations per second.",
+            "Send N client operations per second in total, half of them writes. Without this option, a system "
+            "gets 20 writes per second, and each server up to 15 reads per second. Clients that use much CPU time, "
+            "pysyncobj, custom workloads and running clusters get as few as 10 operations per second.",
             "N",
             key="workload.rate_per_s",
         ),

@@ -47,6 +47,8 @@ def why_no_faster(plan: Plan) -> str:
         return f"{name} is {getattr(settings, name):g}, and cannot be less than {shortest[name]:g}"
     if registry.is_lease(plan.system):
         return "the candidates' lease duration does not come from a timeout setting (see docs/leases.md)"
+    if registry.is_compose(plan.system):
+        return "the servers' timeouts come from the Compose file, and can only be shortened there"
     return "none of the system's settings is declared as a timeout (`[shortest_timeouts]` in a system file)"
 
 

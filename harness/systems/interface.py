@@ -364,8 +364,8 @@ class ClientSpec:
             read is enough to check `durability`.
         committed_reads: Whether reads return only committed (though possibly stale) values. If so, every value that was
             read must be as durable as an acknowledged write. If not, losing it only violates `linearizable-reads`.
-        lightweight: Whether operations are cheap, like one request on an open connection. By default, lightweight
-            clients do 20 writes a second, and 15 reads a second on each server. Other clients do 10 operations.
+        lightweight: Whether the system can take the full default rate: 20 writes a second, and up to 15 reads a second
+            on each server. With False, the default is 10 operations a second.
         application: An extra client that finds the primary the way an application would.
         without: The hosts that get no clients, in addition to the witnesses in `Profile.roles`.
     """
@@ -375,7 +375,7 @@ class ClientSpec:
     read_mode: str = ""
     leader_reads: bool = False
     committed_reads: bool = False
-    lightweight: bool = False
+    lightweight: bool = True
     application: Application | None = None
     without: Collection[str] = ()
 

@@ -64,6 +64,7 @@ from onethrone.harness.workloads.operations import (
     blames_server,
     describe_outcomes,
 )
+from onethrone.harness.workloads.rates import MeteredClients, Rates, default_rates
 from onethrone.harness.workloads.workers import (
     GENTLE_RATE_PER_S,
     RECONNECT_PAUSE_S,
@@ -75,9 +76,6 @@ from onethrone.harness.workloads.workers import (
     WorkloadOptions,
 )
 
-BRISK_WRITES_PER_S, BRISK_READS_PER_S = 20.0, 15.0
-"""The default rates of lightweight clients: total writes, and reads per server. Every 100 ms window then has a write,
-and most have a read on each server (tests/benchmarks/test_clients.py)."""
 BRISK_VALUES_MAX = 20_000
 """After this many values, about 17 minutes without bursts, the pace falls to `GENTLE_RATE_PER_S`, in bursts too:
 servers keep every value, and the history grows by 50 MB an hour."""
@@ -85,8 +83,12 @@ APPEND_TURNS, APPEND_PERIOD_S_MIN = 5, 0.5
 """The time between an appender's operations, in turns to write, and in seconds at least."""
 RETRY_TURNS = 2.5
 """At a low rate, the tries of a write that fails are this many turns apart: 0.5 s at `GENTLE_RATE_PER_S`."""
+RESTART_PERIOD_S = 0.5
+"""Minimum seconds between the tries of a `CostlyClients` worker whose outcomes are unknown: each needs a new driver."""
 REST_S_MAX = 8.0
 """Maximum number of seconds between a writer's tries, while its server fails and others commit values."""
+NOTABLE_SHARE = 0.8
+"""The user is told if costly clients get at most this share of the full rate."""
 RECENT = 200
 """A reader's second read picks one of this many most recent values."""
 SECOND_READS = 0.5
@@ -124,10 +126,11 @@ class ClusterNews(NamedTuple):
 
 
 class RegisterWorkload(Workload):
-    """The built-in workload. Half of `options.rate_per_s` are writes; None selects the fast default rates.
+    """The built-in workload. Half of `options.rate_per_s` are writes; None selects `rates.default_rates`.
 
     Args:
         leader_reads: Whether followers may refuse the final reads.
+        checks_reads: Whether a guarantee checks the results of single reads.
         appends: Whether the sessions implement `ListClient`.
         application: The application's client, if there is one.
         delays_s: The delay of each delayed replica, by host.
@@ -145,6 +148,7 @@ class RegisterWorkload(Workload):
         cluster: ClusterNews,
         *,
         leader_reads: bool = False,
+        checks_reads: bool = True,
         appends: bool = False,
         application: Application | None = None,
         delays_s: Mapping[str, float] | None = None,
@@ -152,6 +156,8 @@ class RegisterWorkload(Workload):
         super().__init__(hosts, RegisterOperations(record, self._on_commit), options)
         self._clients = clients
         self._costly = clients if isinstance(clients, CostlyClients) else None
+        self._metered = clients if isinstance(clients, MeteredClients) else None
+        self._checks_reads = checks_reads
         self._connect = connect
         self._cluster = cluster
         self._leader_reads = leader_reads
@@ -247,6 +253,20 @@ class RegisterWorkload(Workload):
         """Returns a log line that counts the writes by outcome."""
         return f"writes: {describe_outcomes(self.operations.counts['create'], 'acknowledged')}"
 
+    def advice(self) -> str | None:
+        """Returns how to get the full rate, if the clients' CPU cost has cut the default rate by a fifth or more."""
+        if self._metered is None or self.options.rate_per_s is not None:
+            return None
+        cpu_s = self._metered.operation_cpu_s()
+        actual_per_s, full_per_s = self._default_rates(cpu_s).total_per_s, self._default_rates(0.0).total_per_s
+        if actual_per_s > NOTABLE_SHARE * full_per_s:
+            return None
+        return (
+            f"the clients were limited to {actual_per_s:.0f} operations per second, because each took "
+            f"{1000 * cpu_s:.0f} ms of CPU time; to get {full_per_s:.0f}, set `command` in [clients] to a driver that "
+            "keeps its connection open (see docs/system-files.md)"
+        )
+
     # ---- the client ----
 
     def open(self, worker: ClientWorker) -> RegisterClient:
@@ -317,13 +337,17 @@ class RegisterWorkload(Workload):
             yield from self._try_write(worker)
             if worker.outcome == "ok":
                 return
-            retry_s = max(RECONNECT_PAUSE_S, RETRY_TURNS * self._periods_s()[0])
+            retry_s = max(RECONNECT_PAUSE_S, RETRY_TURNS * self._periods_s()[0], self._restart_period_s(worker))
             worker.sleep(began + retry_s - time.monotonic())
             # Back off while other servers commit values, but retry soon if they stop doing so.
             rest_s = 0.0 if self._newest == newest else min(2 * rest_s + retry_s, REST_S_MAX)
             while self._newest != newest and time.monotonic() < began + rest_s:
                 newest = self._newest
                 worker.sleep(retry_s)
+
+    def _restart_period_s(self, worker: ClientWorker) -> float:
+        """Returns the minimum seconds from a worker's last try to its next, so that restarting drivers stays cheap."""
+        return RESTART_PERIOD_S if self._costly and worker.outcome == "info" else 0.0
 
     def _try_write(self, worker: ClientWorker) -> Steps:
         """Yields one write. If no session could be opened and the server may be to blame, records that failure."""
@@ -438,9 +462,14 @@ class RegisterWorkload(Workload):
         reader.
         """
         if self.options.rate_per_s is None and self.operations.last_value < BRISK_VALUES_MAX:
-            return 1 / BRISK_WRITES_PER_S, (1 + SECOND_READS) / BRISK_READS_PER_S
-        period_s = 2 / (self.options.rate_per_s or GENTLE_RATE_PER_S)
-        return period_s, (1 + SECOND_READS) * len(self.members()) * period_s
+            rates = self._default_rates(self._metered.operation_cpu_s() if self._metered else 0.0)
+        else:
+            rates = Rates.of_total(self.options.rate_per_s or GENTLE_RATE_PER_S)
+        return 1 / rates.writes_per_s, (1 + SECOND_READS) * len(self.members()) / rates.reads_per_s
+
+    def _default_rates(self, operation_cpu_s: float) -> Rates:
+        """Returns the default rates for the current members, if one operation takes this much CPU time."""
+        return default_rates(max(1, len(self.members())), operation_cpu_s, checks_reads=self._checks_reads)
 
     def _take_turn(self) -> float:
         """Reserves the next turn to write, and returns the seconds until it."""
@@ -508,7 +537,8 @@ class _Reader:
                 if self._abandoned:
                     self._abandoned = False
                     worker.drop_session()
-                due = max(min(due, time.monotonic()), time.monotonic() - period_s / 2) + turns * period_s
+                pause_s = max(turns * period_s, self._workload._restart_period_s(worker))
+                due = max(min(due, time.monotonic()), time.monotonic() - period_s / 2) + pause_s
 
     def _await_turn(self, due: float, period_s: float) -> int:
         """Waits until `due`, and then up to `period_s` for a new commit. Returns the newest value, or 0 to skip the

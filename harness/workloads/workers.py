@@ -36,7 +36,7 @@ from onethrone.harness.workloads.operations import NO_SESSION, Caller, ClientOpe
 LOG = logging.getLogger("onethrone.workload")
 
 GENTLE_RATE_PER_S = 10.0
-"""The default operations per second for clients that may be expensive, and for servers that we did not start."""
+"""The default operations per second for expensive or custom clients, and for servers that we did not start."""
 RECONNECT_PAUSE_S = 0.2
 """Seconds between a worker's attempts to open a session, and minimum seconds between tries of a write that fails."""
 
@@ -152,6 +152,10 @@ class Workload:
     def describe(self) -> str:
         """Returns a log line that summarizes the operations so far."""
         raise NotImplementedError
+
+    def advice(self) -> str | None:
+        """Returns a line that tells the user how to make the workload test harder, or None. Call it after `stop`."""
+        return None
 
     def burst_limits(self) -> BurstLimits:
         """Returns the maximum number of sessions and the maximum rate that a burst may use now."""

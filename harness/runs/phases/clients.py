@@ -39,6 +39,8 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
         options,
         _cluster_news(context),
         leader_reads=clients.leader_reads,
+        # With committed reads, `durability` also covers each value that was read.
+        checks_reads=clients.committed_reads or "linearizable-reads" in context.run_op.enforced_opt_ins,
         appends="linearizable" in context.run_op.enforced_opt_ins,
         application=clients.application,
         delays_s=context.run_op.delays_s,

@@ -56,6 +56,8 @@ def stop_clients(context: RunContext, workload: Workload, *, with_final_reads: b
     if with_final_reads:
         _read_final_values(context, workload)
     context.progress.log(workload.describe())
+    if with_final_reads and (advice := workload.advice()):
+        context.progress.announce(advice)
 
 
 def _read_final_values(context: RunContext, workload: Workload) -> None:

@@ -36,6 +36,7 @@ from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
 from onethrone.harness.results.log_index import LogBatch
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
+from onethrone.harness.runs.servers.line_times import time_of_line
 from onethrone.harness.runs.servers.unmatched import UnmatchedLines, has_matched
 from onethrone.harness.systems.interface import (
     ServerSpec,
@@ -245,6 +246,8 @@ class Intake:
         for op in ops:
             if isinstance(op, tuple):
                 f, value, at = op
+                if f == "state" and at == HostTime():
+                    at = time_of_line(line, self._window(host), self._injectors[host].wall_clock)
                 reasons.append(self._record(host, f, value, at.later(shift_ns)))
             else:
                 reasons.append(op)

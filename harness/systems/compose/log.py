@@ -5,7 +5,8 @@ Each member logs its own names when it starts, so the members' parsers together 
 
 The rules:
 
-1.  A line is timestamped when it is read, because a container may use any time zone.
+1.  A report gets the time at which its line appeared, because a container may use any time zone.
+    `harness.runs.servers.line_times` refines that.
 2.  Starts and stops come from the host, not from the log. Each process gets a new reader. So does a logged shutdown,
     because the old reader would skip the lines after it, and a leader may step down long before it exits.
 3.  If a leader's name is unknown, the report only says that the server is a follower. This cannot cause a violation.

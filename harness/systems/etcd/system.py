@@ -155,7 +155,7 @@ class Etcd:
                 snapshot_writes=kept_entries if thresholds.are_known(settings) and not self._members else 0,
             ),
             words=RAFT,
-            clients=ClientSpec(sessions, read_mode=settings.reads, committed_reads=True, lightweight=True),
+            clients=ClientSpec(sessions, read_mode=settings.reads, committed_reads=True),
             settings={
                 "heartbeat_ms": settings.heartbeat_ms,
                 "election_ms": settings.election_ms,

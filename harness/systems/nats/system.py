@@ -142,7 +142,6 @@ class Nats:
                 NatsClients(settings.client_port, settings.streams),
                 read_mode="leader",
                 committed_reads=True,
-                lightweight=True,
             ),
             settings={
                 "streams": settings.streams,

@@ -169,7 +169,10 @@ class PySyncObj:
                 snapshot_writes=settings.log_compaction_min_entries if thresholds.are_known(settings) else 0,
             ),
             words=RAFT,
-            clients=ClientSpec(JsonLinesClients(settings.client_port), read_mode="local", committed_reads=True),
+            # The schedules that reproduce its known bugs were found and shrunk at the gentle rate.
+            clients=ClientSpec(
+                JsonLinesClients(settings.client_port), read_mode="local", committed_reads=True, lightweight=False
+            ),
             settings={"version": settings.version, "sha256": release.sha256(settings.version), **timing},
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"pysyncobj {settings.version}",

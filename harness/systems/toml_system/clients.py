@@ -19,6 +19,7 @@ from __future__ import annotations
 import json
 import math
 import re
+import statistics
 from collections.abc import Collection
 
 import msgspec
@@ -49,7 +50,13 @@ _TIMED_OPENS = 8
 """How many sessions must have opened before we trust the measured start time of a driver."""
 _BURST_CPU_S = 2.0
 """A host gets as many drivers for bursts as it can start in this much CPU time. This also limits their memory."""
-_COMMAND_BURSTS = BurstLimits(sessions=24, rate_per_s=20.0)
+_BURST_CORES = 0.5
+"""The CPU that the clients may use during a burst, unless that leaves less than the rate of `_LEAST_BURSTS`."""
+_LEAST_BURSTS = BurstLimits(sessions=24, rate_per_s=20.0)
+_COMMAND_CPU_S = 0.025
+"""The CPU time that we assume for a shell command until it has been measured. It is typical of a Go program."""
+_COST_SAMPLES = 15
+"""The number of recent measurements from which the CPU time of an operation is estimated."""
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -66,10 +73,28 @@ class Response(msgspec.Struct, frozen=True):
     """The shortest time that a driver has taken to start; 0 if none was timed."""
     cpu_s: float = 0.0
     """The CPU time of the last start that was timed."""
+    operation_cpu_s: float | None = None
+    """The mean CPU time of the latest operations, if the host has just measured it."""
+
+
+class OperationCost:
+    """Estimates the CPU time of one operation from the hosts' measurements. `cpu_s` is the guess to begin with."""
+
+    def __init__(self, cpu_s: float) -> None:
+        self.cpu_s = cpu_s
+        self._samples_s: list[float] = []
+
+    def add(self, sample_s: float) -> None:
+        """Updates `cpu_s` with a measurement. The median ignores rare costly work, such as a login or `read_all`."""
+        # The list is replaced and never changed, so threads need no lock. A race only loses one measurement.
+        self._samples_s = [*self._samples_s, sample_s][-_COST_SAMPLES:]
+        self.cpu_s = statistics.median_low(self._samples_s)
 
 
 class CommandClients:
-    """Opens client sessions for a system file's `[clients]` table. Implements `Clients` and `CostlyClients`.
+    """Opens client sessions for a system file's `[clients]` table.
+
+    Implements `Clients`, `CostlyClients` and `MeteredClients`.
 
     Args:
         port: The port on which `clients_on_host` listens.
@@ -88,6 +113,7 @@ class CommandClients:
         self._warnings: set[str] = set()
         self._starts_s: list[float] = []
         self._start_cpu_s = math.inf
+        self._cost = OperationCost(0.0 if driver else _COMMAND_CPU_S)
 
     def connect(
         self, connect: Connect, deadline_s: float, *, burst: bool = False
@@ -97,8 +123,8 @@ class CommandClients:
         Raises `ClientError` if the driver fails to start, and TimeoutError if it is still starting after `deadline_s`.
         """
         if not self._driver:
-            return CommandRegisters(connect(self._port), deadline_s, self._not_written, self._warnings)
-        session = DriverRegisters(connect(self._port), deadline_s)
+            return CommandRegisters(connect(self._port), deadline_s, self._cost, self._not_written, self._warnings)
+        session = DriverRegisters(connect(self._port), deadline_s, self._cost)
         try:
             opened = session.open(burst=burst, via=self._via, start_s=self._known_start_s())
         except (ClientError, TimeoutError):
@@ -114,10 +140,19 @@ class CommandClients:
         return self.connect(connect, deadline_s, burst=True)
 
     def burst_limits(self) -> BurstLimits:
-        """Returns the limits of a burst, based on the CPU cost of starting a driver if that has been measured."""
-        if not self._starts_s:
-            return _COMMAND_BURSTS
-        return BurstLimits(sessions=min(BurstLimits().sessions, math.ceil(_BURST_CPU_S / self._start_cpu_s)))
+        """Returns the limits of a burst, based on the CPU time that it takes to start a driver and to do a write."""
+        sessions, rate_per_s = BurstLimits()
+        if self._starts_s:
+            sessions = min(sessions, math.ceil(_BURST_CPU_S / self._start_cpu_s))
+        else:
+            sessions = _LEAST_BURSTS.sessions
+        if rate_per_s * self._cost.cpu_s > _BURST_CORES:
+            rate_per_s = max(_LEAST_BURSTS.rate_per_s, _BURST_CORES / self._cost.cpu_s)
+        return BurstLimits(sessions, rate_per_s)
+
+    def operation_cpu_s(self) -> float:
+        """Returns the CPU seconds that a recent operation typically took on its host."""
+        return self._cost.cpu_s
 
     def _known_start_s(self) -> float:
         """Returns the shortest measured start time of a driver in seconds, or 0 if too few were measured.
@@ -128,7 +163,14 @@ class CommandClients:
 
 
 class _HostSession(ClientSession):
-    """A connection to `clients_on_host`, over which requests and responses travel as JSON lines."""
+    """A connection to `clients_on_host`, over which requests and responses travel as JSON lines.
+
+    It passes the host's measurements of CPU time to `cost`.
+    """
+
+    def __init__(self, connection: SocketLike, deadline_s: float, cost: OperationCost) -> None:
+        super().__init__(connection, deadline_s)
+        self._cost = cost
 
     def _exchange(
         self, operation: str, value: int, within_s: float, transit_s: float = 0.0, key: int = 0, **fields: float
@@ -141,9 +183,12 @@ class _HostSession(ClientSession):
         request = json.dumps({"do": operation, "key": key, "value": value, "within_s": within_s, **fields}).encode()
         try:
             line = self._exchange_line(request, within_s + transit_s, _RESPONSE_BYTES_MAX)
-            return msgspec.convert(json.loads(line), Response)
+            response = msgspec.convert(json.loads(line), Response)
         except (OSError, EOFError, ValueError, RecursionError, msgspec.ValidationError) as error:
             raise self._fail(describe_error(error)) from None
+        if response.operation_cpu_s is not None:
+            self._cost.add(response.operation_cpu_s)
+        return response
 
 
 class DriverRegisters(_HostSession):
@@ -201,9 +246,14 @@ class CommandRegisters(_HostSession):
     """
 
     def __init__(
-        self, connection: SocketLike, deadline_s: float, not_written: Collection[int], warnings: set[str]
+        self,
+        connection: SocketLike,
+        deadline_s: float,
+        cost: OperationCost,
+        not_written: Collection[int],
+        warnings: set[str],
     ) -> None:
-        super().__init__(connection, deadline_s)
+        super().__init__(connection, deadline_s, cost)
         self._not_written = not_written
         self._warnings = warnings
 

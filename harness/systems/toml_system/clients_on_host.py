@@ -23,6 +23,8 @@ The rules:
 5.  Only root and the owner of this program's folder, the controller's SSH user, may open a session.
 6.  Bursts of load have their own pool of drivers, so they never delay other sessions. The client for a proxy also
     has its own pool, whose drivers get the variable ONETHRONE_VIA.
+7.  Now and then a response has `operation_cpu_s`, the mean CPU time of the latest operations. The controller derives
+    the rate of operations from it.
 """
 
 from __future__ import annotations
@@ -38,6 +40,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 if TYPE_CHECKING or __package__:
@@ -65,12 +68,43 @@ RESTART_PAUSE_S = 1.0
 """Seconds to wait after a driver has failed to start, before the next attempt."""
 BIND_S = 5.0
 """Maximum number of seconds to wait for our port, which the previous instance of this program may still hold."""
+SAMPLE_OPERATIONS = 16
+"""The number of operations whose CPU time is measured together. The kernel counts it in steps of 10 ms."""
 
 Response = dict[str, Any]
 
 
 class NoAnswer(Exception):
     """A client did not answer properly. The message says why."""
+
+
+class CpuMeter:
+    """Measures the CPU time per operation. `cpu_s` returns the CPU seconds that have been used so far. Thread-safe."""
+
+    def __init__(self, cpu_s: Callable[[], float]) -> None:
+        self._cpu_s = cpu_s
+        self._lock = threading.Lock()
+        self._operations = 0
+        self._used_s: float | None = None
+        """The CPU seconds that had been used when the current sample began."""
+
+    def count(self) -> Response:
+        """Counts a finished operation. Returns the extra fields of its response, which are empty within a sample."""
+        with self._lock:
+            if self._used_s is None:  # the first operation may include the client's start and its login
+                self._used_s = self._cpu_s()
+                return {}
+            self._operations += 1
+            if self._operations < SAMPLE_OPERATIONS:
+                return {}
+            before_s, self._used_s, self._operations = self._used_s, self._cpu_s(), 0
+            return {"operation_cpu_s": max(0.0, self._used_s - before_s) / SAMPLE_OPERATIONS}
+
+
+def _own_cpu_s() -> float:
+    """Returns the CPU seconds of this program and of the commands that it has run to their end."""
+    times = os.times()
+    return times.user + times.system + times.children_user + times.children_system
 
 
 class ClientProcess:
@@ -96,6 +130,7 @@ class ClientProcess:
             os.set_blocking(pipe.fileno(), False)
         self._stderr = b""
         self._stderr_lock = threading.Lock()
+        self.meter = CpuMeter(self.cpu_s)
         threading.Thread(target=self._follow_stderr, daemon=True).start()
 
     def _follow_stderr(self) -> None:
@@ -309,6 +344,9 @@ class ControllerSession:
     if the system runs one command for each operation.
     """
 
+    _command_meter = CpuMeter(_own_cpu_s)
+    """Measures the commands of all sessions together, including what it costs this program to start them."""
+
     def __init__(self, commands: Commands, pools: list[DriverPool], connection: socket.socket) -> None:
         self._commands = commands
         self._pools = pools
@@ -370,7 +408,8 @@ class ControllerSession:
         if operation == "append":
             command = command.replace("{key}", str(key))
         with contextlib.closing(ClientProcess(self._commands, command)) as client:
-            return client.run(within_s, bytes_max, self._connection)
+            response = client.run(within_s, bytes_max, self._connection)
+        return response | self._command_meter.count()
 
     def _ask_driver(self, operation: str, key: int, value: int, within_s: float, bytes_max: int) -> Response:
         """Sends one operation to the session's driver, and returns a response with its answer. Raises NoAnswer.
@@ -393,7 +432,7 @@ class ControllerSession:
         finally:
             if self._driver is None:
                 driver.close()
-        return {"code": 0, "stdout": answer, "stderr": ""}
+        return {"code": 0, "stdout": answer, "stderr": ""} | driver.meter.count()
 
 
 def _is_definite(answer: str, operation: str, value: int) -> bool:

@@ -3,7 +3,7 @@
 `server.log` holds the output of `start`, mixed with lines from `commands_on_host`, among them the answers
 to polls. `[patterns]` turns the server's lines into updates, and `[poll]` the answers. Both go into one
 `ProcessStateTracker`, and each change of that is a report. A report gets the time at which its line appeared in
-the log, so we never have to parse a timestamp.
+the log. `harness.runs.servers.line_times` refines that with the line's timestamp, so a file never has to describe one.
 
 The rules:
 

@@ -255,11 +255,17 @@ class TomlSystem:
         keys: dict[str, tuple[object, str]] = {
             "step_down": (file.step_down, "graceful step-downs are not tested"),
             "data_dir": (file.data_dir or images.image_of(file.programs), "disk faults are not injected"),
+            "[poll]": (self.polls, "no status request cross-checks the log"),
+            "[shortest_timeouts]": (file.shortest_timeouts, "campaigns cannot shorten timeouts to get more failovers"),
             "[stored]": (file.stored.command, "a term or vote that was not persisted will rarely be detected"),
             "[lowest_thresholds]": (file.lowest_thresholds, "a run may never fill a batch or take a snapshot"),
             "snapshot_writes": (file.snapshot_writes, "a follower may miss too few writes to need a snapshot"),
             "[events] snapshot": (self._events.get("snapshot"), "snapshots are not counted"),
         }
+        if file.clients is None:
+            keys["[clients]"] = (None, "lost writes and stale reads are not detected")
+        else:
+            keys["[clients] command"] = (file.clients.command, "each operation starts a process, which limits the rate")
         for name in ("looking", "vote granted", "elected"):
             keys[f"[events] {name}"] = (self._events.get(name), "this event cannot trigger a fault")
         return {} if file.compose else {key: loss for key, (value, loss) in keys.items() if not value}

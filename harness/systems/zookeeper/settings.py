@@ -56,7 +56,7 @@ class ZooKeeperSettings(SystemSettings, frozen=True):
     def clients(self) -> ClientSpec:
         """How clients write to the servers, and read from them."""
         sessions = ZooKeeperClients(self.client_port, sync=self.reads == "sync")
-        return ClientSpec(sessions, read_mode=self.reads, committed_reads=True, lightweight=True)
+        return ClientSpec(sessions, read_mode=self.reads, committed_reads=True)
 
     @property
     def ports(self) -> tuple[ServerPort, ...]:

@@ -226,6 +226,36 @@ def test_a_read_of_the_new_leaders_first_value_waits_at_the_paused_leader(tmp_pa
         until(lambda: [write.value, None] in [op.value for op in ops_of(tmp_path, "read", "ok", "n1")])
 
 
+class Metered(Kept):
+    """Clients that report a fixed CPU time for each operation."""
+
+    cpu_s = 0.0
+
+    def operation_cpu_s(self) -> float:
+        return self.cpu_s
+
+
+@pytest.mark.parametrize(
+    ("cpu_s", "rate_per_s", "writes_per_s", "advice"),
+    [
+        (0.001, None, 20, None),
+        (0.01, None, 10.625, "limited to 25 operations per second, because each took 10 ms of CPU time; to get 50,"),
+        (0.5, None, 5, "limited to 10 operations per second"),
+        (0.5, 200, 100, None),
+    ],
+)
+def test_costly_clients_get_a_lower_default_rate_and_the_user_is_told(
+    tmp_path: Path, cpu_s: float, rate_per_s: float | None, writes_per_s: float, advice: str | None
+) -> None:
+    clients = Metered()
+    with Writer(tmp_path / "history.jsonl") as history:
+        work = workload(clients, history, rate_per_s=rate_per_s)
+        clients.cpu_s = cpu_s
+        assert 1 / work._periods_s()[0] == pytest.approx(writes_per_s)
+        assert (work.advice() is None) == (advice is None)
+        assert (advice or "") in (work.advice() or "")
+
+
 def test_the_default_pace_falls_in_a_long_run_but_a_given_rate_stays(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,9 +14,16 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.systems.toml_system.clients import CommandClients, parse_values
-from onethrone.harness.systems.toml_system.clients_on_host import ClientProcess
+from onethrone.harness.systems.toml_system.clients_on_host import SAMPLE_OPERATIONS, ClientProcess
 from onethrone.harness.systems.toml_system.commands_on_host import Commands
-from onethrone.harness.workloads.interface import ClientNotStarted, ListClient, OperationFailed, OutcomeUnknown
+from onethrone.harness.workloads.interface import (
+    BurstLimits,
+    ClientNotStarted,
+    ListClient,
+    OperationFailed,
+    OutcomeUnknown,
+)
+from onethrone.harness.workloads.rates import default_rates
 from tests.harness.systems.toml_system.on_host import Server, running
 from tests.support.addresses import network
 from tests.support.pythons import PYTHONS
@@ -122,6 +129,34 @@ def test_a_burst_has_few_drivers_if_their_start_takes_much_cpu_time(start: str, 
     with sessions(command=f"{sys.executable} -Sc 'import time\n{start}'; {DRIVER}", address=address):
         clients.connect(lambda port: socket.create_connection((address, port), 60), 60).close()
     assert (clients.burst_limits().sessions < 10) is is_costly
+
+
+SPIN = "i=0; while test $i -lt 15000; do i=$((i + 1)); done"
+"""A shell command that takes roughly 20 ms of CPU time."""
+
+
+@pytest.mark.parametrize(
+    ("table", "is_costly"),
+    [
+        ({"command": "while read -r _; do echo ok; done"}, False),
+        ({"command": f"while read -r _; do ({SPIN}); echo ok; done"}, True),
+        ({"write": SPIN}, True),
+    ],
+    ids=["cheap driver", "driver that starts processes", "shell command"],
+)
+def test_the_measured_cpu_time_of_operations_limits_their_rate(table: dict[str, str], is_costly: bool) -> None:
+    address, clients = f"{network()}.1", CommandClients(PORT, driver="command" in table)
+    guess_s = clients.operation_cpu_s()
+    with (
+        sessions(sys.executable, address, **table),
+        contextlib.closing(clients.connect(lambda port: socket.create_connection((address, port), 60), 60)) as client,
+    ):
+        for value in range(SAMPLE_OPERATIONS + 1):
+            client.write(value + 1)
+    assert (default_rates(3, clients.operation_cpu_s()) != default_rates(3)) is is_costly
+    assert (clients.burst_limits().rate_per_s < BurstLimits().rate_per_s) is is_costly
+    if is_costly:
+        assert clients.operation_cpu_s() != guess_s
 
 
 def test_a_driver_that_gives_no_definite_answer_is_killed() -> None:

@@ -49,6 +49,7 @@ def test_etcd_passes_the_check_and_its_logs_can_be_checked_again() -> None:
     assert codes >= {"matched", "write-works", "read-works", "missing-works", "read-all-works", "restarts", "held"}
     seen = {finding["subject"] for finding in result["findings"] if finding["code"] == "event-seen"}
     assert seen >= {"looking", "vote granted", "elected"}
-    assert [finding["subject"] for finding in result["findings"] if finding["code"] == "unstated"] == ["[stored]"]
+    unstated = {finding["subject"] for finding in result["findings"] if finding["code"] == "unstated"}
+    assert unstated == {"[poll]", "[shortest_timeouts]", "[stored]"}
     assert {finding["topic"] for finding in result["findings"] if finding["level"] == "problem"} <= {"Guarantees"}
     assert onethrone(*shown("check", "--log"), "--json").expect(0).json["servers"] == result["servers"]

@@ -1,0 +1,48 @@
+"""Tells the user, in one line for each of their own systems, how a campaign could test it harder.
+
+A built-in system declares its timeouts, thresholds and commands. A system file has to declare them, too, or the
+campaign silently does without:
+
+    thing.toml would be tested harder with [shortest_timeouts] and step_down; `onethrone system check` explains why
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.plan import speedup
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.systems import explain, registry
+from onethrone.nemesis.formatting import join_names
+
+IMPORTANT_KEYS = (
+    "[clients]",
+    "[clients] command",
+    "[shortest_timeouts]",
+    "[lowest_thresholds]",
+    "data_dir",
+    "step_down",
+)
+"""The optional keys of a system file that matter most to a campaign. `onethrone system check` lists the others, too."""
+
+
+def for_campaign(plan: plans.CampaignPlan) -> list[str]:
+    """Returns a line for each of the user's system files and Compose files that limits what the campaign can test."""
+    runs = (plans.any_run(plan, target) for target in plan.targets)
+    return list(dict.fromkeys(hint for run in runs if run for hint in _hints(run)))
+
+
+def _hints(run: Plan) -> Iterator[str]:
+    """Yields the line for a run's system, if the user wrote its file and could add to it."""
+    if run.attach.enabled or registry.in_catalog(run.system) or registry.file_of(run.system) is None:
+        return
+    name = Path(run.system).name
+    if registry.is_compose(run.system):
+        if speedup.fastest(run) == 1:
+            yield f"{name} runs only with its own timeouts; a copy with shorter timeouts would get more failovers"
+        return
+    unstated = explain.unstated(system_of(run))
+    if missing := [key for key in IMPORTANT_KEYS if key in unstated]:
+        yield f"{name} would be tested harder with {join_names(missing)}; `onethrone system check` explains why"
