@@ -251,13 +251,14 @@ def _in_simulator(options: _Options, folder: Path) -> int:
             policy=policy,
             bug=options.planted_bug,
         )
+    missing = _missing_symptoms(options.run, folder)
     if options.as_json:
         paths = {"folder": str(folder), "test": str(shrunk.test), "schedule": str(folder / "schedule.json")}
-        click.echo(json.dumps(shrunk._asdict() | paths))
+        click.echo(json.dumps(shrunk._asdict() | paths | {"missing_symptoms": missing}))
     else:
         again = shlex.join(["onethrone", "simulate", "--schedule", str(folder)])
         steps = [_pytest(str(shrunk.test)), again if progress.verbose else ""]
-        _conclude(shrunk, shrunk.complete, folder, [], steps, options.quiet)
+        _conclude(shrunk, shrunk.complete, folder, [_missing_row(missing)], steps, options.quiet)
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.PASSED
 
 
@@ -278,6 +279,18 @@ def _simulated_goal(options: _Options, progress: Progress) -> tuple[str, Warning
         progress.announce(f"searching with --fail-on {code}, so the saved run and its test fail on this warning")
         return goals.guarantee_of(goal), WarningPolicy(fail_on=(code,))
     return goal, policy
+
+
+def _missing_symptoms(run: Path, shrunk_run: Path) -> list[str]:
+    """Returns the symptoms of the RUN argument that the shrunk run does not show. A schedule file has none."""
+    from onethrone.harness.series.symptoms import missing_symptoms
+
+    return missing_symptoms(run, [shrunk_run]) if run.is_dir() else []
+
+
+def _missing_row(missing: list[str]) -> Row:
+    """Returns the summary's row for the missing symptoms, which is empty if there are none."""
+    return "Missing", ["This case shows only some of the original symptoms. It lacks:", *missing] if missing else []
 
 
 def _pytest(test: str) -> str:
@@ -389,13 +402,15 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         )
     cases = {case.guarantee: case.below(folder) for case in shrunk.cases}
     test = cases.pop(shrunk.guarantee).test or None
+    missing = _missing_symptoms(options.run, folder / "failing")
     if options.as_json:
         paths = {"folder": str(folder), "test": test, "schedule": str(folder / "schedule.json")}
-        click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths))
+        click.echo(json.dumps(msgspec.to_builtins(shrunk) | paths | {"missing_symptoms": missing}))
     else:
         rate = f"in {shrunk.case_failures} of {plural(shrunk.case_runs, 'run')}"
         others = f"cases that violate {join_with_and(list(cases))} are in {folder / CASES}" if cases else ""
-        rows: list[Row] = [("Fails", shrunk.rates if progress.verbose else rate), ("Also", others)]
+        rows: list[Row] = [("Fails", shrunk.rates if progress.verbose else rate)]
+        rows += [_missing_row(missing), ("Also", others)]
         again = _pytest(test) if test else f"onethrone run --schedule {shlex.quote(str(folder))}"
         if code := goals.warning_code(shrunk.guarantee):
             rows[0] = ("Occurs", rate)

@@ -90,7 +90,7 @@ class CatalogRow:
     seed: str = ""
     length_s: float | None = None
     faults: int | None = None
-    epochs: int | None = None
+    failovers: int | None = None
     violations: int | None = None
     sentence: str = ""
     first: str = ""
@@ -128,7 +128,6 @@ class _Result(msgspec.Struct):
     checked: bool = True
     violations: list[_Violation] = []
     more_violations: int = 0
-    stats: dict[str, Any] = {}
 
 
 class _Impact(msgspec.Struct):
@@ -143,6 +142,7 @@ class _Results(msgspec.Struct):
     valid: bool | str
     outcome: str = ""
     summary: str = ""
+    failovers: int | None = None
     run: dict[str, Any] = {}
     counts: dict[str, Any] = {}
     results: dict[str, _Result] = {}
@@ -163,7 +163,7 @@ class _CampaignSummary(msgspec.Struct):
     systems: list[str] = []
     active_s: float | None = None
     faults: int | None = None
-    epochs: int | None = None
+    failovers: int | None = None
 
 
 class _FirstOp(msgspec.Struct):
@@ -422,12 +422,6 @@ def _results_fields(text: bytes) -> dict[str, Any]:
     violated = [result for result in results.results.values() if _fails_run(result)]
     violations = [violation for result in violated for violation in result.violations]
     first = min(violations, key=lambda violation: violation.time, default=None)
-    unique, exclusive = (results.results.get(name) for name in ("unique-leader", "mutual-exclusion"))
-    elections = None
-    if unique:
-        elections = unique.stats.get("epochs")
-    elif exclusive:
-        elections = exclusive.stats.get("tenures")
     verified = results.counts.get("faults_verified")
     numbers = verified.values() if isinstance(verified, dict) else ()
     named = {name: _text(results.run.get(name)) for name in ("system", "seed") if results.run.get(name) is not None}
@@ -436,7 +430,7 @@ def _results_fields(text: bytes) -> dict[str, Any]:
         "sentence": results.summary,
         "length_s": _number(results.run.get("length_s")),
         "faults": sum(n for n in numbers if isinstance(n, int)) if verified is not None else None,
-        "epochs": _count(elections),
+        "failovers": results.failovers,
         "violations": sum(len(result.violations) + result.more_violations for result in violated),
         "impact": " ".join(impact.text for impact in results.impact[:2]),
         "first": first.message if first else "",
@@ -481,7 +475,8 @@ def _campaign_fields(text: bytes) -> dict[str, Any]:
     except msgspec.ValidationError:
         return {}
     system = _text(", ".join(dict.fromkeys(system.partition(" ")[0] for system in summary.systems)))
-    return {"system": system, "length_s": _number(summary.active_s), "faults": summary.faults, "epochs": summary.epochs}
+    counts = {"faults": summary.faults, "failovers": summary.failovers}
+    return {"system": system, "length_s": _number(summary.active_s), **counts}
 
 
 def _shrunk_run_fields(tree: Tree, folder: Path, kind: str) -> dict[str, Any]:
@@ -503,11 +498,6 @@ def _number(value: object) -> float | None:
     return float(value) if isinstance(value, int | float) and abs(value) < 1e15 else None
 
 
-def _count(value: object) -> int | None:
-    """Returns an untrusted value if it is an integer, or else None."""
-    return value if isinstance(value, int) else None
-
-
 # ---- queries -------------------------------------------------------------------------------------------------------
 
 SORTS: dict[str, Callable[[CatalogRow], Any]] = {
@@ -519,10 +509,10 @@ SORTS: dict[str, Callable[[CatalogRow], Any]] = {
     "seed": lambda row: (len(row.seed), row.seed) if row.seed else None,
     "lasted": lambda row: row.length_s,
     "faults": lambda row: row.faults,
-    "epochs": lambda row: row.epochs,
+    "failovers": lambda row: row.failovers,
     "first": lambda row: row.first_s,
 }
-DESCENDING = frozenset({"when", "lasted", "faults", "epochs"})
+DESCENDING = frozenset({"when", "lasted", "faults", "failovers"})
 """The columns that sort in descending order by default."""
 
 
@@ -538,6 +528,8 @@ class Query:
     sort: str = "when"
     order: str = ""
     """ "up" or "down"; empty is what suits the column."""
+    trials: str = ""
+    """The path of the shrink whose trial runs are shown."""
 
     @property
     def descending(self) -> bool:
@@ -548,7 +540,8 @@ class Query:
 def select(rows: list[CatalogRow], query: Query) -> list[CatalogRow]:
     """Returns the matching rows, sorted. Rows without a value in the sort column come last; ties are newest first.
 
-    The rows inside a series follow it, in the same order among themselves.
+    The rows inside a series follow it, in the same order among themselves. A shrink has dozens of trial runs, so they
+    are listed only if `query.trials` names it, or if a text search finds them and not the shrink itself.
     """
     terms, seeds = _parse_search(query.q)
     matches = [
@@ -558,6 +551,9 @@ def select(rows: list[CatalogRow], query: Query) -> list[CatalogRow]:
         and all(word in row.search_text for word in terms)
         and all(row.seed == seed for seed in seeds)
     ]
+    owners, found = shrinks_of_trials(rows), {row.path for row in matches}
+    folded = {shrink for shrink in owners.values() if shrink != query.trials and (shrink in found or not query.q)}
+    matches = [row for row in matches if owners.get(row.path) not in folded]
     key = SORTS.get(query.sort, SORTS["when"])
     matches.sort(key=lambda row: (-row.when, row.path))
     sortable = [row for row in matches if key(row) is not None]
@@ -565,6 +561,13 @@ def select(rows: list[CatalogRow], query: Query) -> list[CatalogRow]:
     ordered = sortable + [row for row in matches if key(row) is None]
     position = {row.path: index for index, row in enumerate(ordered)}
     return sorted(ordered, key=lambda row: [position[path] for path in lineage(row, position)])
+
+
+def shrinks_of_trials(rows: list[CatalogRow]) -> dict[str, str]:
+    """Maps the path of each trial run of a shrink to the path of that shrink."""
+    shrinks = {row.path for row in rows if row.kind == "shrink"}
+    lineages = (lineage(row, shrinks) for row in rows if shrinks)
+    return {paths[-1]: paths[-2] for paths in lineages if len(paths) > 1}
 
 
 def lineage(row: CatalogRow, paths: Container[str]) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -13,7 +14,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from onethrone.harness.report.formatting import duration, thousands, timestamp
 from onethrone.harness.serve import trends
-from onethrone.harness.serve.catalog import FILTERS, CatalogRow, Query, choices, lineage, select
+from onethrone.harness.serve.catalog import FILTERS, CatalogRow, Query, choices, lineage, select, shrinks_of_trials
 from onethrone.harness.serve.live import LiveRun
 from onethrone.harness.serve.tree import NotFound, Tree
 from onethrone.harness.watch.status import WINDOW_NS, RunStatus
@@ -34,10 +35,10 @@ COLUMNS = {
     "seed": "Seed",
     "lasted": "Duration",
     "faults": "Faults",
-    "epochs": "Elections",
+    "failovers": "Failovers",
     "first": "What happened",
 }
-NUMBERS = frozenset({"seed", "lasted", "faults", "epochs"})
+NUMBERS = frozenset({"seed", "lasted", "faults", "failovers"})
 
 
 @cache
@@ -82,14 +83,15 @@ def size(number: int) -> str:
 def table(rows: list[CatalogRow], query: Query, page: int, results: str, *, more: bool, part: bool) -> bytes:
     """Renders one page of the runs and campaigns that match the query. With `part`, renders only the table."""
     matches = select(rows, query)
-    paths = {row.path for row in matches}
+    paths, owners = {row.path for row in matches}, shrinks_of_trials(rows)
     pages = max(1, -(-len(matches) // PAGE_ROWS))
     page = min(max(page, 1), pages)
     return _render(
         "table.html" if part else "runs.html",
         rows=matches[(page - 1) * PAGE_ROWS : page * PAGE_ROWS],
         matches=len(matches),
-        all=len(rows),
+        all=len(rows) - sum(1 for path in owners if path not in paths),
+        trials=Counter(owners.values()),
         more=more,
         query=query,
         page=page,

@@ -108,12 +108,13 @@ LOSES = (*FORGETS, "double-vote", "epoch-reused", "two-leaders", "lost-write")
 
 
 def run_of_target(target: str, *codes: str) -> tuple[str, JobOutcome]:
-    """A run of one of `WITH_FAST_VARIANTS` with 12 elections, in which most fault types were generated."""
+    """A run of one of `WITH_FAST_VARIANTS` with 12 elections, 9 failovers, and most fault types."""
     system = target.removesuffix("-fast")
     outcome = failing(*codes, system=system) if codes else JobOutcome(passed=1)
     outcome.system = {"pysyncobj": "pysyncobj 0.3.14", "etcd": "etcd 3.4.23"}[system]
     effective = [fault_type for fault_type in default_fault_types() if fault_type not in ("disk-slow", "cpu-throttle")]
     outcome.coverage = Coverage({fault_type: {"leader": 1} for fault_type in effective}, {"disk-slow": 1}, epochs=12)
+    outcome.coverage.failovers = 9
     outcome.checked = dict.fromkeys(("unique-leader", "durability", "convergence", "availability", "no-crash"), 1)
     outcome.untried = {"epochs": 1, "stepping-down": 1}
     outcome.longest = LongestTimes(3.2, 1.0, 3.4, 1.1)

@@ -253,6 +253,21 @@ def label(name: str, speedup: float) -> str:
     return name if speedup == 1 else f"{name} ({speedup:g}x shorter timeouts)"
 
 
+def variants_by_name(systems: Iterable[SystemResult]) -> dict[str, list[SystemResult]]:
+    """Groups the results of each target and its fast variants under their system's name, in the same order."""
+    variants: dict[str, list[SystemResult]] = {}
+    for system in systems:
+        variants.setdefault(system.name, []).append(system)
+    return variants
+
+
+def combined_rate(systems: Collection[SystemResult]) -> Rate:
+    """Adds up the runs of these targets. The rate has a speedup only if all of the runs had shortened timeouts."""
+    speedup = min((system.speedup for system in systems if system.counts.completed), default=1)
+    failed, runs = sum(each.counts.failed for each in systems), sum(each.counts.completed for each in systems)
+    return Rate(failed, runs, speedup)
+
+
 def impact(failure: Failure) -> list[str]:
     """Returns sentences about a failed run's impact, worst first, or else the title of its first violation."""
     return failure.impact or [f"{_title(failure.signature.guarantee, failure.signature.code, failure)}."]
@@ -373,7 +388,7 @@ def results(
         if runs.failed:
             its_failures = [failure for failure in distinct if target in failure.targets]
             word = "expected" if expected else "failed"
-            outcome = _describe_failures(its_failures, Rate(runs.failed, runs.completed, speedup))
+            outcome = describe_failures(its_failures, runs.completed, speedup)
         elif runs.suspected.came_back:
             word = "expected" if expected else "failed"
             outcome = "These runs found a violation that was also reproduced with your normal timeouts."
@@ -383,13 +398,8 @@ def results(
             word, outcome = "failed", f"The servers logged errors in {quantity(runs.with_errors, 'run')}."
         elif reason := _why_inconclusive(runs, bool(bug) or expected, target in ours and canary_missed):
             word, outcome = "inconclusive", reason
-        elif runs.warnings:
-            word, outcome = (
-                "passed",
-                f"No violations were found, but {quantity(runs.with_warnings, 'run')} had warnings.",
-            )
         else:
-            word, outcome = "passed", "No violations were found."
+            word, outcome = "passed", describe_passed(runs)
         if runs.with_errors and word != "failed":
             outcome += f" The servers logged errors in {quantity(runs.with_errors, 'run')}."
         untestable = totals.untestable.get(target, Untestable())
@@ -458,20 +468,31 @@ def worst_impact(of_system: Sequence[SystemFailure], speedup: float | None = Non
     return worst.title, sum(failed for each, failed in rates if each.code == worst.code)
 
 
-def _describe_failures(its_failures: list[SystemFailure], row: Rate) -> str:
-    """Describes the worst impact in one target's runs, how often it occurred, and the number of other failures."""
-    here = [failure for failure in its_failures if any(_failed_at_same_speed(rate, row) for rate in failure.rates)]
+def describe_failures(failures: list[SystemFailure], completed: int, speedup: float | None = None) -> str:
+    """Describes the worst impact in a system's `completed` runs, how often it occurred, and the other failures.
+
+    If `speedup` is given, only runs with that speedup count.
+    """
+    here = [each for each in failures if any(rate.failed and speedup in (None, rate.speedup) for rate in each.rates)]
     if not here:  # there are more groups than `GROUPS_MAX`
         return "A guarantee was violated."
-    title, runs = worst_impact(here, row.speedup)
-    often = "" if row.runs == 1 else f" in {quantity(runs, 'run')}"
+    title, runs = worst_impact(here, speedup)
+    often = "" if completed == 1 else f" in {quantity(runs, 'run')}"
     others = f" It also had {quantity(len(here) - 1, 'other failure')}." if len(here) > 1 else ""
     return f"{title}{often}.{others}"
 
 
-def _failed_at_same_speed(rate: Rate, row: Rate) -> bool:
-    """Returns True if `rate` has failed runs with the same speedup as `row`."""
-    return bool(rate.failed) and rate.speedup == row.speedup
+def describe_passed(runs: RunCounts) -> str:
+    """Says that these runs had no violations, and how many of them had warnings."""
+    if runs.warnings:
+        return f"No violations were found, but {quantity(runs.with_warnings, 'run')} had warnings."
+    return "No violations were found."
+
+
+def describe_inconclusive(runs: RunCounts) -> str:
+    """Says how many of these runs were inconclusive, and in how many the harness was at fault."""
+    harness = f" Onethrone or its hosts failed in {quantity(runs.harness, 'run')}." if runs.harness else ""
+    return f"{quantity(runs.inconclusive, 'run was', 'runs were')} inconclusive.{harness}"
 
 
 def _why_inconclusive(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str | None:
@@ -479,8 +500,7 @@ def _why_inconclusive(runs: RunCounts, should_fail: bool, canary_missed: bool) -
     if not runs.completed:
         return "No run completed."
     if runs.inconclusive:
-        harness = f" Onethrone or its hosts failed in {quantity(runs.harness, 'run')}." if runs.harness else ""
-        return f"{quantity(runs.inconclusive, 'run was', 'runs were')} inconclusive.{harness}"
+        return describe_inconclusive(runs)
     if runs.suspected.runs and not runs.suspected.repeated:
         return "A run with shortened timeouts found a violation, and has not been rerun with your normal timeouts yet."
     if should_fail:

@@ -21,6 +21,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.schema import InvalidValue
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import ImpactRate, Rate, SystemFailure
+from onethrone.harness.campaign.analysis.failure_chart import FailureChart, chart
 from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp, ShrunkCase, Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.filesystem import files
@@ -30,6 +31,7 @@ from onethrone.harness.report.next_steps import KnownFinding, NextStep
 from onethrone.harness.results.folder import FAILURES, resolve
 from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.results.verdict_file import recheck
+from onethrone.harness.series import symptoms
 from onethrone.harness.series.shrink_on_hosts.pytest_file import runs_needed
 from onethrone.harness.timeline.timeline import Timeline
 
@@ -89,6 +91,8 @@ class Example(NamedTuple):
     why: str
     """The cause in one sentence."""
     explanation: str
+    events: tuple[tuple[float, str], ...] = ()
+    """The sentences of `explanation`, each after its time in seconds. Empty if the run could not be read."""
 
     def __str__(self) -> str:
         return " ".join(filter(None, [f"{self.title}:", *self.impact, self.why]))
@@ -111,6 +115,10 @@ class FailureDetails(NamedTuple):
     """Sentences about the result of reproducing and shrinking the failure."""
     finding: KnownFinding | None
     steps: list[NextStep]
+    chart: FailureChart | None
+    """The timeline of the example."""
+    missing_symptoms: list[str]
+    """The symptoms of the run that was shrunk which none of the smallest cases shows."""
 
     @property
     def cases(self) -> list[SmallestCase]:
@@ -130,7 +138,9 @@ class FailureDetails(NamedTuple):
         ]
         follow_up = f"{self.replay} {self.shrink}".strip()
         known = self.finding.sentence if self.finding else ""
-        return list(filter(None, [*map(str, self.failure.impact), *cases, follow_up, str(self.example), known]))
+        partial = symptoms.describe(self.missing_symptoms)
+        lines = [*map(str, self.failure.impact), *cases, follow_up, partial, str(self.example), known]
+        return list(filter(None, lines))
 
 
 class _RecheckedRun(NamedTuple):
@@ -142,6 +152,12 @@ class _RecheckedRun(NamedTuple):
     fix: str = ""
     steps: tuple[NextStep, ...] = ()
     violated: frozenset[str] = frozenset()
+    chart: FailureChart | None = None
+
+    @property
+    def events(self) -> tuple[tuple[float, str], ...]:
+        """The lines of the explanation, each after its time in seconds."""
+        return tuple((round(line.time / 1e9, 3), line.text) for line in self.explanation.lines)
 
 
 def details(campaign: Path, totals: Totals, verdict: CampaignVerdict) -> list[FailureDetails]:
@@ -158,7 +174,8 @@ def _details(
 ) -> FailureDetails:
     """Collects one failure's smallest cases, example run and next steps. Reads histories only with `read_runs`."""
     groups = failure.own_groups
-    guarantees = _guarantees(failure, [case for g in groups for case in _cases(campaign, g, speedups.get(g.target, 1))])
+    all_cases = [case for group in groups for case in smallest_cases(campaign, group, speedups.get(group.target, 1))]
+    guarantees = _guarantees(failure, all_cases)
     cases = [guarantee.smallest for guarantee in guarantees if guarantee.smallest]
     # `failure_names` must pick the same case, so that a name such as "g1" refers to the run that is shown.
     shown = min(cases, key=lambda each: (not each.case.is_confirmed, each.size), default=None)
@@ -193,10 +210,24 @@ def _details(
         _describe_search(shrink, cases) if shown else _describe_pending(groups, totals) or _describe_shrink(shrink),
         of_case.finding or of_worst.finding,  # the smallest case may lack a part of the symptom
         commands,
+        of_case.chart if shown else of_worst.chart,
+        _missing_symptoms(campaign, failure, cases, shown) if shown and read_runs else [],
     )
 
 
-def _cases(campaign: Path, group: FailureGroup, speedup: float) -> Iterator[SmallestCase]:
+def _missing_symptoms(
+    campaign: Path, failure: SystemFailure, cases: list[SmallestCase], shown: SmallestCase
+) -> list[str]:
+    """Returns the failure's symptoms that none of its cases shows, in the run from which `shown` was shrunk."""
+    group = next(group for group in failure.own_groups if group.id == shown.group)
+    original = kept(campaign, group.follow_ups["shrink"].get("source") or group.failure.folder)
+    if not (original and all(each.case.run for each in cases)):
+        return []
+    guarantees = {impact.guarantee for impact in failure.impact}
+    return symptoms.missing_symptoms(campaign / original, [campaign / each.case.run for each in cases], guarantees)
+
+
+def smallest_cases(campaign: Path, group: FailureGroup, speedup: float = 1) -> Iterator[SmallestCase]:
     """Yields the smallest cases that shrinking found for a group. Paths that no longer exist are cleared."""
     result = msgspec.convert(group.follow_ups.get("shrink", {"ok": False}), FollowUp)
     for case in result.cases:
@@ -248,6 +279,7 @@ def _example_from_case(case: ShrunkCase, reading: _RecheckedRun) -> Example:
         impact,
         why,
         " ".join(explanation),
+        reading.events,
     )
 
 
@@ -255,7 +287,7 @@ def _example_from_worst_run(failure: SystemFailure, folder: str, reading: _Reche
     """Builds the example from the failure's worst run, which is saved in `folder`."""
     title = f"{'Failing run' if failure.runs == 1 else 'Worst run'} (seed {failure.worst.seed})"
     explanation = " ".join(line.text for line in reading.explanation.lines)
-    return Example(title, folder, by_system.impact(failure.worst), reading.explanation.why, explanation)
+    return Example(title, folder, by_system.impact(failure.worst), reading.explanation.why, explanation, reading.events)
 
 
 def _test_commands(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> Iterator[NextStep]:
@@ -307,6 +339,8 @@ def _recheck_run(
     try:
         verdict, timeline = recheck(run), Timeline.of(read(run))
         explanation = explanation_of(read(run), verdict, guarantee or None, steps.is_shrunk(run)) or NO_EXPLANATION
+        group = next((each.group for each in verdict.findings if guarantee in ("", each.guarantee)), None)
+        of_group = timeline if group in (None, timeline.group) else Timeline.of(read(run), group)
     except (HistoryError, InvalidValue):
         return _RecheckedRun()
     return _RecheckedRun(
@@ -316,6 +350,7 @@ def _recheck_run(
         steps.release_with_fix(verdict, timeline),
         tuple(steps.next_steps(run, verdict, timeline, name)),
         frozenset(verdict.violated),
+        chart(of_group, explanation),
     )
 
 

@@ -5,13 +5,14 @@
     the same systems. It is only read, never written to.
 3.  A failure is identified by two codes: its most frequent first violation, and its worst impact. It is new unless both
     occurred in the predecessor. Expected failures do not count.
-4.  An earlier failure is gone if neither code occurred now, although its system ran with the same kind of timeouts
-    (normal or shortened) with which it had failed.
+4.  An earlier failure is gone if neither code occurred now, although its cause was tried again often enough (`retest`).
+    Otherwise it was only not seen.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections import Counter
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
@@ -20,9 +21,12 @@ from typing import NamedTuple
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.analysis import by_system
+from onethrone.harness.campaign.analysis import by_system, outcome_sum
 from onethrone.harness.campaign.analysis.by_system import SystemFailure
+from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
+from onethrone.harness.campaign.analysis.retest import Exposure, Retest, cause_of, retest
 from onethrone.harness.campaign.analysis.totals import Totals, quantity, read_totals
+from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
 
 _STAMP = "[0-9]" * 8 + "T" + "[0-9]" * 6 + "Z*"
@@ -55,16 +59,25 @@ class Changes(NamedTuple):
     new: list[SystemFailure]
     still_there: list[SystemFailure]
     gone: list[SystemFailure]
-    """Failures of the previous campaign that were retested, and did not occur again."""
-    not_run: list[SystemFailure]
-    """Failures of the previous campaign that were not retested."""
+    """Failures of the previous campaign that were retested often enough, and did not occur again."""
+    not_retested: list[tuple[SystemFailure, Retest]]
+    """Failures of the previous campaign that did not occur again, but were not retested often enough."""
+
+    @property
+    def caveats(self) -> list[str]:
+        """A sentence for each failure in `not_retested`, which says how much testing is missing."""
+        return [
+            f"The {failure.impact[0].code} failure of {failure.name} may still be there: {tested}."
+            for failure, tested in self.not_retested
+        ]
 
     def __str__(self) -> str:
+        unseen = [failure for failure, _ in self.not_retested]
         parts = [
             _describe_count(self.new, "new", [failure.id for failure in self.new]) or "no new failures",
             _describe_count(self.still_there, "still failing", [failure.id for failure in self.still_there]),
-            _describe_count(self.gone, "no longer seen", [failure.impact[0].code for failure in self.gone]),
-            _describe_count(self.not_run, "not retested", []),
+            _describe_count(self.gone, "gone", [failure.impact[0].code for failure in self.gone]),
+            _describe_count(unseen, "not seen but not tested enough", [failure.impact[0].code for failure in unseen]),
         ]
         started = datetime.fromtimestamp(self.earlier.totals.started_at, UTC)
         return f"Since the campaign of {started:%Y-%m-%d %H:%M} UTC: {', '.join(filter(None, parts))}."
@@ -124,7 +137,7 @@ def _ended_campaigns(folders: list[Path], programs: Collection[Program] = ()) ->
             yield campaign
 
 
-def changes(campaign: SavedCampaign) -> Changes | None:
+def changes(campaign: SavedCampaign, outcomes: OutcomeSum) -> Changes | None:
     """Compares the failures with those of the previous campaign. Returns None if no earlier campaign is comparable."""
     if (earlier := predecessor(campaign)) is None:
         return None
@@ -132,8 +145,9 @@ def changes(campaign: SavedCampaign) -> Changes | None:
     ambiguous = {program for counts in uses for program, count in counts.items() if count > 1}
     before, now = _by_system(earlier, ambiguous), _by_system(campaign, ambiguous)
     shared, result = [system for system in now if system in before], Changes(earlier, [], [], [], [])
+    earlier_outcomes = functools.cache(lambda: outcome_sum.read(earlier.folder, update_cache=False)[1])
     for system in shared:
-        (_, old), (speeds, current) = before[system], now[system]
+        (old_targets, old), (targets, current) = before[system], now[system]
         old_codes, current_codes = ({impact.code for each in side for impact in each.impact} for side in (old, current))
         for failure in current:
             if _identifying_codes(failure) <= old_codes:
@@ -141,27 +155,44 @@ def changes(campaign: SavedCampaign) -> Changes | None:
             else:
                 result.new.append(failure)
         for failure in (failure for failure in old if not _identifying_codes(failure) & current_codes):
-            ran_again = any(rate.failed and (rate.speedup > 1) in speeds for rate in failure.rates)
-            if ran_again:
+            tested = retest(
+                cause_of(earlier.folder, failure.groups, failure.worst),
+                failure.runs,
+                _exposure(failure, old_targets, earlier.totals, earlier_outcomes()),
+                _exposure(failure, targets, campaign.totals, outcomes),
+            )
+            if tested.is_enough:
                 result.gone.append(failure)
             else:
-                result.not_run.append(failure)
+                result.not_retested.append((failure, tested))
     return result if shared else None
+
+
+def _exposure(failure: SystemFailure, targets: list[plans.Target], totals: Totals, outcomes: OutcomeSum) -> Exposure:
+    """Adds up the runs of those `targets` that have the kind of timeouts with which the failure occurred."""
+    failed_when_fast = {rate.speedup > 1 for rate in failure.rates if rate.failed}
+    runs, covered = 0, Coverage()
+    for target in targets:
+        if target.is_fast in failed_when_fast:
+            counts = totals.of(target.name)
+            runs += counts.passed + counts.failed
+            covered.add(outcomes.of(target.name).coverage)
+    return Exposure(runs, covered)
 
 
 def _by_system(
     campaign: SavedCampaign, ambiguous: Collection[Program]
-) -> dict[tuple[Program, str], tuple[set[bool], list[SystemFailure]]]:
-    """Maps each tested system to the `is_fast` values of its tested targets, and its unexpected failures.
+) -> dict[tuple[Program, str], tuple[list[plans.Target], list[SystemFailure]]]:
+    """Maps each tested system to its tested targets, and its unexpected failures.
 
     The key includes the target's name if the program is `ambiguous`, which means that several targets use it.
     """
     failures = [failure for failure in by_system.failures(campaign.plan, campaign.totals) if not failure.expected]
-    systems: dict[tuple[Program, str], tuple[set[bool], list[SystemFailure]]] = {}
+    systems: dict[tuple[Program, str], tuple[list[plans.Target], list[SystemFailure]]] = {}
     for target in campaign.checked_targets:
         key = program_of(target), target.original if program_of(target) in ambiguous else ""
-        speeds, _ = systems.setdefault(key, (set(), [each for each in failures if target.name in each.targets]))
-        speeds.add(target.is_fast)
+        targets, _ = systems.setdefault(key, ([], [each for each in failures if target.name in each.targets]))
+        targets.append(target)
     return systems
 
 

@@ -20,10 +20,11 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.checker.levels import NO_POLICY
-from onethrone.harness.campaign.analysis import by_system, failure_details, outcome_sum, previous, untested
-from onethrone.harness.campaign.analysis.by_system import SystemResult, SystemWarning
+from onethrone.harness.campaign.analysis import by_system, failure_details, outcome_sum, overview, previous, untested
+from onethrone.harness.campaign.analysis.by_system import SystemWarning
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
 from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
+from onethrone.harness.campaign.analysis.overview import OverviewCounts, SystemOverview
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.jobs.coverage import Coverage
@@ -55,21 +56,22 @@ class CampaignResults:
     @cached_property
     def changes(self) -> previous.Changes | None:
         """What changed since the last campaign on the same system, if there is one."""
-        return previous.changes(previous.SavedCampaign(self.folder, self.plan, self.totals))
+        return previous.changes(previous.SavedCampaign(self.folder, self.plan, self.totals), self.outcomes)
+
+    @cached_property
+    def overview(self) -> list[SystemOverview]:
+        """A row for each system, in which its fast variants are included."""
+        return overview.systems(self.totals, self.outcomes, self.verdict)
+
+    @cached_property
+    def total(self) -> OverviewCounts:
+        """The sum of the rows in `overview`."""
+        return overview.total(self.overview)
 
     @cached_property
     def reached(self) -> dict[str, Coverage]:
-        """The coverage of each system that has scenarios or snapshots, by name. Fast variants count with their
-        original.
-        """
-        covered: dict[str, Coverage] = {}
-        for system in self.verdict.systems:
-            covered.setdefault(system.name, Coverage()).add(self.outcomes.of(system.target).coverage)
-        return {name: each for name, each in covered.items() if each.sentence}
-
-    def elections(self, system: SystemResult) -> int:
-        """Returns the number of leaderships that were established in a system's runs without a planted bug."""
-        return self.outcomes.of(system.target).coverage.epochs
+        """The coverage of each system that has scenarios or snapshots, by name."""
+        return {system.name: system.covered for system in self.overview if system.covered.sentence}
 
     def run_with(self, warning: SystemWarning) -> str:
         """Returns the folder of a warning's worst run, relative to the campaign, or "" if it is not on disk."""

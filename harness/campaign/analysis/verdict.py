@@ -234,7 +234,7 @@ def _summary(
     """Returns the verdict's headline and the full summary. The headline is about the worst system, the details about
     others.
     """
-    held = _join_systems([_runs_of(system, system.counts.completed) for system in systems if system.word == "passed"])
+    held = _describe_passed_runs(systems)
     as_expected = _join_systems(
         [_runs_of(system, system.rate.failed) for system in systems if system.word == "expected"]
     )
@@ -303,18 +303,26 @@ def _lower(sentence: str) -> str:
 
 def _describe_failed_systems(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:
     """Describes each system that violated a guarantee: the worst thing that happened, and in how many runs."""
-    violated = [system for system in systems if system.word == "failed" and system.counts.failed]
-    for name in dict.fromkeys(system.name for system in violated):
-        rates = [system.rate for system in violated if system.name == name]
-        failed = sum(rate.failed for rate in rates)
-        title, runs = "A guarantee was violated", failed
+    for name, variants in by_system.variants_by_name(systems).items():
+        if not any(system.word == "failed" and system.counts.failed for system in variants):
+            continue
+        rate = by_system.combined_rate(variants)
+        title, runs = "A guarantee was violated", rate.failed
         if own := [failure for failure in failures if failure.name == name]:
             title, runs = by_system.worst_impact(own)
-        if failed in (1, runs):
-            yield f"{title} in {join_with_and([rate.describe_for(name) for rate in rates])}."
+        if rate.failed in (1, runs):
+            yield f"{title} in {rate.describe_for(name)}."
         else:
-            in_total = f"In total, it failed in {by_system.describe_rates(rates)}."
-            yield f"{title} in {quantity(runs, 'run')} of {name}. {in_total}"
+            yield f"{title} in {runs:,} of the {rate.failed:,} failed runs of {name}{rate.qualifier}."
+
+
+def _describe_passed_runs(systems: Sequence[SystemResult]) -> str:
+    """Counts the runs of the systems that passed with all timeouts, such as "66 runs of etcd and patroni", or ""."""
+    others = {system.name for system in systems if system.word != "passed"}
+    passed = [system for system in systems if system.name not in others]
+    names, rate = list(by_system.variants_by_name(passed)), by_system.combined_rate(passed)
+    subject = join_with_and(names) if len(names) <= NAMED_MAX else quantity(len(names), "system")
+    return f"{quantity(rate.runs, 'run')} of {subject}{rate.qualifier}" if passed else ""
 
 
 def _runs_of(system: SystemResult, count: int) -> str:

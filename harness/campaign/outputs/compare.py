@@ -8,7 +8,8 @@ The rules:
     violation. It is neither new nor gone if the other campaign also had that violation, even as a later one in a run.
 2.  The p-value of a failure that only one campaign shows is the probability that all its runs fall into that campaign
     if both are equally bad (Fisher's exact test).
-3.  A failure of the earlier campaign is *gone* only if the later campaign ran that system. Otherwise it was *not run*.
+3.  A failure of the earlier campaign is *gone* only if the later campaign tried its cause often enough
+    (`harness.campaign.analysis.retest`). Otherwise it was *not tested enough*, or *not run* if its system had no run.
 4.  A new failure is *worse* if the plan does not expect it, and either its system did not fail in the earlier campaign,
     or its p-value is below `ALPHA` divided by the number of failures. One bug violates guarantees in several ways, some
     of them rarely, so a campaign that happens to show one more of them says nothing about the code.
@@ -36,18 +37,21 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.by_system import Rate, SystemResult, impact, label
 from onethrone.harness.campaign.analysis.related_groups import split
-from onethrone.harness.campaign.analysis.totals import quantity
+from onethrone.harness.campaign.analysis.retest import Exposure, cause_of, retest
+from onethrone.harness.campaign.analysis.totals import FailureGroup, quantity
 from onethrone.harness.campaign.jobs.coverage import BINS_PER_DECADE, Coverage, Histogram
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.outputs.figures import describe_after
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.series.failover.baseline import ALPHA, Change, classify_change
 
+FailureStatus = Literal["new", "gone", "not tested enough", "not run", "in both"]
+
 
 class FailureChange(msgspec.Struct, frozen=True):
     """A failure of one campaign, and whether the other one shows it."""
 
-    change: Literal["new", "gone", "not run", "in both"]
+    change: FailureStatus
     worse: bool
     """The failure is new, unexpected, and statistically significant."""
     guarantee: str
@@ -67,6 +71,8 @@ class FailureChange(msgspec.Struct, frozen=True):
     runs_of_other: int
     p_value: float
     folder: str
+    missing_tests: str = ""
+    """If the failure was not tested enough, how often its cause was tried, and how often it has to be."""
 
 
 class WarningChange(msgspec.Struct, frozen=True):
@@ -179,6 +185,8 @@ class _Side(msgspec.Struct):
     """The number of runs with each violation, first or not."""
     warnings: Counter[str] = msgspec.field(default_factory=Counter)
     """The number of runs with each warning, the worst first."""
+    groups: list[FailureGroup] = []
+    campaign: Path = Path()
 
 
 class _Campaign:
@@ -223,11 +231,13 @@ class _Campaign:
             counts.failed,
             expected,
             covered,
+            campaign=self._results.folder,
         )
         if not expected:
             side.warnings.update({warning.code: warning.counted.runs for warning in system.warnings})
         for group in split(self.verdict.groups):
             if seen := group.occurrences.get(system.target):
+                side.groups.append(group)
                 code = group.failure.signature.code
                 first, runs = side.failures.get(code, (seen.notable[0], 0))
                 side.failures[code] = (first, runs + seen.runs)
@@ -293,12 +303,13 @@ def _compare_system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alp
         inconclusive.append(f"the later campaign has no runs of {name}")
     elif fault_types := sorted(old.covered.faults.keys() - new.covered.faults.keys()):
         inconclusive.append(f"only the earlier campaign tested {new.name} with {join_with_and(fault_types)} faults")
+    is_fixed = old.failed and not new.failed and all(failure.change == "gone" for failure in failures)
     result: Literal["worse", "inconclusive", "better", "same"] = "same"
     if any(failure.worse for failure in failures) or any(time.result == "worse" for time in times):
         result = "worse"
     elif inconclusive:
         result = "inconclusive"
-    elif old.failed and not new.failed and failure_p_value(old.failed, old.runs, new.runs) < ALPHA:
+    elif is_fixed and failure_p_value(old.failed, old.runs, new.runs) < ALPHA:
         result = "better"
     unchanged = "No change was seen." if inconclusive else "No change."
     if not (old.runs and new.runs):
@@ -314,14 +325,17 @@ def _compare_system(key: _Key, old: _Side, new: _Side, failure_alpha: float, alp
 
 
 def _compare_failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float) -> FailureChange:
-    """Classifies the failure with this code as new, gone, not run or in both campaigns, and computes its p-value."""
+    """Classifies the failure with this code by how it changed, and computes its p-value."""
     side, other = (new, old) if code in new.failures else (old, new)
     first, failed = side.failures[code]
-    change: Literal["new", "gone", "not run", "in both"]
+    change: FailureStatus
+    missing_tests = ""
     if side is new:
         change = "new"
     elif new.runs:
-        change = "gone"
+        cause = cause_of(old.campaign, (each for each in old.groups if each.failure.signature.code == code), first)
+        tested = retest(cause, failed, Exposure(old.runs, old.covered), Exposure(new.runs, new.covered))
+        change, missing_tests = ("gone", "") if tested.is_enough else ("not tested enough", str(tested))
     else:
         change = "not run"
     failed_in_other, p_value = 0, failure_p_value(failed, side.runs, other.runs)
@@ -343,6 +357,7 @@ def _compare_failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float)
         runs_of_other=other.runs,
         p_value=p_value,
         folder=first.folder,
+        missing_tests=missing_tests,
     )
 
 
@@ -361,8 +376,10 @@ def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], ele
     if slower := [describe_after(time.after) for time in times if time.result == "worse"]:
         yield f"{election.changes.capitalize()} are slower after {join_with_and(slower)}."
     if gone := [failure for failure in failures if failure.change == "gone"]:
-        chance = ", but this may be due to chance" if any(failure.p_value >= ALPHA for failure in gone) else ""
-        yield f"{quantity(len(gone), 'failure')} did not occur again{chance}."
+        yield f"{quantity(len(gone), 'failure is', 'failures are')} gone."
+    if unseen := [failure for failure in failures if failure.change == "not tested enough"]:
+        count = quantity(len(unseen), "failure was", "failures were")
+        yield f"{count} not seen, but not tested enough: {unseen[0].missing_tests}."
     if shared := [failure for failure in failures if failure.change == "in both"]:
         yield f"Still failing: {shared[0].impact[0]}"
 

@@ -28,7 +28,13 @@ from onethrone.harness.results.folder import resolve
 from onethrone.harness.terminal.printing import Row, colored, with_rows
 
 FILE = "compare.json"
-_CHANGES = {"new": "New", "gone": "No longer seen", "not run": "Not retested", "in both": "Still failing"}
+_CHANGES = {
+    "new": "New",
+    "gone": "Gone",
+    "not tested enough": "Not seen, but not tested enough",
+    "not run": "Not retested",
+    "in both": "Still failing",
+}
 _TOO_FEW = "too few elections to compare"
 _PAGE = page_of("compare.html")
 

@@ -5,7 +5,7 @@
 A violated guarantee is a `failure`, unless its target expects it. With `fail_on_reported_errors`, so is a run whose
 servers logged errors. An inconclusive run or a harness failure is an `error`. A run that was aborted or rerun is
 `skipped`, and so is a warning, which gets a test case of its own.
-A system's `system-out` has its elections, its longest times, and what was not tested.
+A system's `system-out` has its counts, its longest times, and what was not tested.
 In a long campaign, only some runs of each verdict get their own test case.
 The first test case passes exactly when the campaign passed.
 """
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from xml.etree import ElementTree as ET
 
-from onethrone.harness.campaign.analysis import untested
+from onethrone.harness.campaign.analysis import by_system, untested
 from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.analysis.totals import Totals, quantity
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
@@ -24,7 +24,7 @@ from onethrone.harness.report.outputs.junit import add_case, add_result, add_war
 def junit(results: CampaignResults) -> bytes:
     """Returns the content of `junit.xml`."""
     suites = ET.Element("testsuites", name=results.plan.name)
-    _add_verdict_suite(suites, results.verdict)
+    _add_verdict_suite(suites, results)
     _add_systems_suite(suites, results)
     _add_warnings_suite(suites, results)
     _add_runs_suite(suites, results)
@@ -32,31 +32,32 @@ def junit(results: CampaignResults) -> bytes:
     return document(suites)
 
 
-def _add_verdict_suite(suites: ET.Element, verdict: CampaignVerdict) -> None:
-    """Adds a test suite with one test case for the campaign's verdict."""
-    case = add_case(ET.SubElement(suites, "testsuite", name="verdict"), "the campaign passed", "verdict", 0.0)
+def _add_verdict_suite(suites: ET.Element, results: CampaignResults) -> None:
+    """Adds a test suite with the total counts, and one test case for the campaign's verdict."""
+    suite, verdict = ET.SubElement(suites, "testsuite", name="verdict"), results.verdict
+    case = add_case(suite, "the campaign passed", "verdict", 0.0)
     if verdict.valid is False:
         add_result(case, "failure", verdict.sentence, "\n".join(verdict.inconclusive))
     elif verdict.valid == "unknown":
         add_result(case, "error", verdict.sentence, "\n".join(verdict.inconclusive), "inconclusive")
     elif verdict.warnings:
         ET.SubElement(case, "system-out").text = xml_safe(verdict.sentence)
+    ET.SubElement(suite, "system-out").text = str(results.total)
 
 
 def _add_systems_suite(suites: ET.Element, results: CampaignResults) -> None:
-    """Adds a test suite with one test case per system."""
+    """Adds a test suite with one test case per system, which includes its runs with shortened timeouts."""
     suite, verdict = ET.SubElement(suites, "testsuite", name="systems"), results.verdict
-    for system in verdict.systems:
-        case = add_case(suite, system.label, "systems", 0.0)
-        if system.word == "failed":
-            often = f"Failed in {system.rate}. " if system.counts.failed else ""
-            add_result(case, "failure", often + system.outcome, _failures(results, system.target))
-        elif system.word == "inconclusive" and verdict.inconclusive:
+    for system in results.overview:
+        case = add_case(suite, system.name, "systems", 0.0)
+        if system.status == "failed":
+            often = f"Failed in {by_system.combined_rate(system.variants)}. " if system.counts.failed else ""
+            add_result(case, "failure", often + system.outcome, _failures(results, system.name))
+        elif system.status == "inconclusive" and verdict.inconclusive:
             add_result(case, "error", system.outcome, "", "inconclusive")
-        labels = (system.name, untested.ALL)
-        facts = [*system.facts, f"{quantity(results.elections(system), 'election')}."]
-        gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in labels]
-        ET.SubElement(case, "system-out").text = xml_safe("\n".join([" ".join(facts), *gaps]))
+        facts = [f"{variant.label}: {' '.join(variant.facts)}" for variant in system.variants if variant.facts]
+        gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in (system.name, untested.ALL)]
+        ET.SubElement(case, "system-out").text = xml_safe("\n".join([str(system.counts), *facts, *gaps]))
 
 
 def _add_warnings_suite(suites: ET.Element, results: CampaignResults) -> None:
@@ -69,12 +70,12 @@ def _add_warnings_suite(suites: ET.Element, results: CampaignResults) -> None:
         add_warning(suite, warning.code, warning.target, message, results.shrink_command(warning))
 
 
-def _failures(results: CampaignResults, target: str) -> str:
-    """Returns text with one paragraph for each of a target's distinct failures."""
+def _failures(results: CampaignResults, name: str) -> str:
+    """Returns text with one paragraph for each of a system's distinct failures."""
     return "\n\n".join(
         "\n".join([f"{about.failure.name} failed in {about.failure.rate}:", *about.lines(results.folder), about.first])
         for about in results.failures
-        if target in about.failure.targets
+        if about.failure.name == name
     )
 
 

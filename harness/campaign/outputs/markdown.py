@@ -1,4 +1,4 @@
-"""Formats a campaign as Markdown, to paste into an issue: its failures, its systems, and what was not tested."""
+"""Formats a campaign as Markdown, to paste into an issue: its systems, its failures, and what was not tested."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from onethrone.harness.campaign.analysis.failure_details import FailureDetails
 from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.analysis.totals import shown_verdict
 from onethrone.harness.campaign.outputs.summary_file import date, latest_repeats
+from onethrone.harness.report.formatting import timestamp
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.markdown import fenced, text
 from onethrone.harness.results import version
@@ -18,15 +19,12 @@ def markdown(results: CampaignResults) -> str:
     """Returns the campaign's results as a Markdown document."""
     plan, totals, verdict = results.plan, results.totals, results.verdict
     about = f"Campaign {plan.name} ran from {date(totals.started_at)} to {date(totals.last_at)}."
-    table = [
-        "| System | Verdict | Failed runs | Elections | What happened |",
-        "|---|---|---|---|---|",
-        *(_row(system, results.elections(system)) for system in verdict.systems),
-    ]
-    parts = [f"## {text(verdict.summary.headline)}", text(verdict.summary.details), text(str(results.changes or ""))]
+    parts = [f"## {text(verdict.summary.headline)}", _table(results), text(str(results.total))]
+    if results.changes:
+        parts.append(text(" ".join([str(results.changes), *results.changes.caveats])))
     parts += [_failure(about, results.folder) for about in results.failures]
     parts += _warnings(results)
-    parts += ["### Systems" if results.failures or verdict.warnings else "", "\n".join(table)]
+    parts += ["### What was tested", text(verdict.summary.details), "\n".join(map(_details, verdict.systems))]
     parts.append(text(f"{about} Checked by Onethrone {version.full()}."))
     parts += [text(f"{results.names[target]}: {known.sentence}") for target, known in results.known_errors.items()]
     parts += [text(f"{name}: {covered.sentence}") for name, covered in results.reached.items()]
@@ -52,19 +50,31 @@ def _warnings(results: CampaignResults) -> list[str]:
     return parts
 
 
-def _row(system: SystemResult, elections: int) -> str:
-    """Formats one system's row of the Markdown table."""
-    sentences = filter(None, [system.outcome, system.checked, *system.facts])
-    cells = (system.label, shown_verdict(system.status), str(system.rate), f"{elections:,}", " ".join(sentences))
-    return f"| {' | '.join(map(text, cells))} |"
+def _table(results: CampaignResults) -> str:
+    """Formats the table with a row for each system."""
+    headings = ["System", "Verdict", "What happened", *results.total.cells]
+    rows = [
+        [system.name, shown_verdict(system.status), system.outcome, *system.counts.cells.values()]
+        for system in results.overview
+    ]
+    lines = [f"| {' | '.join(map(text, cells))} |" for cells in (headings, *rows)]
+    return "\n".join([lines[0], "|---" * len(headings) + "|", *lines[1:]])
+
+
+def _details(system: SystemResult) -> str:
+    """Formats a list item with the results of one system's runs with either normal or shortened timeouts."""
+    sentences = filter(None, [f"{system.label}: {system.rate} failed.", system.outcome, system.checked, *system.facts])
+    return f"- {text(' '.join(sentences))}"
 
 
 def _failure(about: FailureDetails, campaign: Path) -> str:
     """Formats a failure's Markdown section: its impact and rate, its smallest cases, an example, and next steps."""
     failure, first = about.failure, about.failure.first
+    timed = (f"{timestamp(round(at_s * 1e9))}: {event}" for at_s, event in about.example.events)
+    explanation = " ".join(timed) or about.example.explanation
     facts = [
         *about.lines(campaign),
-        about.example.explanation and f"What happened in that run: {about.example.explanation}",
+        explanation and f"What happened in that run: {explanation}",
         f"First failing run (seed {first.seed}), at {first.at_s:.3f} s: {first.message}.",
     ]
     expected = " (expected by the plan)" if failure.expected else ""

@@ -14,19 +14,21 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.campaign.analysis import failure_details, untested
 from onethrone.harness.campaign.analysis.by_system import SystemResult
+from onethrone.harness.campaign.analysis.overview import SystemOverview
 from onethrone.harness.campaign.analysis.results import CampaignResults, read
 from onethrone.harness.campaign.analysis.totals import TIME_UP, shown_verdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.outputs import figures, junit, summary_file
+from onethrone.harness.campaign.outputs.pair_grid import PairGrid, pair_grid
 from onethrone.harness.campaign.retention import SLOWEST
 from onethrone.harness.filesystem import files
-from onethrone.harness.report.formatting import duration, thousands, visible
+from onethrone.harness.report.formatting import duration, thousands, timestamp, visible
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.series import symptoms
 from onethrone.nemesis.faults import fault_type_noun
 
 CHARTED_MIN = 20
@@ -34,15 +36,10 @@ CHARTED_MIN = 20
 
 
 class SystemView(NamedTuple):
-    """All that the page shows of one system."""
+    """The details that the page shows of one system, with either normal or shortened timeouts."""
 
     result: SystemResult
-    release: str
-    """The system's version."""
-    words: Vocabulary
     covered: Coverage
-    failure: str
-    """The id of its worst failure's card; empty if it has none."""
     slots: list[figures.Slot]
     overall: figures.Times
     elections: list[figures.Times]
@@ -50,6 +47,17 @@ class SystemView(NamedTuple):
     by_target: figures.Matrix
     longest_runs: dict[str, str]
     """For each field of `LongestTimes`, the folder of the run on hosts that had that time, if it was kept."""
+
+
+class OverviewView(NamedTuple):
+    """A system's row in the first table, and its grid of fault pairs."""
+
+    row: SystemOverview
+    release: str
+    """The system's version."""
+    failure: str
+    """The id of its worst failure's card; empty if it has none."""
+    grid: PairGrid | None
 
 
 def write(campaign: Path, options: Mapping[str, Any] | None = None) -> None:
@@ -74,6 +82,10 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
     campaign, verdict = results.folder, results.verdict
     return summary | {
         "verdict": verdict,
+        "overview": [_overview(results, system) for system in results.overview],
+        "total": results.total,
+        "describe_symptoms": symptoms.describe,
+        "no_room_s": results.totals.no_room_s,
         "systems": [_system(results, system, summary) for system in verdict.systems],
         "failures": results.failures,
         "names": results.names,
@@ -87,17 +99,23 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
         "where_to_run": where_to_run(campaign),
         "gaps": results.gaps,
         "stays_fast": any(gap.why == untested.TOO_SHORT for gap in results.gaps),
-        "inconclusive_count": results.totals.overall.inconclusive - results.totals.overall.harness,
         "has_page": lambda folder: bool(folder) and (campaign / folder / "report.html").is_file(),
     }
 
 
+def _overview(results: CampaignResults, system: SystemOverview) -> OverviewView:
+    """Collects what the report shows of a system as a whole."""
+    sums = [results.outcomes.of(variant.target) for variant in system.variants]
+    total = max(sums, key=lambda each: len(each.system))  # a variant without runs knows no version
+    cards = (f"f{n}" for n, failure in enumerate(results.verdict.failures, 1) if failure.name == system.name)
+    return OverviewView(system, total.system.partition(" ")[2], next(cards, ""), pair_grid(system, total.words))
+
+
 def _system(results: CampaignResults, system: SystemResult, summary: dict[str, Any]) -> SystemView:
     """Collects the tables, charts and links that the report shows for one system."""
-    campaign, verdict = results.folder, results.verdict
+    campaign = results.folder
     total = results.outcomes.of(system.target)
     covered, words = total.coverage, total.words
-    cards = (f"f{n}" for n, failure in enumerate(verdict.failures, 1) if system.target in failure.targets)
     slowest = [
         slow | {"after": figures.describe_after(slow["after"]), "folder": failure_details.kept(campaign, slow["run"])}
         for slow in summary["slowest"]
@@ -105,10 +123,7 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
     ]
     return SystemView(
         system,
-        total.system.partition(" ")[2],
-        words,
         covered,
-        next(cards, "") if system.rate.failed else "",
         figures.slots(results, system),
         figures.times(covered.without_leader()),
         figures.elections(covered),
@@ -131,6 +146,7 @@ def page_of(template: str) -> StandalonePage:
         "campaign_report.css",
         duration=lambda s: duration(round(s * 1e9)),
         ms=lambda ms: duration(round(ms * 1e6)),
+        timestamp=lambda s: timestamp(round(s * 1e9)),
         thousands=thousands,
         visible=visible,
         shown_verdict=shown_verdict,

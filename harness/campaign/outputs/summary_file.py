@@ -1,6 +1,7 @@
 """`summary.json`: a campaign's results for programs.
 
-`by_system` and `failures` have what the page shows.  The other counts are totals of the whole campaign.
+`overview` has the rows of the page's first table, and `total` has their sum. `by_system` has more details, separately
+for normal and shortened timeouts. The other counts are totals of the whole campaign.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from onethrone.checker import catalog
 from onethrone.harness.campaign.analysis.by_system import SystemResult, SystemWarning, impact
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails, SmallestCase
 from onethrone.harness.campaign.analysis.outcome_sum import PROBLEMS_MAX, OutcomeSum, RunProblem
+from onethrone.harness.campaign.analysis.overview import SystemOverview
 from onethrone.harness.campaign.analysis.previous import Changes
 from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.analysis.totals import FailureGroup, RepeatedRun, RunCounts, Totals
@@ -33,6 +35,8 @@ def summary(results: CampaignResults) -> dict[str, Any]:
         "outcome": verdict.word,
         "summary": verdict.sentence,
         "inconclusive": list(verdict.inconclusive),
+        "overview": [_overview_row(each) for each in results.overview],
+        "total": results.total._asdict(),
         "by_system": [system_fields(results, each) | _measured(aggregate, each) for each in verdict.systems],
         "failures": [failure_fields(each) | _advice(each) for each in results.failures],
         "warnings": [warning_fields(results, warning) for warning in verdict.warnings],
@@ -64,13 +68,19 @@ def summary(results: CampaignResults) -> dict[str, Any]:
     }
 
 
+def _overview_row(system: SystemOverview) -> dict[str, Any]:
+    """Returns the JSON for a system's row in the page's first table."""
+    return {"system": system.name, "verdict": system.status, "outcome": system.outcome, **system.counts._asdict()}
+
+
 def _changes(changes: Changes) -> dict[str, Any]:
     """Returns the JSON for the changes since the previous campaign. Failures are listed by their first violation's
     code.
     """
-    lists = {"new": changes.new, "still_there": changes.still_there, "gone": changes.gone, "not_run": changes.not_run}
+    unseen = [failure for failure, _ in changes.not_retested]
+    lists = {"new": changes.new, "still_there": changes.still_there, "gone": changes.gone, "not_run": unseen}
     codes = {name: [failure.first.signature.code for failure in failures] for name, failures in lists.items()}
-    return {"since": str(changes.earlier.folder), "summary": str(changes), **codes}
+    return {"since": str(changes.earlier.folder), "summary": str(changes), "caveats": changes.caveats, **codes}
 
 
 def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, Any]:
@@ -83,7 +93,7 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "verdict": system.status,
         "outcome": system.outcome,
         **_counts(counts),
-        "epochs": results.elections(system),
+        "epochs": results.outcomes.of(system.target).coverage.epochs,
         "passed_without_failover": counts.without_failover,
         "checked": counts.checked,
         "longest": msgspec.to_builtins(counts.longest),
@@ -160,6 +170,7 @@ def _advice(details: FailureDetails) -> dict[str, Any]:
         "example": details.example._asdict(),
         "why": details.example.why,
         "follow_up": f"{details.replay} {details.shrink}".strip(),
+        "missing_symptoms": details.missing_symptoms,
         "smallest": details.example.folder if details.cases else "",
         "finding": details.finding and details.finding._asdict(),
         "next_steps": [step._asdict() for step in details.steps],
@@ -170,9 +181,11 @@ def _measured(aggregate: OutcomeSum, system: SystemResult) -> dict[str, Any]:
     """Returns the JSON fields for a system's coverage: its faults, scenarios, snapshots and election times."""
     covered = aggregate.of(system.target).coverage
     return {
+        "failovers": covered.failovers,
         "faults": covered.verified(),
         "faults_by_type": covered.faults,
         "scenarios": msgspec.to_builtins(covered.scenarios),
+        "pairs": {name: {"tried": reach.tried, "reached": reach.reached} for name, reach in covered.pairs.items()},
         "snapshots": covered.snapshots,
         "without_leader": _distribution(covered.without_leader()),
         "elections": {after: _distribution(times) for after, times in covered.elections.items()},
@@ -242,10 +255,11 @@ def _reported_errors(aggregate: OutcomeSum) -> list[dict[str, Any]]:
 
 
 def _covered(aggregate: OutcomeSum) -> dict[str, Any]:
-    """Returns the JSON fields for the whole campaign's fault and epoch counts."""
+    """Returns the JSON fields for the whole campaign's fault, failover and epoch counts."""
     covered = aggregate.coverage()
     return {
         "faults": covered.verified(),
+        "failovers": covered.failovers,
         "epochs": covered.epochs,
         "faults_by_type": covered.faults,
     }
@@ -289,13 +303,17 @@ def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
 
 
 def _counts(counts: RunCounts) -> dict[str, Any]:
-    """Returns the JSON fields with the number of runs per verdict, and their total duration."""
-    names = ["runs", "passed", "failed", "inconclusive", "aborted", "harness"]
+    """Returns the JSON fields with the number of runs per verdict, and their total duration.
+
+    As in every other output, `runs` does not include the aborted runs.
+    """
+    names = ["passed", "failed", "inconclusive", "aborted", "harness"]
     if counts.unconfirmed:
         names.append("unconfirmed")
     if counts.with_warnings:
         names.append("with_warnings")
-    return {name: getattr(counts, name) for name in names} | {"seconds": round(counts.seconds, 1)}
+    verdicts = {name: getattr(counts, name) for name in names}
+    return {"runs": counts.completed, **verdicts, "seconds": round(counts.seconds, 1)}
 
 
 def _problem(problem: RunProblem) -> dict[str, Any]:

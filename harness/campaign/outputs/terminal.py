@@ -4,7 +4,8 @@ FAILED: committed values were lost in 2 of 30 runs of pysyncobj 0.3.14.
   Failure g1  Lost 35 of 164 acknowledged writes.
               Smallest case: 1 fault on 3 servers (kill).
   Changes     Since the campaign of 2026-12-30 21:00 UTC: 1 new failure (g1).
-  Tested      30 runs, 412 faults, 280 elections in 1 h
+  Runs        30 runs (2 failed, 1 inconclusive), 1 discarded
+  Tested      280 failovers, 412 faults, 12 of 14 scenarios, 41 of 554 fault pairs in 1 h
   Not tested  the fault disk-slow (never took effect)
   Report      results/nightly/20261231T210000Z/report.html
   Next        pytest results/nightly/20261231T210000Z/failures/g1/small/test
@@ -60,7 +61,8 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
         ("Downtime", [] if verbose else list(_downtime(results))),
         ("Outage", "" if shown else _outage(results)),
         ("Errors", "" if shown else _reported_errors(results)),
-        ("Changes", str(results.changes or "")),
+        ("Changes", _changes(results, verbose=verbose)),
+        ("Runs", list(_runs(results))),
         ("Tested", _tested(results)),
     ]
     if verbose:
@@ -95,6 +97,8 @@ def _failure_row(about: FailureDetails, shown: list[FailureDetails]) -> Row:
             else f" that violates the {fewest.case.guarantee} guarantee"
         )
         causes.append(f"Smallest case{guarantee}: {fewest.extent}{fault_types and f' ({fault_types})'}.")
+    if about.missing_symptoms:
+        causes.append("It shows only some of the original symptoms.")
     if about.finding:
         fix, guarantee = about.finding.fixed_in, about.finding.other_guarantee
         subject = f"The {guarantee} violation" if guarantee else "This"
@@ -151,18 +155,29 @@ def _reported_errors(results: CampaignResults) -> str:
     return f"the servers logged errors in {quantity(runs, 'run')}{known}" if is_news else ""
 
 
+def _changes(results: CampaignResults, *, verbose: bool) -> list[str]:
+    """Returns the line about the changes since the previous campaign. `-v` adds why failures may still be there."""
+    if results.changes is None:
+        return []
+    return [str(results.changes), *results.changes.caveats] if verbose else [str(results.changes)]
+
+
+def _runs(results: CampaignResults) -> Iterator[str]:
+    """Yields a line with the verdicts of all runs, and then a line for each system if there are several."""
+    if results.total.runs:
+        yield results.total.verdicts
+    if results.total.runs and _has_several_systems(results):
+        for system in results.overview[:SHOWN_MAX]:
+            yield f"{system.name}: {system.counts.verdicts}"
+
+
 def _tested(results: CampaignResults) -> str:
-    """Describes how much was tested, such as "30 runs, 412 faults, 280 elections in 1 h". Returns "" without runs."""
-    verdict, covered, runs = results.verdict, results.outcomes.coverage(), results.totals.overall.completed
-    if not runs:
+    """Describes how much was tested, such as "280 failovers, 412 faults in 1 h". Returns "" without runs."""
+    if not results.total.runs:
         return ""
-    numbers = {"run": runs, "fault": covered.verified(), "leader term" if covered.lease else "election": covered.epochs}
-    amounts = ", ".join(quantity(count, noun) for noun, count in numbers.items() if count)
-    others = {system.name for system in verdict.systems if system.word != "passed"}
-    held = list(dict.fromkeys(system.name for system in verdict.systems if system.name not in others))
-    passed = f"; {join_with_and(held)} passed" if held and verdict.valid is False else ""
     active_s = round(results.totals.active_s)
-    return f"{amounts} in {durations.text(active_s if active_s < 120 else 60 * round(active_s / 60))}{passed}"
+    length = durations.text(active_s if active_s < 120 else 60 * round(active_s / 60))
+    return f"{results.total.tested} in {length}" if results.total.tested else f"for {length}"
 
 
 def _not_tested(results: CampaignResults) -> str:
@@ -180,7 +195,7 @@ def _not_tested(results: CampaignResults) -> str:
 
 def _has_several_systems(results: CampaignResults) -> bool:
     """Returns True if the campaign tests more than one system, not counting fast variants."""
-    return len({system.name for system in results.verdict.systems}) > 1
+    return len(results.overview) > 1
 
 
 def _details(results: CampaignResults) -> Iterator[Row]:

@@ -87,7 +87,7 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
         "outcome": verdict.word,
         "summary": verdict.sentence,
         "ended": totals.stop_reason,
-        "runs": totals.overall.runs,
+        "runs": results.total.runs,
         "systems": [system_fields(results, system) for system in verdict.systems],
         "failures": [failure_fields(failure) for failure in results.failures[:FAILURES_MAX]],
         "not_tested": [gap._asdict() for gap in results.gaps],

@@ -46,7 +46,7 @@ const submitted = (event) => {
   show(fromForm(), true);
 };
 const clicked = (event) => {
-  const link = event.target.closest('thead a, .pages a');
+  const link = event.target.closest('thead a, .pages a, a.trials');
   if (!link || event.ctrlKey || event.metaKey || event.shiftKey || event.button) return;
   event.preventDefault();
   show(link.href, true).then(() => {

@@ -82,7 +82,7 @@ def test_a_planted_bug_is_found_grouped_and_replayed_and_the_rest_passes(campaig
     assert group["replay"]["ok"] is True
     by_target = {row["target"]: row for row in result["targets"]}
     assert by_target["planted"]["failed"] == group["runs"] > 0
-    assert by_target["plain"]["passed"] == by_target["plain"]["runs"] - by_target["plain"]["aborted"] > 0
+    assert by_target["plain"]["passed"] == by_target["plain"]["runs"] > 0
 
 
 def test_the_canary_was_found_and_is_no_failure_of_the_campaign(campaign_folder: Path) -> None:

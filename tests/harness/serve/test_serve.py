@@ -232,7 +232,7 @@ def test_a_campaign_that_is_served_alone_has_its_page_and_another_folder_has_non
         assert get(server, "/r/report.html").headers["content-type"].startswith("text/html")
 
 
-def test_all_that_has_a_page_is_listed_below_its_campaign(tmp_path: Path) -> None:
+def test_all_that_has_a_page_is_listed_below_its_campaign_and_trial_runs_are_folded(tmp_path: Path) -> None:
     campaign = tmp_path / "nightly" / "20261127T200000Z"
     put_run(campaign / "runs" / "h00001", "h00001", "20261127T200100Z")
     put_run(tmp_path, "later", "20261127T200030Z")
@@ -247,7 +247,12 @@ def test_all_that_has_a_page_is_listed_below_its_campaign(tmp_path: Path) -> Non
     os.utime(small, (2e9, 2e9))
     os.utime(compared, (1e9, 1e9))
     with serving(tmp_path) as server:
-        links = re.findall(r'depth-(\d)"><a class="open" href="/r/(.*?)/report.html"', get(server, "/").body)
+        folded = get(server, "/").body
+        (unfold,) = re.findall(r'<a class="trials" href="(.*?)".*1 trial run<', folded)
+        for page in (folded, get(server, "/?kind=run").body):
+            assert "20261127T200200Z" not in page
+        assert "20261127T200200Z/report.html" in get(server, "/?q=20261127T200200Z").body
+        links = re.findall(r'depth-(\d)"><a class="open" href="/r/(.*?)/report.html"', get(server, unfold).body)
         assert [(int(depth), path.removeprefix("nightly/20261127T200000Z")) for depth, path in links] == [
             (0, "later/20261127T200030Z"),
             (0, ""),

@@ -69,7 +69,7 @@ def campaign(tmp_path: Path) -> Path:
 def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_impact(
     campaign: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    headline = "FAILED: committed writes were lost in 1 run of pysyncobj 0.3.14. In total, it failed in 2 of 3 runs."
+    headline = "FAILED: committed writes were lost in 1 of the 2 failed runs of pysyncobj 0.3.14."
     summary = summary_of(campaign)
     outputs = {
         "json": summary["summary"],
@@ -105,7 +105,7 @@ def test_election_times_are_those_of_one_system_and_a_median_needs_samples(campa
 def test_the_page_has_the_systems_words_and_nothing_of_what_did_not_run(campaign: Path) -> None:
     report.write(campaign)
     (text,) = texts("<body>.*</body>", (campaign / "report.html").read_text())
-    assert "0 terms had a leader" in text
+    assert "Two leaders were elected in the same term" in text
     assert [word for word in ("LOOKING", "simulat", "canary", "self-test", "not yet") if word in text] == []
 
 
@@ -196,7 +196,7 @@ def test_a_passing_campaign_says_that_writes_were_lost_although_nobody_guarantee
 def test_the_headline_counts_an_impact_in_all_failures_that_did_it(tmp_path: Path) -> None:
     runs = [violating("double-vote", "lost-write"), violating("leader-behind", "lost-write"), violating("no-leader")]
     verdict = read_results(counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))).verdict
-    assert re.search("were lost in 2 runs .* failed in 3 of 3 runs", verdict.summary.headline)
+    assert "were lost in 2 of the 3 failed runs" in verdict.summary.headline
     assert verdict.systems[0].outcome.startswith("Committed writes were lost in 2 runs.")
 
 
@@ -248,7 +248,7 @@ def test_a_passing_campaign_says_what_held_and_what_was_not_checked(
     for output in (page, command(capsys, "check", "-v", campaign)[1], markdown.markdown(read_results(campaign))):
         assert "stepping-down (tested in 1 of 2 runs)." in output
         assert re.search("guarantees epochs and votes.*not exercised", output)
-    assert ("Lost writes were not checked for etcd 3.4.23." in page) is not with_client
+    assert ("Lost writes were not checked." in page) is not with_client
     assert ("Not tested  whether writes are lost" in terminal.result(read_results(campaign))) is not with_client
     assert 'id="time"' not in page
 

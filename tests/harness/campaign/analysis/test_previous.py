@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import shutil
 from pathlib import Path
 
 import pytest
 
+from onethrone.checker.scenarios import Reach
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.outputs import markdown, report, terminal
 from onethrone.harness.campaign.outputs.compare import compare
+from tests.checker.history_builder import HistoryBuilder
 from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, run_of_target
 from tests.support.outputs import command
+from tests.support.paths import RECORDED
+
+GONE = "no new failures, 1 gone (no-leader)."
+NOT_SEEN = "no new failures, 1 not seen but not tested enough (no-leader)."
+PAIR = "partition-leader-then-crash-same"
 
 
 @pytest.fixture(autouse=True)
@@ -33,11 +43,11 @@ def change(folder: Path) -> str:
 
 def test_one_line_of_every_output_says_what_is_new_gone_or_still_there() -> None:
     earlier = campaign(1, "no-leader", "epoch-decreased two-leaders")
-    later = campaign(2, "two-leaders", "lost-write", "")
+    later = campaign(2, "two-leaders", "lost-write", *4 * [""])
     report.write(later)
     campaign_report, line = (
         results.read(later),
-        "1 new failure (g2), 1 still failing (g1), 1 no longer seen (no-leader).",
+        "1 new failure (g2), 1 still failing (g1), 1 gone (no-leader).",
     )
     for output in (
         terminal.result(campaign_report),
@@ -59,7 +69,58 @@ def test_a_known_symptom_is_not_new_and_hides_no_new_cause(codes: str, is_new: b
 
 def test_a_failure_is_not_gone_if_only_other_timeouts_were_tested() -> None:
     campaign(1, "no-leader")
-    assert change(campaign(2, "", target="etcd-fast")) == "no new failures, 1 not retested."
+    assert change(campaign(2, *9 * [""], target="etcd-fast")) == NOT_SEEN
+
+
+def campaign_with(day: int, faults: dict[str, int], *codes: str, pairs: int = 0) -> Path:
+    """One run of etcd, with this many faults of each type, and this many attempts at `PAIR`."""
+    target, run = run_of_target("etcd", *codes)
+    run.coverage = Coverage({name: {"leader": count} for name, count in faults.items()})
+    run.coverage.pairs = {PAIR: Reach(pairs, pairs)}
+    for failure in run.failures:
+        failure.folder = "runs/h00001"
+    return counted_campaign(Path(f"results/etcd/202612{day:02}T210000Z"), WITH_FAST_VARIANTS[3:], (target, run))
+
+
+@pytest.mark.parametrize(
+    ("scenarios", "kills", "pairs", "lacking"),
+    [
+        (("", ""), 30, 0, ""),
+        (("", ""), 29, 0, "the fault kill was injected 29 times, and 30 are needed"),
+        ((f"{PAIR}.1", f"{PAIR}.2"), 30, 0, ""),
+        ((f"{PAIR}.1", f"{PAIR}.1"), 30, 2, f"the scenario {PAIR} was tested 2 times, and 3 are needed"),
+        ((f"{PAIR}.1", f"{PAIR}.1"), 30, 3, ""),
+    ],
+)
+def test_a_failure_is_gone_only_if_the_faults_of_its_smallest_case_were_tried_often_enough(
+    scenarios: tuple[str, str], kills: int, pairs: int, lacking: str
+) -> None:
+    earlier = campaign_with(1, {"kill": 10, "pause": 10}, "no-leader", pairs=1)
+    (earlier / "small").mkdir()
+    history = HistoryBuilder(3)
+    for number, scenario in enumerate(scenarios, 1):
+        history.fault(f"f{number}", "kill", [{"down": ["n1"]}], number, number + 0.5, scenario=scenario)
+    history.write(earlier / "small" / "history.jsonl")
+    case = {"guarantee": "convergence", "fault_types": ["kill", "kill"], "run": "small"}
+    with contextlib.closing(journal.CampaignJournal(earlier)) as entries:
+        entries.write("count", id="g1-shrink", said={"ok": True, "status": "shrunk", "cases": [case]})
+    later = campaign_with(2, {"kill": kills}, pairs=pairs)
+    assert change(later) == (NOT_SEEN if lacking else GONE)
+    report.write(later)
+    assert lacking in (later / "report.html").read_text()
+    (failure,) = compare(earlier, later).failures
+    assert (failure.change, failure.missing_tests) == ("not tested enough" if lacking else "gone", lacking)
+
+
+@pytest.mark.parametrize(("is_kept", "expected"), [(True, GONE), (False, NOT_SEEN)])
+def test_a_failure_that_was_not_shrunk_needs_the_faults_that_explain_it_or_else_all(
+    is_kept: bool, expected: str
+) -> None:
+    earlier = campaign_with(1, {"rolling-restart": 1, "disk-full": 1}, "epoch-decreased")
+    if is_kept:
+        shutil.copy(RECORDED / "forgets-term.jsonl.gz", earlier / "runs/h00001/history.jsonl.gz")
+    later = campaign_with(2, {"rolling-restart": 3})
+    assert change(later) == expected.replace("no-leader", "epoch-decreased")
 
 
 def test_campaigns_that_are_damaged_running_empty_or_of_another_system_are_passed_over() -> None:
@@ -71,7 +132,7 @@ def test_campaigns_that_are_damaged_running_empty_or_of_another_system_are_passe
     running.write_text("".join(running.read_text().splitlines(keepends=True)[:-1]))
     campaign(5)
     campaign(6, "", target="pysyncobj")
-    assert change(campaign(7, "")) == "no new failures, 1 no longer seen (no-leader)."
+    assert change(campaign(7, "", "", "")) == GONE
 
 
 def test_compare_takes_the_last_two_of_a_system_or_one_and_its_predecessor(capsys: pytest.CaptureFixture[str]) -> None:

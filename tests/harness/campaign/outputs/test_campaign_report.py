@@ -43,8 +43,7 @@ def test_each_impact_has_its_own_rate_and_each_guarantee_its_smallest_case(
     campaign: Path, campaign_report: results.CampaignResults
 ) -> None:
     assert campaign_report.verdict.summary.headline == (
-        "FAILED: committed writes were lost in 1 run of pysyncobj 0.3.14. "
-        "In total, it failed in 1 of 2 runs and 3 of 4 runs with shortened timeouts."
+        "FAILED: committed writes were lost in 1 of the 4 failed runs of pysyncobj 0.3.14."
     )
     lines = [
         "Committed writes were lost in 1 of 4 runs with shortened timeouts.",
@@ -69,21 +68,20 @@ def test_each_impact_has_its_own_rate_and_each_guarantee_its_smallest_case(
     assert [row["epochs"] for row in summary["by_system"]] == [24, 48, 12, 12]
 
 
-def test_the_terminal_has_a_few_lines_and_every_output_begins_with_the_failure(
+def test_the_terminal_has_a_few_lines_and_reports_begin_with_the_systems(
     campaign: Path, campaign_report: results.CampaignResults, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(campaign.parent.parent)
     lines = terminal.result(campaign_report).splitlines()
     assert lines[:3] == [
-        "FAILED: committed writes were lost in 1 run of pysyncobj 0.3.14. "
-        "In total, it failed in 1 of 2 runs and 3 of 4 runs with shortened timeouts.",
+        "FAILED: committed writes were lost in 1 of the 4 failed runs of pysyncobj 0.3.14.",
         "  Failure g1  Committed writes were lost.",
         "              Smallest case that violates the epochs guarantee: 1 fault on 3 servers (kill). "
         "This looks like a known bug, fixed in 0.3.16.",
     ]
-    assert [line[:12].strip() for line in lines[3:]] == ["Tested", "Not tested", "Report", "Next"]
+    assert [line[:12].strip() for line in lines[3:]] == ["Runs", "", "", "Tested", "Not tested", "Report", "Next"]
     for output in ((campaign / "report.html").read_text(), markdown.markdown(campaign_report)):
-        assert output.index("Failure g1") < output.index("No violations were found.") < output.index("Not tested")
+        assert output.index("No violations were found.") < output.index("Failure g1") < output.index("Not tested")
 
 
 def test_the_terminal_names_the_most_important_gap_and_no_guarantee_that_cannot_apply(tmp_path: Path) -> None:
@@ -91,7 +89,7 @@ def test_the_terminal_names_the_most_important_gap_and_no_guarantee_that_cannot_
     campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))
     lines = terminal.result(results.read(campaign)).splitlines()
     assert lines[1] == "  Outage      up to 3.4 s without a write"
-    assert lines[3] == "  Not tested  the guarantees epochs and stepping-down (not exercised by any run)"
+    assert lines[4] == "  Not tested  the guarantees epochs and stepping-down (not exercised by any run)"
     assert [gap.names for gap in results.read(campaign).gaps if gap.subject == "guarantee"] == [tuple(run.untried)]
 
 

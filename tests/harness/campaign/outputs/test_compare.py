@@ -32,14 +32,14 @@ def covering(*fault_types: str, leaderless_ms: tuple[float, ...] = ()) -> Covera
     )
 
 
-def test_a_failure_is_new_gone_or_in_both_whatever_its_names_and_numbers(tmp_path: Path) -> None:
+def test_a_failure_is_new_not_seen_or_in_both_whatever_its_names_and_numbers(tmp_path: Path) -> None:
     before = fake_campaign(tmp_path / "a", FELL, LOST, None)
     comparison = compare(
         before, fake_campaign(tmp_path / "b", SAME, None, None, make_failure("vote-not-stored", "a vote was lost"))
     )
     assert [(failure.change, failure.guarantee) for failure in comparison.failures] == [
         ("new", "stored"),
-        ("gone", "durability"),
+        ("not tested enough", "durability"),
     ]
     assert comparison.in_both == 1
     assert comparison.failures[0].code == "vote-not-stored"
@@ -68,7 +68,7 @@ def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None
     other = msgspec.structs.replace(PLAN_OF_ONE, targets=(Target(system="zookeeper"),))
     comparison = compare(fake_campaign(tmp_path / "a", LOST), fake_campaign(tmp_path / "b", None, plan=other))
     assert (comparison.valid, [failure.change for failure in comparison.failures]) == ("unknown", ["not run"])
-    assert "No longer seen" not in result(comparison, verbose=True)
+    assert "Gone" not in result(comparison, verbose=True)
     planted = fake_campaign(
         tmp_path / "c", make_failure("lost-write", "value 7 was lost", bug="trunc-skipped"), plan=WITH_BUG
     )
@@ -76,10 +76,10 @@ def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None
 
 
 def test_a_failure_that_is_gone_has_a_p_value(tmp_path: Path) -> None:
-    comparison = compare(fake_campaign(tmp_path / "a", LOST, None), fake_campaign(tmp_path / "b", None, None))
+    comparison = compare(fake_campaign(tmp_path / "a", LOST, None), fake_campaign(tmp_path / "b", *[None] * 6))
     assert comparison.valid is True
-    assert comparison.failures[0].p_value == pytest.approx(0.5)
-    assert "No longer seen: Committed writes were lost. (1 of 2 runs -> 0 of 2 runs; p = 0.5)" in result(
+    assert comparison.failures[0].p_value == pytest.approx(0.25)
+    assert "Gone: Committed writes were lost. (1 of 2 runs -> 0 of 6 runs; p = 0.25)" in result(
         comparison, verbose=True
     )
     assert failure_p_value(0, 10, 10) == 1.0

@@ -1,0 +1,143 @@
+"""The small timeline on a failure's card: each host's role and faults, around the events that explain the failure.
+
+         1                    2      3
+    n1   | leader       |           | leader |       the numbers are those of the explanation's lines
+                         ~~~ kill ~~
+    n2   | follower     | no leader | follower
+
+The run's own report has the full, interactive timeline. This one is a few kilobytes of SVG, however long the run is.
+Positions and widths are in percent of the period shown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from onethrone.harness.report.explanation import Explanation
+from onethrone.harness.report.formatting import timestamp
+from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.nemesis.faults import fault_type_noun
+
+LANES_MAX, FAULTS_MAX = 7, 20
+STEP = 0.5
+"""The resolution. Of several changes within one step, only the last is drawn."""
+MARKER_GAP = 3.2
+"""The minimum distance between two numbers, so that they do not cover each other."""
+MARGIN_MIN_NS = 500_000_000
+
+_CANDIDATE_STYLES = {"working": "leader", "waiting": "follower", "paused": "looking", "down": "down"}
+
+
+class ChartBar(NamedTuple):
+    """A period in which a host had one role, or one fault. `style` is its CSS class."""
+
+    x: float
+    width: float
+    style: str
+    label: str
+
+
+class ChartLane(NamedTuple):
+    """The roles and the faults of one host."""
+
+    host: str
+    roles: list[ChartBar]
+    faults: list[ChartBar]
+
+
+class FailureChart(NamedTuple):
+    """The timeline of one failing run."""
+
+    lanes: list[ChartLane]
+    markers: list[tuple[float, float]]
+    """For each line of the explanation, the position of its time, and the position of its number."""
+    axis: tuple[str, str]
+    """The times at both ends."""
+
+
+class _Period(NamedTuple):
+    """The part of the run that is shown, in nanoseconds."""
+
+    since: int
+    until: int
+
+    def position(self, time: int) -> float:
+        """Returns the position of a time, which is 0 or 100 if the time is outside the period."""
+        percent = 100 * (time - self.since) / (self.until - self.since)
+        return STEP * round(min(100.0, max(0.0, percent)) / STEP)
+
+
+def chart(timeline: Timeline, explanation: Explanation) -> FailureChart | None:
+    """Returns the timeline around the lines of the explanation, or None if there is nothing to draw."""
+    hosts = list(dict.fromkeys([*timeline.candidates, *timeline.lanes]))
+    if not (explanation.lines and hosts):
+        return None
+    times = [line.time for line in explanation.lines]
+    margin = max(MARGIN_MIN_NS, (max(times) - min(times)) // 10)
+    period = _Period(min(times) - margin, max(times) + margin)
+    named = {*explanation.servers, *(line.host for line in explanation.lines)}
+    shown = sorted(hosts, key=lambda host: host not in named)[:LANES_MAX]
+    lanes = [
+        ChartLane(host, _roles(timeline, host, period), _faults(timeline, host, period))
+        for host in hosts
+        if host in shown
+    ]
+    axis = timestamp(period.since) if period.since >= 0 else "", timestamp(period.until)
+    return FailureChart(lanes, _markers(map(period.position, times)), axis)
+
+
+def _roles(timeline: Timeline, host: str, period: _Period) -> list[ChartBar]:
+    """Returns a bar for each role that the host had in the period."""
+    if host in timeline.candidates:
+        changes = [(each.time, (_CANDIDATE_STYLES[each.doing], each.doing)) for each in timeline.candidate_states(host)]
+    else:
+        changes = [(each.time, _style_and_label(timeline, each)) for each in timeline.lanes[host]]
+    role_at = {period.position(time): role for time, role in changes}
+    starts: list[float] = []
+    for x, role in role_at.items():
+        if not starts or role != role_at[starts[-1]]:
+            starts.append(x)
+    ends = [*starts[1:], period.position(timeline.now)]
+    return [ChartBar(x, end - x, *role_at[x]) for x, end in zip(starts, ends, strict=False) if end > x]
+
+
+def _style_and_label(timeline: Timeline, state: ServerTransition) -> tuple[str, str]:
+    """Returns the CSS class for a server's state, and its name in the system's own terms."""
+    words = timeline.words
+    if state.host in timeline.services and state.role != "down":
+        return "follower", "running"
+    if state.role == "LEADING":
+        return "leader", words.leader if state.epoch is None else f"{words.leader}, {words.epoch} {state.epoch}"
+    if state.role in ("FOLLOWING", "OBSERVING"):
+        return "follower", words.follower
+    if state.role == "down":
+        return "down", "down"
+    return "looking", "starting" if state.role == "starting" else f"no {words.leader}"
+
+
+def _faults(timeline: Timeline, host: str, period: _Period) -> list[ChartBar]:
+    """Returns a bar for each of the last `FAULTS_MAX` faults that were aimed at the host in the period."""
+    bars = []
+    for fault in timeline.faults.values():
+        until = timeline.now if fault.until is None else fault.until
+        if fault.counts and host in fault.targets and fault.took_effect < period.until and until > period.since:
+            x = period.position(fault.took_effect)
+            bars.append(ChartBar(x, max(STEP, period.position(until) - x), "fault", fault_type_noun(fault.type)))
+    return bars[-FAULTS_MAX:]
+
+
+def _markers(positions: Iterable[float]) -> list[tuple[float, float]]:
+    """Pairs each of these ascending positions with the position of its number, which keeps clear of its neighbors.
+
+    >>> _markers([10, 10, 99, 99])
+    [(10, 10), (10, 13.2), (99, 95.2), (99, 98.4)]
+    """
+    exact, markers, free = list(positions), list[tuple[float, float]](), 0.0
+    for index, x in enumerate(exact):
+        rightmost = 100 - MARKER_GAP * (len(exact) - index - 0.5)
+        number_x = min(max(x, free), rightmost)
+        markers.append((x, round(number_x, 1)))
+        free = number_x + MARKER_GAP
+    return markers

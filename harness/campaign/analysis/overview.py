@@ -1,0 +1,160 @@
+"""The table that a campaign's report opens with: one row for each system, and a total.
+
+    system    runs  failed  inconclusive  discarded  failovers  faults  scenarios  fault pairs
+    etcd        30       2             1          1        280     412   12 of 14    41 of 554
+
+A row adds up the system's runs with normal and with shortened timeouts. Every output takes these numbers from here, so
+that they agree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from onethrone.harness.campaign.analysis import by_system
+from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult
+from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
+from onethrone.harness.campaign.analysis.totals import RunCounts, Totals, quantity
+from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
+from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.nemesis.pairs import PAIRS
+
+_WORST_FIRST = ("failed", "inconclusive", "expected", "warnings", "passed")
+
+
+class OverviewCounts(NamedTuple):
+    """How much was tested, of one system or in the whole campaign.
+
+    Attributes:
+        runs: The runs with a verdict. Self-tests, trial runs of a shrink and aborted runs are not among them.
+        discarded: The runs that were discarded. Such a run also counts as inconclusive, until a rerun replaces it.
+        failovers: The sum of the numbers in the runs' own verdicts. None if no run recorded it.
+        faults: The faults that took effect.
+        scenarios: The distinct scenarios that produced their intended situation. A total adds up those of each system.
+        pairs: The distinct pairs in which both faults took effect. A total adds up those of each system.
+    """
+
+    runs: int
+    failed: int
+    inconclusive: int
+    discarded: int
+    failovers: int | None
+    faults: int
+    scenarios: int
+    all_scenarios: int
+    pairs: int
+    all_pairs: int
+
+    @property
+    def cells(self) -> dict[str, str]:
+        """The text for each column of a table, by its heading. A dash stands for something that was not counted."""
+        return {
+            "Runs": f"{self.runs:,}",
+            "Failed": f"{self.failed:,}",
+            "Inconclusive": f"{self.inconclusive:,}",
+            "Discarded": f"{self.discarded:,}",
+            "Failovers": "–" if self.failovers is None else f"{self.failovers:,}",
+            "Faults": f"{self.faults:,}" if self.faults else "–",
+            "Scenarios": f"{self.scenarios:,} of {self.all_scenarios:,}" if self.all_scenarios else "–",
+            "Fault pairs": f"{self.pairs:,} of {self.all_pairs:,}" if self.all_pairs else "–",
+        }
+
+    @property
+    def verdicts(self) -> str:
+        """The runs as text, such as "30 runs (2 failed, 1 inconclusive), 1 discarded"."""
+        others = f"{self.failed:,} failed, {self.inconclusive:,} inconclusive"
+        return f"{quantity(self.runs, 'run')} ({others}), {self.discarded:,} discarded"
+
+    @property
+    def tested(self) -> str:
+        """The coverage as text, such as "280 failovers, 412 faults, 12 of 14 scenarios, 41 of 554 fault pairs"."""
+        parts = []
+        if self.failovers is not None:
+            parts.append(quantity(self.failovers, "failover"))
+        if self.faults:
+            parts.append(quantity(self.faults, "fault"))
+        if self.all_scenarios:
+            parts.append(f"{self.scenarios:,} of {quantity(self.all_scenarios, 'scenario')}")
+        if self.all_pairs:
+            parts.append(f"{self.pairs:,} of {quantity(self.all_pairs, 'fault pair')}")
+        return ", ".join(parts)
+
+    def __str__(self) -> str:
+        return f"{self.verdicts}. Tested {self.tested}." if self.tested else f"{self.verdicts}."
+
+
+class SystemOverview(NamedTuple):
+    """One system's row."""
+
+    name: str
+    variants: list[SystemResult]
+    """The results with normal timeouts, and those with shortened timeouts."""
+    status: str
+    """The worst `SystemResult.status` of the variants."""
+    outcome: str
+    """What happened, in one or two sentences."""
+    counts: OverviewCounts
+    covered: Coverage
+    possible_pairs: frozenset[str]
+
+
+def systems(totals: Totals, outcomes: OutcomeSum, verdict: CampaignVerdict) -> list[SystemOverview]:
+    """Returns a row for each system, the failed ones first."""
+    return [
+        _row(variants, totals, outcomes, [failure for failure in verdict.failures if failure.name == name])
+        for name, variants in by_system.variants_by_name(verdict.systems).items()
+    ]
+
+
+def total(rows: Iterable[SystemOverview]) -> OverviewCounts:
+    """Adds up the rows, column by column."""
+    counts = [row.counts for row in rows]
+    sums = OverviewCounts(*(sum(getattr(each, name) or 0 for each in counts) for name in OverviewCounts._fields))
+    if all(each.failovers is None for each in counts):
+        return sums._replace(failovers=None)
+    return sums
+
+
+def _row(
+    variants: list[SystemResult], totals: Totals, outcomes: OutcomeSum, failures: list[SystemFailure]
+) -> SystemOverview:
+    """Adds up the variants of one system."""
+    runs, covered, possible = RunCounts(), Coverage(), set[str]()
+    for variant in variants:
+        runs.add(variant.counts)
+        covered.add(outcomes.of(variant.target).coverage)
+        if not variant.bug:  # the faults of a run with a planted bug are not counted
+            possible.update(totals.pairs.get(variant.target, ()))
+    possible = (possible | covered.pairs.keys()) & PAIRS.keys()  # another release may have had other pairs
+    counts = OverviewCounts(
+        runs=runs.completed,
+        failed=runs.failed,
+        inconclusive=runs.inconclusive,
+        discarded=sum(totals.lost.by_target[variant.target] for variant in variants),
+        failovers=covered.failovers,
+        faults=covered.verified(),
+        scenarios=sum(1 for reach in covered.scenarios.values() if reach.reached),
+        all_scenarios=len(covered.scenarios),
+        pairs=sum(1 for name, reach in covered.pairs.items() if reach.reached and name in possible),
+        all_pairs=len(possible),
+    )
+    worst = min(variants, key=lambda variant: _WORST_FIRST.index(variant.status))
+    outcome = worst.outcome if len(variants) == 1 else _combined_outcome(worst, runs, failures)
+    return SystemOverview(worst.name, variants, worst.status, outcome, counts, covered, frozenset(possible))
+
+
+def _combined_outcome(worst: SystemResult, runs: RunCounts, failures: list[SystemFailure]) -> str:
+    """Says what happened in the `runs` of all variants together, of which `worst` has the worst verdict."""
+    if worst.word in ("failed", "expected") and failures:
+        return by_system.describe_failures(failures, runs.completed)
+    if worst.word == "inconclusive" and runs.inconclusive:
+        return by_system.describe_inconclusive(runs)
+    if worst.word == "passed":
+        errors = f" The servers logged errors in {quantity(runs.with_errors, 'run')}." if runs.with_errors else ""
+        untested = " No failover was tested." if worst.lacks_failover else ""
+        return f"{by_system.describe_passed(runs)}{errors}{untested}"
+    if worst.tested_too_little or not runs.completed:
+        return worst.outcome
+    timeouts = "normal" if worst.speedup == 1 else "shortened"
+    return f"With {timeouts} timeouts: {worst.outcome}"

@@ -1,0 +1,159 @@
+"""A campaign's outputs agree on their counts, and the page shows each failure's timeline and the pairs of faults."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+import msgspec
+import pytest
+
+from onethrone.checker.scenarios import Reach
+from onethrone.checker.verdict import check
+from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem
+from onethrone.harness.campaign.outputs import markdown, report, terminal
+from onethrone.harness.campaign.planning.job_plan import pairs_by_target
+from onethrone.harness.campaign.planning.plan import Target
+from onethrone.harness.results import verdict_file
+from tests.support.campaign_folders import (
+    PLAN_OF_ONE,
+    WITH_FAST_VARIANTS,
+    campaign_with_fast_variants,
+    counted_campaign,
+    run_of_target,
+)
+from tests.support.outputs import texts
+from tests.support.paths import HISTORIES
+
+DURING, AFTER = "partition-leader-with-crash-others", "crash-leader-then-crash-same"
+UNTRIED, NO_EFFECT = "partition-leader-then-crash-others", "crash-leader-with-crash-others"
+POSSIBLE = [DURING, AFTER, UNTRIED, NO_EFFECT]
+
+
+def with_pairs(target: str, *codes: str) -> tuple[str, JobOutcome]:
+    """A run with two faults, one of two scenarios, and two of the `POSSIBLE` pairs."""
+    _, run = run_of_target(target, *codes)
+    run.coverage.faults = {"kill": {"leader": 2}}
+    run.coverage.scenarios = {"stale-voter": Reach(1, 1), "long-partition": Reach(1, 0)}
+    run.coverage.pairs = {DURING: Reach(1, 1), AFTER: Reach(2, 2), NO_EFFECT: Reach(1, 0)}
+    return target, run
+
+
+@pytest.fixture(scope="module")
+def campaign(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Two systems with fast variants, and runs with every kind of ending."""
+    runs = [
+        with_pairs("pysyncobj", "lost-write"),
+        with_pairs("pysyncobj-fast", "lost-write"),
+        with_pairs("pysyncobj-fast"),
+        with_pairs("etcd"),
+        ("etcd", JobOutcome(aborted=1)),
+        ("etcd", JobOutcome(inconclusive=1, inconclusive_runs=[JobProblem("slow boot", 1)])),
+        ("etcd-fast", JobOutcome(inconclusive=1, lost=True, harness=[JobProblem("it hung", 1)])),
+    ]
+    pairs = {target.name: POSSIBLE for target in WITH_FAST_VARIANTS}
+    folder = counted_campaign(tmp_path_factory.mktemp("results") / "nightly", WITH_FAST_VARIANTS, *runs, pairs=pairs)
+    report.write(folder)
+    return folder
+
+
+def table_rows(page: str, opening: str) -> list[list[str]]:
+    """The texts of the cells in the first table that has `opening` in its tag."""
+    table = page.partition(opening)[2].partition("</table>")[0]
+    return [texts("<t[dh][ >].*?</t[dh]>", row) for row in re.findall("<tr>.*?</tr>", table, re.DOTALL)]
+
+
+def test_every_output_has_the_same_counts_under_the_same_names(campaign: Path) -> None:
+    read, page = results.read(campaign), (campaign / "report.html").read_text()
+    headings = ["Runs", "Failed", "Inconclusive", "Discarded", "Failovers", "Faults", "Scenarios", "Fault pairs"]
+    pysyncobj = ["3", "2", "0", "0", "27", "6", "1 of 2", "2 of 4"]
+    etcd = ["3", "0", "2", "1", "9", "2", "1 of 2", "2 of 4"]
+    total = ["6", "2", "2", "1", "36", "8", "2 of 4", "4 of 8"]
+    verdicts = "6 runs (2 failed, 2 inconclusive), 1 discarded"
+    tested = "36 failovers, 8 faults, 2 of 4 scenarios, 4 of 8 fault pairs"
+
+    assert texts('<span id="verdict">.*?</h1>', page) == [
+        "FAILED: committed writes were lost in 2 of 3 runs of pysyncobj 0.3.14."
+    ]
+    rows = table_rows(page, 'id="systems"')
+    assert [row[-8:] for row in rows] == [headings, pysyncobj, etcd, total]
+    assert [row[2] for row in rows[1:3]] == [
+        "Committed writes were lost in 2 runs.",
+        "2 runs were inconclusive. Onethrone or its hosts failed in 1 run.",
+    ]
+    assert [sum(int(row[n]) for row in table_rows(page, 'id="timeouts"')[1:]) for n in (1, 2)] == [6, 2]
+    assert all(count in page for count in ("2 inconclusive runs", "1 run was discarded"))
+
+    document = markdown.markdown(read).replace("\\", "")
+    assert all(f"| {' | '.join(row)} |\n" in document for row in (headings, pysyncobj, etcd))
+    assert f"Runs        {verdicts}\n" in terminal.result(read)
+    assert f"Tested      {tested} in " in terminal.result(read)
+    printed = [element.text or "" for element in ET.parse(campaign / "junit.xml").iter("system-out")]
+    assert printed[0] == f"{verdicts}. Tested {tested}."
+    assert printed[0] in document
+    assert printed[2].startswith("3 runs (0 failed, 2 inconclusive), 1 discarded. Tested 9 failovers")
+
+    summary = json.loads((campaign / "summary.json").read_bytes())
+    keys = ("runs", "failed", "inconclusive", "discarded", "failovers", "faults", "scenarios", "pairs")
+    for fields, row in zip([*summary["overview"], summary["total"]], (pysyncobj, etcd, total), strict=True):
+        assert [fields[key] for key in keys] == [int(cell.split()[0]) for cell in row]
+    assert summary["runs"]["runs"] == sum(row["runs"] for row in summary["by_system"]) == 6
+    assert summary["failovers"] == sum(row["failovers"] or 0 for row in summary["by_system"]) == 36
+
+
+def test_a_passed_campaign_has_one_short_sentence_for_all_its_systems(tmp_path: Path) -> None:
+    runs = [run_of_target(target.name) for target in WITH_FAST_VARIANTS]
+    verdict = results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS, *runs)).verdict
+    assert verdict.result == "PASSED: no violations were found in 4 runs of pysyncobj 0.3.14 and etcd 3.4.23."
+
+
+def test_the_grid_tells_tested_untested_and_impossible_pairs_apart(campaign: Path) -> None:
+    during, after, *_ = re.findall('<table class="grid">.*?</table>', (campaign / "report.html").read_text(), re.DOTALL)
+
+    def cells(table: str) -> list[tuple[str, str]]:
+        return re.findall(r'<td(?: class="(tested|open)"[^>]*)?>(\d*)</td>', table.partition("<tbody>")[2])
+
+    assert texts("<th .*?</th>", during)[1:] == [
+        *("same host", "all others", "First fault", "crash", "crash"),
+        *("leader", "crash", "partition"),
+    ]
+    assert cells(during) == [("", ""), ("open", ""), ("", ""), ("tested", "3")]
+    assert cells(after) == [("tested", "6"), ("", ""), ("", ""), ("open", "")]
+
+
+def test_only_a_system_with_coordinators_has_pairs_that_hit_them() -> None:
+    targets = tuple(Target(name=name, system=name, servers=(3,)) for name in ("etcd", "patroni"))
+    possible = pairs_by_target(msgspec.structs.replace(PLAN_OF_ONE, targets=targets))
+    assert [any("coordinators" in name for name in names) for names in possible.values()] == [False, True]
+
+
+def test_a_card_has_the_timeline_of_its_example_until_that_run_is_deleted(tmp_path: Path) -> None:
+    report.write(campaign := campaign_with_fast_variants(tmp_path / "nightly"))
+    page = (campaign / "report.html").read_text()
+    (events,), (chart,) = (
+        re.findall(part, page, re.DOTALL) for part in ('<ol class="events">.*?</ol>', "<figure.*</figure>")
+    )
+    assert texts("<li>.*?</li>", events)[1] == "13.332 s n1, the leader, is stopped (until 13.727 s)."
+    assert chart.count('class="event"') == events.count("<li>")
+    assert all(part in chart for part in ("<bdi>n1</bdi>", 'class="leader"', 'class="down"', "<title>rolling restart<"))
+    assert len(chart) < 20_000
+    shutil.rmtree(campaign / "failures")
+    report.write(campaign)
+    assert "<figure" not in (campaign / "report.html").read_text()
+
+
+def test_every_output_says_that_the_smallest_cases_lack_a_symptom(tmp_path: Path) -> None:
+    campaign = campaign_with_fast_variants(tmp_path / "nightly")
+    for run in campaign.glob("failures/g1/small/cases/*/run"):
+        verdict_file.write(check(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"), run / "results.json")
+    verdict_file.write(check(run / "history.jsonl.gz"), campaign / "runs/h00001/results.json")
+    report.write(campaign)
+    read = results.read(campaign)
+    assert "a server's epoch decreased" in read.failures[0].missing_symptoms
+    files = [(campaign / name).read_text() for name in ("report.html", "junit.xml")]
+    for output in (*files, terminal.result(read), markdown.markdown(read)):
+        assert "shows only some of the original symptoms" in output
