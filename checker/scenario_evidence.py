@@ -18,6 +18,7 @@ from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.leaderships import leaderships, quorum_at
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
+from onethrone.checker.leases import leaderships as lease_leaderships
 
 LONG_PARTITION_NS = 26_000_000_000
 """The minimum length of a long partition. By then, TCP waits about as long again before it retransmits."""
@@ -140,6 +141,20 @@ def _failover(occurrence: Occurrence) -> bool:
         for old in occurrence.deposed
         for win in occurrence.wins
     )
+
+
+@_evidence("no other candidate took over the lease")
+def _lease_failover(occurrence: Occurrence) -> bool:
+    """Returns True if a candidate started working as leader, and the previous leader was another candidate."""
+    return bool(occurrence.during(_lease_takeovers(occurrence.table)))
+
+
+@derived
+def _lease_takeovers(table: Table) -> list[Op]:
+    """Returns the first work report of each leadership that followed another candidate's leadership."""
+    firsts = [op for leadership in lease_leaderships.leaderships(table) for op in leadership.work_reports[:1]]
+    firsts.sort(key=lambda op: op.time)
+    return [op for previous, op in pairwise(firsts) if op.process != previous.process]
 
 
 @_evidence("no server restarted during an election")

@@ -20,6 +20,9 @@ The rules:
     primary is out during majority recovery.
 6.  With an application, the fault phase begins with `CLIENT_BASIC`. A default run then ends after a few more scenarios.
     Its time limit is generous, so that a slow machine does not drop the last of them.
+7.  In a lock test, the first pass has the basic scenarios of `nemesis.lease_scenarios`, and the default time limit fits
+    them. Rounds never overlap. The lease holder is isolated during majority recovery, so even the shortest run has that
+    fault.
 
 Example: `generate(7, Context(5, ("kill", "partition")), 60.0)` is a minute for five servers.
 """
@@ -36,9 +39,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import pairs, scenarios, templates
+from onethrone.nemesis import lease_scenarios, pairs, scenarios, templates
 from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
+from onethrone.nemesis.lease_roles import STORES_WITH_MINORITY, LeaseRoles
 from onethrone.nemesis.member_rounds import REMOVE
 from onethrone.nemesis.membership_validation import VOTERS_MIN
 from onethrone.nemesis.scenarios import SCENARIOS, Scenario
@@ -95,6 +99,14 @@ PRIMARY_TIMEOUTS, PRIMARY_EXTRA_S = 12, 90
 """About how long those scenarios and the recovery phases take: in timeouts, plus seconds for restarts."""
 SETTING_TIMEOUTS, SETTING_EXTRA_S = 2, 20
 """About how much longer they take for each scenario that only runs with a certain setting."""
+LEASES_MIN, LEASES_DEFAULT, LEASE_EXTRA_S = 8, 36, 50.0
+"""The shortest and the default time limit of a lock test, in leases; and the default's extra seconds for restarts."""
+STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S = 9, 30.0
+"""The extra default time for faults of the lock service's leader: in leases, plus seconds for its elections."""
+STORE_FAILOVERS, STORE_REJOIN_S = 3, 20.0
+"""The number of failovers of a replicated database in a pass, and the seconds for its old primary to rejoin."""
+MAJORITY_LEASES, FULL_RECOVERY_LEASES = 2.0, 1.5
+"""The minimum lengths of a lock test's two recovery phases, in leases."""
 OPENING = 3 * len(BASIC) // 2
 """The number of rounds until every `BASIC` scenario has run. These rounds never overlap."""
 OVERLAP = 0.15
@@ -112,6 +124,24 @@ class FaultRound(NamedTuple):
 
     faults: list[FaultSpec]
     gap_s: float
+
+
+class _Pauses(NamedTuple):
+    """The minimum lengths of the parts of a schedule in which no fault starts, in seconds."""
+
+    warm_up_s: float
+    gap_s: float
+    majority_recovery_s: float
+    full_recovery_s: float
+
+    @classmethod
+    def of(cls, context: Context) -> _Pauses:
+        """Returns the lengths that suit the cluster's timeout or lease."""
+        detect_s = context.detect_s
+        if context.lease is None:
+            return cls(WARM_UP_S, GAP * detect_s, round(GAP * detect_s, 3), round(DETECTED * detect_s, 3))
+        quiet_s = round(max(lease_scenarios.QUIET_MIN_S, lease_scenarios.QUIET * detect_s), 3)
+        return cls(quiet_s, quiet_s, MAJORITY_LEASES * detect_s, FULL_RECOVERY_LEASES * detect_s)
 
 
 def generate(
@@ -140,7 +170,10 @@ def generate(
     Raises:
         ScheduleError: There are too few servers, the time is too short, or no chosen scenario is possible.
     """
-    _check_size(context, duration_s)
+    if context.lease:
+        _check_lock_test(context.lease, context.detect_s, duration_s)
+    else:
+        _check_size(context, duration_s)
     rng = random.Random(f"storm {seed} {context.servers}")  # changing this string would change every schedule
     fault_types = [fault_type for fault_type in context.independent_fault_types if FAULT_TYPES[fault_type].others]
     script = ScenarioScript(
@@ -148,28 +181,29 @@ def generate(
     )
     _check_changes(script)
     last = _permanent(script, tolerated_failures, isolate_leader)
-    majority_s, full_s = round(GAP * context.detect_s, 3), round(DETECTED * context.detect_s, 3)
+    warm_up_s, gap_s, majority_s, full_s = _Pauses.of(context)
     rest_s = PERMANENT_APART_S * len(last) + majority_s + full_s
 
     possible = _possible(context, chosen)
-    order = _chosen_order(rng, possible) if chosen else _usual_order(rng, possible, pairs.endless_pairs(context, rng))
+    order = _chosen_order(rng, possible) if chosen else _usual_order(rng, possible, context)
     if only_opening and (opening := [each for each in CLIENT_BASIC + AFTER_CLIENT_BASIC if each in possible]):
         order = iter(opening)
     if stressed := [each for each in possible if set(each.introduces).intersection(chosen_fault_types)]:
         order = _interleaved(order, templates.endless_shuffle(rng, stressed))
-    rounds = _rounds(script, order, math.inf if chosen else LONG_SHARE * duration_s)
-    faults, fault_phase_end_s = place(rounds, duration_s - rest_s)
+    rounds = _rounds(script, order, gap_s, math.inf if chosen else LONG_SHARE * duration_s)
+    faults, fault_phase_end_s = place(rounds, duration_s - rest_s, warm_up_s)
     majority_at_s = round(fault_phase_end_s + PERMANENT_APART_S * len(last), 3)
     return Schedule(
         seed=seed,
         servers=context.servers,
         duration_s=round(majority_at_s + majority_s + full_s, 3),
-        warm_up_s=WARM_UP_S,
+        warm_up_s=warm_up_s,
         majority_at_s=majority_at_s,
         full_recovery_at_s=round(majority_at_s + majority_s, 3),
         faults=numbered(faults + starting_at(fault_phase_end_s, last)),
         until=CONVERGED,
         limit_s=duration_s,
+        lease_time_s=context.detect_s if context.lease else 0.0,
     )
 
 
@@ -185,6 +219,16 @@ def default_application_limit_s(detect_s: float) -> float:
     return 60.0 * math.ceil((APPLICATION_TIMEOUTS * detect_s + APPLICATION_EXTRA_S) / 60)
 
 
+def default_lease_limit_s(lease_s: float, stores: int = 1, store_detect_s: float = 0.0) -> float:
+    """Returns a time limit that fits a lock test's basic scenarios, in seconds. See `LeaseRoles` for the arguments."""
+    leases, extra_s = LEASES_DEFAULT, LEASE_EXTRA_S
+    if stores > 1:
+        leases, extra_s = leases + STORE_LEADER_LEASES, extra_s + STORE_LEADER_EXTRA_S
+    if store_detect_s:
+        extra_s += STORE_FAILOVERS * (store_detect_s + STORE_REJOIN_S)
+    return float(math.ceil(leases * lease_s + extra_s))
+
+
 def scenario_named(name: str) -> Scenario:
     """Returns the hand-written scenario or the pair of faults with this name. Raises KeyError."""
     return SCENARIOS[name] if name in SCENARIOS else pairs.PAIRS[name].scenario
@@ -195,14 +239,15 @@ def _possible(context: Context, chosen: Sequence[str]) -> list[Scenario]:
     lacks = {name: scenario_named(name).why_not(context) for name in chosen or SCENARIOS}
     if chosen and all(lacks.values()):
         raise ScheduleError("; ".join(f"the scenario {name} needs {lack}" for name, lack in lacks.items()))
+    if context.lease and all(lacks.values()):
+        raise ScheduleError("none of the selected fault types applies to the candidates or their lock service")
     return [scenario_named(name) for name, lack in lacks.items() if not lack]
 
 
-def _usual_order(
-    rng: random.Random, possible: Sequence[Scenario], fault_pairs: Iterator[Scenario]
-) -> Iterator[Scenario]:
+def _usual_order(rng: random.Random, possible: Sequence[Scenario], context: Context) -> Iterator[Scenario]:
     """Yields scenarios endlessly in the default order: one pass of all scenarios, then scenarios and pairs in turn."""
-    passes = _passes(rng, possible)
+    passes = lease_scenarios.passes(rng, possible, context.lease) if context.lease else _passes(rng, possible)
+    fault_pairs = pairs.endless_pairs(context, rng)
     yield from next(passes)
     later = itertools.chain.from_iterable(passes)
     while True:
@@ -244,12 +289,12 @@ def _interleaved(first: Iterator[Scenario], second: Iterator[Scenario]) -> Itera
     return itertools.chain.from_iterable(zip(first, second, strict=True))
 
 
-def _rounds(script: ScenarioScript, order: Iterator[Scenario], longest_s: float) -> Iterator[FaultRound]:
+def _rounds(script: ScenarioScript, order: Iterator[Scenario], gap_s: float, longest_s: float) -> Iterator[FaultRound]:
     """Yields rounds for the scenarios in `order`, sometimes overlapping two, until none is possible any more.
 
     Long scenarios that exceed `longest_s` are skipped. Each fault is labeled with its scenario and position.
     """
-    gap_s, misses, is_open = GAP * script.context.detect_s, 0, False
+    misses, is_open = 0, False
     current: list[FaultSpec] = []
     opening = OPENING + len(CLIENT_BASIC) if script.context.application else OPENING
     for number, scenario in enumerate(order, 1):
@@ -263,7 +308,7 @@ def _rounds(script: ScenarioScript, order: Iterator[Scenario], longest_s: float)
         else:
             if current:
                 yield FaultRound(current, gap_s)
-            current, misses, is_open = faults, 0, scenario.may_overlap and number > opening
+            current, misses, is_open = faults, 0, scenario.may_overlap and number > opening and not script.context.lease
     yield FaultRound(current, gap_s)
 
 
@@ -351,8 +396,11 @@ def _with_references(fault: FaultSpec, ids: Mapping[str, str]) -> FaultSpec:
 def _permanent(script: ScenarioScript, tolerated: int | None, isolate_leader: bool | None) -> list[FaultSpec]:
     """Generates the permanent faults that take out the leader and some followers during majority recovery.
 
-    Only the leader is hit if members may have been removed, or if the system has a primary with replicas.
+    Only the leader is hit if members may have been removed, if the system has a primary with replicas, and in a lock
+    test.
     """
+    if script.context.lease:
+        return lease_scenarios.permanent_faults(script)
     fault_types = script.context.fault_types
     tolerated = min(script.minority if tolerated is None else tolerated, 1 if REMOVE in fault_types else 4)
     if script.context.primary:
@@ -385,6 +433,21 @@ def _check_size(context: Context, duration_s: float) -> None:
     if duration_s < least_s:
         raise TooShort(
             f"{duration_s:g} s is too short to inject faults and let the cluster recover; use at least {least_s:g} s"
+        )
+
+
+def _check_lock_test(roles: LeaseRoles, lease_s: float, duration_s: float) -> None:
+    """Raises TooShort if the time is too short, or ScheduleError if a fault would destroy the lock service's data."""
+    least_s = max(MIN_DURATION_S, math.ceil(LEASES_MIN * lease_s))
+    if duration_s < least_s:
+        raise TooShort(
+            f"{duration_s:g} s is too short for faults that last longer than the lease; use at least {least_s:g} s"
+        )
+    damaging = [fault_type for fault_type in roles.store_fault_types if FAULT_TYPES[fault_type].permanent_damage]
+    if damaging and 0 < roles.stores < STORES_WITH_MINORITY:
+        raise ScheduleError(
+            f"random {damaging[0]} faults need a lock service with at least {STORES_WITH_MINORITY} servers, so that "
+            "its data survives; use more servers, or write a schedule"
         )
 
 

@@ -16,6 +16,9 @@ The rules:
     all the other servers.
 3.  There are hundreds of pairs, and a short campaign has time for a few dozen. `least_tried` therefore begins with the
     pairs that disturb the most, and spreads them over the roles and families. It gets to every pair in the end.
+4.  In a lock test, the leader is the lease holder, a follower is a waiting candidate, the others are the remaining
+    candidates, and the coordinators are the lock service. Its pairs have their own weights, because only a holder that
+    keeps running can cause an overlap.
 
 Example: the first pairs for three voting servers, if the run can only kill them.
 
@@ -39,9 +42,12 @@ from onethrone.nemesis import templates
 from onethrone.nemesis.fault_types.clock import JUMP, SKEW
 from onethrone.nemesis.fault_types.interface import FaultTemplate, log_uniform
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
+from onethrone.nemesis.lease_roles import LeaseRoles
+from onethrone.nemesis.lease_scenarios import SLOW_STORE
 from onethrone.nemesis.scenarios import BRIEF, Among, Scenario
 from onethrone.nemesis.schedule import with_scaled_params
-from onethrone.nemesis.script import DETECTED, Context, Impossible, ScenarioScript, all_but
+from onethrone.nemesis.script import DETECTED, OUTLASTS_LEASE, Context, Impossible, ScenarioScript, all_but
+from onethrone.nemesis.targets import WAITING, WORKING
 
 LEADER, FOLLOWER, COORDINATORS, SAME, OTHERS = "leader", "follower", "coordinators", "same", "others"
 FIRST_ROLES = {LEADER: 1.0, FOLLOWER: 0.7, COORDINATORS: 0.5}
@@ -49,8 +55,17 @@ SECOND_ROLES = {SAME: 1.0, OTHERS: 0.8, LEADER: 0.7, FOLLOWER: 0.4, COORDINATORS
 """The roles that each fault of a pair can hit, with their weights in `FaultPair.weight`."""
 DURING, AFTER = "with", "then"
 
+LEASE_ROLES = {LEADER: 1.0, COORDINATORS: 0.4, OTHERS: 0.3, FOLLOWER: 0.15}
+LEASE_FIRST_FAMILIES = {"latency": 1.0, "partition": 0.8, "pause": 0.7, "clock": 0.7, "crash": 0.5, "disk": 0.3}
+LEASE_SECOND_FAMILIES = {"partition": 1.0, "pause": 0.5, "latency": 0.4, "crash": 0.4, "clock": 0.4, "disk": 0.2}
+"""The weights in `FaultPair.lease_weight`: of each role, and of each family as the first and as the second fault."""
+
 LATENCY = (0.2, 0.6)
 """The range of a slow link's or disk's delay, in timeouts: long enough to matter, but too short to be a failure."""
+LEASE_LATENCY = (1 / 3, 2 / 3)
+"""The same in a lock test. Most holders have a safety margin of up to a third of a lease, and give up at two thirds."""
+SLOW_STORE_WEIGHT = 8
+"""How much more often a candidate gets `slow-store` than each other latency fault, which also slows its handshakes."""
 VARIETY = 4
 """How strongly `least_tried` avoids the roles and families that have had a large share of the attempts."""
 
@@ -121,6 +136,17 @@ class FaultPair(NamedTuple):
         return first * FAMILIES[self.second.family].second_weight * SECOND_ROLES[self.second.role]
 
     @property
+    def lease_weight(self) -> float:
+        """The same guess as `weight`, for a lock test."""
+        first = LEASE_FIRST_FAMILIES[self.first.family] * LEASE_ROLES[self.first.role]
+        if self.order == AFTER and self.first.family not in _LEAVE_SERVER_BEHIND:
+            first /= 2
+        second = LEASE_SECOND_FAMILIES[self.second.family] * LEASE_ROLES[_resolved_second(self).role]
+        if self.first.role == self.second.role == LEADER:
+            second /= 2  # unless the lease has moved by then, this repeats the pair that hits the same holder again
+        return first * second
+
+    @property
     def scenario(self) -> Scenario:
         """The pair as a scenario that the generator can schedule."""
         write = functools.partial(_write_during if self.order == DURING else _write_after, self)
@@ -157,16 +183,17 @@ PAIRS = {pair.name: pair for pair in _GRID if _is_meaningful(pair)}
 # ---- which pairs to try ----------------------------------------------------------------------------------------------
 
 
-def possible_pairs(context: Context) -> list[str]:
-    """Returns the names of the pairs that can run on this cluster, with its fault types and within its limits."""
+def possible_pairs(context: Context) -> dict[str, float]:
+    """Returns the weight of each pair that can run on this cluster, with its fault types and limits, by name."""
     script = ScenarioScript(random.Random(0), context)
     usable = {aim for aim in SECOND_AIMS if _templates(script, aim)}
     pairs = [pair for pair in PAIRS.values() if pair.first in usable and _resolved_second(pair) in usable]
-    if context.servers < 3:  # the only other server is already covered as the leader or a follower
+    rivals = context.lease.candidates if context.lease else context.servers
+    if rivals < 3:  # the only other server is already covered as the leader or a follower
         pairs = [pair for pair in pairs if _suits_two_servers(pair)]
     if context.max_down is not None:
         pairs = [pair for pair in pairs if not pair.scenario.why_not(context)]
-    return [pair.name for pair in pairs]
+    return {pair.name: pair.lease_weight if context.lease else pair.weight for pair in pairs}
 
 
 def _resolved_second(pair: FaultPair) -> Aim:
@@ -179,15 +206,17 @@ def _suits_two_servers(pair: FaultPair) -> bool:
     return pair.first.role == COORDINATORS or pair.second.role != FOLLOWER
 
 
-def least_tried(possible: Iterable[str], attempts: Mapping[str, float], rng: random.Random, count: int) -> list[str]:
+def least_tried(
+    possible: Mapping[str, float], attempts: Mapping[str, float], rng: random.Random, count: int
+) -> list[str]:
     """Returns the `count` pairs to try next, most urgent first, or all of them if there are fewer.
 
     Args:
-        possible: The names of the pairs to choose from.
+        possible: The weights of the pairs to choose from, by name.
         attempts: How often each pair has been tried or planned so far, by name.
         rng: Breaks ties, so that campaigns with different seeds begin differently.
     """
-    candidates = {name: PAIRS[name].weight * rng.uniform(0.8, 1) for name in possible}
+    candidates = {name: weight * rng.uniform(0.8, 1) for name, weight in possible.items()}
     by_trait: Counter[object] = Counter()
     for name, tried in attempts.items():
         by_trait.update(dict.fromkeys(_traits(PAIRS[name]), tried))
@@ -225,22 +254,24 @@ def endless_pairs(context: Context, rng: random.Random) -> Iterator[Scenario]:
 
 def _write_during(pair: FaultPair, script: ScenarioScript) -> None:
     """Starts the second fault during the first, either before or after the cluster has dealt with the first."""
-    first = _start(script, pair.first)
+    first = _start(script, _templates(script, pair.first), pair.first)
     if script.rng.random() < 0.4:
-        script.converge()
+        _await_reaction(script, pair.first)
     else:
         script.sleep(script.rng.uniform(0.3, 1))
-    _start(script, pair.second, pair.first, first)
-    script.sleep(script.rng.uniform(0.1, 0.8))
-    script.stop(first)
-    _hold_second(script, pair.second)
+    _start(script, _second_templates(script, pair, first), pair.second)
+    if not (script.context.lease and pair.first.family == "latency"):  # or the last replies would no longer be late
+        script.sleep(script.rng.uniform(0.1, 0.8))
+        script.stop(first)
+    _hold_second(script, pair)
 
 
 def _write_after(pair: FaultPair, script: ScenarioScript) -> None:
     """Starts the second fault while the cluster is recovering from the first, or as soon as it has recovered."""
-    first = _start(script, pair.first)
-    if script.rng.random() < 0.7:
-        script.converge()
+    first = _start(script, _templates(script, pair.first), pair.first)
+    # A holder that has lost its lease is only another waiting candidate, so more of a lock test's faults are brief.
+    if script.rng.random() < (0.4 if script.context.lease else 0.7):
+        _await_reaction(script, pair.first)
     else:
         script.sleep(script.rng.uniform(BRIEF, 0.6))
     script.stop(first)
@@ -248,41 +279,64 @@ def _write_after(pair: FaultPair, script: ScenarioScript) -> None:
         script.converge()
     else:
         script.sleep(seconds=log_uniform(script.rng, 30, 1000 * script.context.settle_s) / 1000)
-    _start(script, pair.second, pair.first, first)
-    _hold_second(script, pair.second)
+    _start(script, _second_templates(script, pair, first), pair.second)
+    _hold_second(script, pair)
 
 
-def _hold_second(script: ScenarioScript, aim: Aim) -> None:
+def _hold_second(script: ScenarioScript, pair: FaultPair) -> None:
     """Keeps the second fault active until the cluster has dealt with it. Some crashes are quick restarts instead."""
+    aim = _resolved_second(pair) if script.context.lease else pair.second
     if aim.family == "crash" and script.rng.random() < 0.25:
         script.sleep(script.rng.uniform(BRIEF, 0.4))
         return
-    if aim.role in (OTHERS, COORDINATORS):
+    if aim.role in (OTHERS, COORDINATORS) and not script.context.lease:
         script.sleep(DETECTED)  # no failover is required, so the wait below may end before anybody has noticed
-    script.converge()
+    _await_reaction(script, aim)
 
 
-def _start(script: ScenarioScript, aim: Aim, earlier: Aim | None = None, reference: str = "") -> str:
-    """Starts a fault of the aim's family, and returns its reference. Raises Impossible.
+def _await_reaction(script: ScenarioScript, aim: Aim) -> None:
+    """Makes the next step wait until the cluster has dealt with the active fault of this aim."""
+    if not script.context.lease:
+        script.converge()
+    elif aim.family not in _LEAVE_SERVER_BEHIND:
+        script.sleep(OUTLASTS_LEASE)  # a degraded holder may keep its lease, so there is no failover to wait for
+    elif aim == Aim("crash", LEADER):
+        script.converge()
+    else:
+        script.sleep(DETECTED)  # until a lease or a session has expired, even if its owner has not noticed
+        script.converge()
 
-    For the second fault of a pair, `earlier` and `reference` are the aim and the reference of the first.
-    """
-    role = earlier.role if earlier and aim.role == SAME else aim.role
-    if not (usable := _templates(script, aim._replace(role=role))):
+
+def _start(script: ScenarioScript, usable: list[FaultTemplate], aim: Aim) -> str:
+    """Starts one of the `usable` faults of the aim, and returns its reference. Raises Impossible if there is none."""
+    if not usable:
         raise Impossible([template.type for template in FAMILIES[aim.family].variants])
-    template = script.rng.choice(usable)
-    if earlier and earlier.role != COORDINATORS:
-        relative = {SAME: reference, OTHERS: all_but(reference), FOLLOWER: f"follower except {reference}"}
-        template = template._replace(targets=relative.get(aim.role, template.targets))
-    fault = templates.generate_fault(script.rng, template, script.context.detect_s)
+    fault = templates.generate_fault(script.rng, script.rng.choice(usable), script.context.detect_s)
     if "delay_ms" in fault.params:
-        params = {"delay_ms": script.ms(script.rng.uniform(*LATENCY))}
+        latency = LEASE_LATENCY if script.context.lease else LATENCY
+        params = {"delay_ms": script.ms(script.rng.uniform(*latency))}
         fault = with_scaled_params(replace(fault, params=params), 1)  # keeps the delay within its range
     return script.add(fault)
 
 
+def _second_templates(script: ScenarioScript, pair: FaultPair, first: str) -> list[FaultTemplate]:
+    """Returns the faults to pick the pair's second fault from. `first` is the reference of its first fault."""
+    usable = _templates(script, _resolved_second(pair))
+    if pair.first.role == COORDINATORS:
+        return usable
+    relative = {SAME: first, OTHERS: all_but(first), FOLLOWER: f"follower except {first}"}
+    if script.context.lease:
+        relative[OTHERS] = f"candidates except {first}"
+        if (pair.first.family, pair.order, pair.second.role) == ("latency", DURING, SAME):
+            # Any other partition drops the late replies too, and the pair would be no more than that partition.
+            usable = [template for template in usable if template.shape == "mute"] or usable
+    return [template._replace(targets=relative.get(pair.second.role, template.targets)) for template in usable]
+
+
 def _templates(script: ScenarioScript, aim: Aim) -> list[FaultTemplate]:
     """Returns the faults of the aim's family that this run can inject on that role, with the role's usual targets."""
+    if script.context.lease:
+        return _lease_templates(script.context.lease, aim)
     primary = script.context.primary
     has_coordinators = bool(primary and primary.apart)
     if aim.role == COORDINATORS and not has_coordinators:
@@ -296,6 +350,21 @@ def _templates(script: ScenarioScript, aim: Aim) -> list[FaultTemplate]:
     ]
     suited = set(script.suited(aimed))
     return [template for template in aimed if template in suited]
+
+
+def _lease_templates(roles: LeaseRoles, aim: Aim) -> list[FaultTemplate]:
+    """Returns the faults of the aim's family that a lock test can inject on that role."""
+    targets = {LEADER: [WORKING], FOLLOWER: [WAITING], OTHERS: ["candidates"], COORDINATORS: roles.store_targets}
+    shapes = ("", "deaf") if roles.has_protected_hosts else ("", "isolate", "deaf", "mute")
+    usable = [
+        template._replace(targets=target)
+        for template in FAMILIES[aim.family].variants
+        for target in targets.get(aim.role, ())
+        if template.shape in shapes and roles.allows(template.type, target)
+    ]
+    if aim.role == COORDINATORS:
+        return usable
+    return usable + [template for template in usable if template.type in SLOW_STORE] * (SLOW_STORE_WEIGHT - 1)
 
 
 def _suits_shape(shape: str, role: str, has_coordinators: bool) -> bool:

@@ -9,7 +9,8 @@ The rules:
 1.  A scenario uses only roles, timeouts and events. It knows nothing about any particular system.
 2.  A correct system keeps its guarantees in every scenario.
 3.  A scenario may miss its target situation. It counts as a hit only if the history has the signs listed in `shows`.
-4.  A scenario is for servers that vote, for a primary that coordinators replace, or for both.
+4.  A scenario is for servers that vote, for a primary that coordinators replace, or for both. Most
+    scenarios for lock tests are in `nemesis.lease_scenarios`.
 5.  The scenarios that test clients only run with an application. `converge` then also waits for the application.
 
 Example: this is all that a new scenario takes.  Its name is `restart-of-all`.
@@ -36,6 +37,7 @@ from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate, Wh
 from onethrone.nemesis.fault_types.members import VIA
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
+from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.member_rounds import ADD, MEMBERSHIP_FAULT_TYPES, REMOVE
 from onethrone.nemesis.schedule import Schedule
@@ -49,9 +51,11 @@ from onethrone.nemesis.script import (
     LOOKING,
     LOSE_REPLIES,
     NEW_ADDRESS,
+    OUTLASTS_LEASE,
     PARTITION,
     QUIET,
     VOTED,
+    WITHIN_LEASE,
     ApplicationRoute,
     Context,
     Impossible,
@@ -61,7 +65,7 @@ from onethrone.nemesis.script import (
     several,
 )
 from onethrone.nemesis.target_lists import HOST_PREFIX, name_of
-from onethrone.nemesis.targets import APPLICATION, PROXIES, REPORTER, SENTINELS, SPARE
+from onethrone.nemesis.targets import APPLICATION, PROXIES, REPORTER, SENTINELS, SPARE, WAITING, WORKING
 
 WRITERS = 15
 """Number of writers in a burst of load."""
@@ -92,6 +96,10 @@ HELLO_S = 5.0
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_PARTITION_S = (27.0, 33.0)
 """TCP retransmits 25 s into a partition, and then not for 26 s. These durations leave the longest silence."""
+LONG_LEASES = 3.0
+"""The length of a long random fault in a lock test, in leases."""
+LEASE_EVENT_MAX_S = 20.0
+"""The longest that a random fault in a lock test waits for an event."""
 
 
 class Sign(enum.Enum):
@@ -126,6 +134,7 @@ class Sign(enum.Enum):
     DEAD_SEED = "another server took over while the first server or Sentinel was down"
     LONG_OUTAGE = "the application could not reach the cluster for half a minute"
     CHANGED_ADDRESS = "a proxy, the Sentinels or the leader changed their address"
+    LEASE_FAILOVER = "another candidate took over the lease"
 
     @property
     def key(self) -> str:
@@ -143,11 +152,27 @@ _KEYS_IN_HISTORY = {
 
 
 class Among(enum.Flag):
-    """The types of cluster in which a scenario makes sense: voting servers, or a primary with replicas."""
+    """The types of cluster in which a scenario makes sense: voting servers, a primary with replicas, or a lock test."""
 
     VOTERS = enum.auto()
     REPLICAS = enum.auto()
-    ANY = VOTERS | REPLICAS
+    CANDIDATES = enum.auto()
+    SERVERS = VOTERS | REPLICAS
+    ANY = SERVERS | CANDIDATES
+
+
+_CLUSTER_TYPES = {
+    Among.VOTERS: "servers that elect their own leader",
+    Among.REPLICAS: "a primary with replicas",
+    Among.CANDIDATES: "candidates that compete for a lease",
+}
+
+
+def _cluster_type(context: Context) -> Among:
+    """Returns the type of the context's cluster."""
+    if context.lease:
+        return Among.CANDIDATES
+    return Among.REPLICAS if context.primary else Among.VOTERS
 
 
 class Scenario(NamedTuple):
@@ -165,6 +190,7 @@ class Scenario(NamedTuple):
         has_setting: For a scenario that tests a setting of a primary, returns whether that setting is on.
         tests_clients: Whether it aims at the user's application, and so needs one.
         may_overlap: Whether the generator may now and then let it overlap with the scenario before or after it.
+        suits_lease: For a scenario that needs a certain type of lock service, returns whether a lock test has that.
     """
 
     name: str
@@ -178,9 +204,10 @@ class Scenario(NamedTuple):
     has_setting: Callable[[Primary], bool] | None = None
     tests_clients: bool = False
     may_overlap: bool = True
+    suits_lease: Callable[[LeaseRoles], bool] | None = None
 
     def suits(self, context: Context) -> bool:
-        """Returns True if the scenario is for this type of cluster (voting servers, or a primary with replicas).
+        """Returns True if the scenario is for this type of cluster, and for its type of lock service if any.
 
         A scenario that tests a setting is only for clusters that have that setting, and one that tests clients is only
         for runs with an application.
@@ -189,7 +216,9 @@ class Scenario(NamedTuple):
             return context.application is not None
         if self.has_setting:
             return context.primary is not None and self.has_setting(context.primary)
-        return (Among.VOTERS if context.primary is None else Among.REPLICAS) in self.among
+        if self.suits_lease and context.lease:
+            return self.suits_lease(context.lease)
+        return _cluster_type(context) in self.among
 
     def generate(self, script: ScenarioScript) -> list[FaultSpec]:
         """Generates the scenario's faults, timed from its start. Raises Impossible if it cannot run here.
@@ -200,10 +229,10 @@ class Scenario(NamedTuple):
             raise Impossible(needs="an application (docs/applications.md)")
         if self.has_setting and script.context.primary and not self.suits(script.context):
             raise Impossible(needs="the setting that it tests (docs/scenarios.md)")
+        if self.suits_lease and script.context.lease and not self.suits(script.context):
+            raise Impossible(needs="another type of lock service (docs/leases.md)")
         if not self.suits(script.context):
-            raise Impossible(
-                needs="servers that elect their own leader" if script.context.primary else "a primary with replicas"
-            )
+            raise Impossible(needs=" or ".join(text for among, text in _CLUSTER_TYPES.items() if among in self.among))
         for _ in range(ATTEMPTS_MAX):
             script.begin()
             self.write(script)
@@ -229,7 +258,9 @@ def _keeps_to_limit(faults: list[FaultSpec], context: Context) -> bool:
     schedule = Schedule.fault_phase_only(faults, servers=context.servers, end_s=end_s)
     servers = [f"n{index + 1}" for index in range(context.servers)]
     coordinators = tuple(f"d{index + 1}" for index in range(_coordinators(context)))
-    _, refused = within(schedule, Limits(context.max_down), servers, services=coordinators, coordinators=coordinators)
+    candidates = servers[context.lease.stores :] if context.lease else []
+    limits = Limits(context.max_down)
+    _, refused = within(schedule, limits, servers, candidates, services=coordinators, coordinators=coordinators)
     return not refused
 
 
@@ -239,7 +270,7 @@ def _coordinators(context: Context) -> int:
 
 
 SCENARIOS: dict[str, Scenario] = {}
-"""Every scenario by its name."""
+"""Every scenario by its name. `nemesis.generator` and `nemesis.pairs` import the scenarios for lock tests."""
 
 
 def scenario(
@@ -250,6 +281,7 @@ def scenario(
     among: Among = Among.VOTERS,
     has_setting: Callable[[Primary], bool] | None = None,
     tests_clients: bool = False,
+    suits_lease: Callable[[LeaseRoles], bool] | None = None,
 ) -> Callable[[Callable[[ScenarioScript], None]], Scenario]:
     """Returns a decorator that registers a function as a `Scenario`, with its name and its docstring's first line."""
 
@@ -257,7 +289,18 @@ def scenario(
         name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
         may_overlap = not (lasts_long or introduces or tests_clients)
         SCENARIOS[name] = Scenario(
-            name, doc, write, shows, introduces, lasts_long, is_race, among, has_setting, tests_clients, may_overlap
+            name,
+            doc,
+            write,
+            shows,
+            introduces,
+            lasts_long,
+            is_race,
+            among,
+            has_setting,
+            tests_clients,
+            may_overlap,
+            suits_lease,
         )
         return SCENARIOS[name]
 
@@ -270,6 +313,9 @@ def scenario(
 @scenario(among=Among.ANY)
 def random_faults(script: ScenarioScript) -> None:
     """A fault forces a leader change, and a few random faults overlap with the election."""
+    if script.context.lease:
+        _random_lease_faults(script)
+        return
     rng, timeout_s = script.rng, script.context.timeout_s
     if not (first := next(script.deposing, None) or next(script.others, None)):
         raise Impossible(CRASH)
@@ -284,7 +330,39 @@ def random_faults(script: ScenarioScript) -> None:
             script.add(replace(fault, at_s=rng.uniform(0, 0.5 * for_s)))
 
 
-@scenario(Sign.FAILOVER, among=Among.ANY)
+def _random_lease_faults(script: ScenarioScript) -> None:
+    """Adds one random fault to a lock test. Half of the time, a second starts during it, or at an event soon after."""
+    rng, context = script.rng, script.context
+    first = _random_lease_fault(script)
+    script.add(first)
+    if rng.random() < 0.5:
+        return
+    second, first_s = _random_lease_fault(script), first.for_s or 0.0
+    may_wait = (
+        second.targets in (WORKING, WAITING)
+        and second.shape in ("", *templates.SHAPES_OF_ONE)
+        and len(FAULT_TYPES[second.type].parts(second, context.servers)) == 1
+        and script.available([second.type], REPORTER)
+    )
+    if may_wait and context.events and rng.random() < 0.5:
+        within_s = round(min(LEASE_EVENT_MAX_S, first_s + context.timeout_s), 3)
+        script.add(replace(second, targets=REPORTER, when=When(rng.choice(context.events), within_s=within_s)))
+    else:
+        script.add(replace(second, at_s=rng.uniform(0.1, 0.9) * first_s))
+
+
+def _random_lease_fault(script: ScenarioScript) -> FaultSpec:
+    """Generates a fault of the next fault type, which is shorter or longer than the lease. Raises Impossible."""
+    if not (template := next(script.others, None)):
+        raise Impossible(CRASH)
+    lease_s = script.context.timeout_s
+    leases = script.rng.choice((WITHIN_LEASE, OUTLASTS_LEASE, OUTLASTS_LEASE, LONG_LEASES))
+    fault = _pick_fault(script, template, leases * lease_s * script.rng.uniform(1, 1.2))
+    parts = len(FAULT_TYPES[fault.type].parts(fault, script.context.servers))
+    return fault if parts == 1 else replace(fault, for_s=round(max(LONG_LEASES, parts) * lease_s, 3))
+
+
+@scenario(Sign.FAILOVER, among=Among.SERVERS)
 def failover(script: ScenarioScript) -> None:
     """The leader is down, paused or isolated until a new leader takes over. This happens twice in a row."""
     separating = list(itertools.islice(script.separating, 2))
@@ -703,7 +781,7 @@ def _require_own_host(script: ScenarioScript) -> None:
 # ---- disks and restarts ----------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.HELD_SYNC, among=Among.ANY)
+@scenario(Sign.HELD_SYNC, among=Among.SERVERS)
 def power_cut_in_sync(script: ScenarioScript) -> None:
     """All hosts lose power during slow disk syncs, and the servers with the slow disks restart first."""
     slow = script.rng.choice(("followers", "followers", "leader" if script.context.primary else "majority-with-leader"))
@@ -719,7 +797,7 @@ def power_cut_in_sync(script: ScenarioScript) -> None:
     script.converge()
 
 
-@scenario(Sign.RECOVERING, among=Among.ANY)
+@scenario(Sign.RECOVERING, among=Among.SERVERS)
 def crash_in_recovery(script: ScenarioScript) -> None:
     """A server crashes repeatedly while it recovers, and finally the leader crashes too."""
     victim = crash = script.start(_hard_crash(script), script.rng.choice(("leader", "follower")))
@@ -737,7 +815,7 @@ def crash_in_recovery(script: ScenarioScript) -> None:
 # ---- faults that last ------------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.LONG_PARTITION, lasts_long=True, among=Among.ANY)
+@scenario(Sign.LONG_PARTITION, lasts_long=True, among=Among.SERVERS)
 def long_partition(script: ScenarioScript) -> None:
     """A partition lasts until TCP and the servers' retries have backed off, even with shortened timeouts."""
     targets, shape = script.rng.choice((("leader", "isolate"), ("follower", "isolate"), ("", "shatter")))
@@ -745,7 +823,7 @@ def long_partition(script: ScenarioScript) -> None:
     script.sleep(seconds=max(script.rng.uniform(*LONG_PARTITION_S), 3 * script.context.detect_s))
 
 
-@scenario(Sign.WHOLE_DEADLINE, lasts_long=True, among=Among.ANY)
+@scenario(Sign.WHOLE_DEADLINE, lasts_long=True, among=Among.SERVERS)
 def gray_failure(script: ScenarioScript) -> None:
     """One server or link is degraded for longer than the failover deadline, while a majority stays healthy."""
     gray = [template for template in templates.others() if _is_gray(template)]

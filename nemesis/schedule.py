@@ -28,7 +28,7 @@ Files call `warm_up_s` `calm_s`, and `full_recovery_at_s` `everyone_at_s`.
 A schedule with conditions is written as schema 3, so that earlier releases refuse it by name.
 Files of schema 1 (release 0.1) are read too: there the two times are called `core_at_s` and `all_at_s`.
 
-`nemesis.generator` generates random schedules, and `nemesis.lease_generator` does so for lock tests.
+`nemesis.generator` generates random schedules.
 """
 
 from __future__ import annotations

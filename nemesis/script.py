@@ -1,4 +1,4 @@
-"""The small language in which scenarios are written (`nemesis.scenarios`).
+"""The small language in which scenarios are written (`nemesis.scenarios`, `nemesis.lease_scenarios`).
 
 A scenario is a function that calls a `ScenarioScript` to start faults, sleep, wait, and stop faults. These calls affect
 no server. They only write the lines of a schedule, so whatever a scenario finds can be repeated, shrunk and packed like
@@ -6,7 +6,8 @@ any other schedule.
 
 The rules:
 
-1.  Times are in *timeouts*: multiples of the time that the cluster takes to detect that its leader is gone.
+1.  Times are in *timeouts*: multiples of the time that the cluster takes to detect that its leader is gone. In a
+    lock test, a timeout is one lease.
 2.  Faults target roles. `start` returns a reference to the servers that the fault picks, for use in later targets.
 3.  A step lists suitable fault types, best first. If the run has none of them, the scenario is `Impossible`.
 4.  A step that waits for an event delays all later steps. If the system does not report that event, the step runs at
@@ -37,6 +38,7 @@ from onethrone.nemesis.dns_rounds import DNS_FAULT_TYPES, DnsRounds
 from onethrone.nemesis.fault_types.dns import ANSWERS
 from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultTemplate, When
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
+from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES, MemberRounds, MembershipOptions
 from onethrone.nemesis.schedule import with_scaled_params
 from onethrone.nemesis.targets import REPORTER
@@ -57,6 +59,8 @@ _WITHOUT_EVENT = {LOOKING: (0.7, "follower"), ELECTED: (1.2, "elected")}
 
 GAP, DETECTED = 1 / 3, 1.2
 """The minimum gap between two scenarios, and the time by which a failure is certainly detected, in timeouts."""
+WITHIN_LEASE, OUTLASTS_LEASE = 0.3, 1.5
+"""The lengths of a fault that a lease should survive, and of a fault during which it certainly expires, in leases."""
 EVENT_WITHIN = 3
 """How many timeouts to wait for an event, in addition to the time that a server takes to start."""
 TIMEOUT_MIN_S = 0.4
@@ -112,7 +116,7 @@ class Context(NamedTuple):
     """What the schedule generator knows about the cluster. Times are in seconds.
 
     Attributes:
-        servers: The number of voters, or of a primary and its replicas.
+        servers: The number of voters, of a primary and its replicas, or of all hosts of a lock test.
         fault_types: The fault types to pick from.
         supporting: Additional fault types that scenarios may use by name.
         events: The events that the system reports.
@@ -125,6 +129,7 @@ class Context(NamedTuple):
         max_down: The maximum number of servers that may be broken at once (`nemesis.limits`).
         primary: How failover works, or None if the servers vote.
         application: How the user's application reaches the cluster, or None if the run has no application.
+        lease: The lock service and the candidates, or None if this is no lock test.
     """
 
     servers: int
@@ -140,6 +145,12 @@ class Context(NamedTuple):
     max_down: int | None = None
     primary: Primary | None = None
     application: ApplicationRoute | None = None
+    lease: LeaseRoles | None = None
+
+    @classmethod
+    def of_lease(cls, roles: LeaseRoles, lease_s: float) -> Context:
+        """Returns the context of a lock test whose lease lasts `lease_s` seconds."""
+        return cls(roles.stores + roles.candidates, roles.fault_types, detect_s=lease_s, lease=roles)
 
     @property
     def timeout_s(self) -> float:
@@ -176,23 +187,21 @@ class ScenarioScript:
         self.minority = (context.servers - 1) // 2
         fault_types, detect_s = context.independent_fault_types, context.detect_s
         self.deposing = templates.pool(rng, self.suited(templates.deposing()), fault_types)
-        self.others = templates.pool(rng, self.suited(templates.others()), swarm or fault_types)
+        others, damaging = templates.others(), templates.permanent_damage_templates()
+        if context.lease:  # its random faults come one at a time, from a single pool
+            others, damaging = templates.deposing() + others, context.lease.adapted_data_faults(damaging)
+        self.others = templates.pool(rng, self.suited(others), swarm or fault_types)
         self.separating = templates.pool(rng, templates.permanent(), fault_types)
-        self.damaging = templates.pool(rng, templates.permanent_damage_templates(), fault_types)
+        self.damaging = templates.pool(rng, damaging, fault_types)
         self.members = MemberRounds(rng, context.fault_types, context.servers, context.changes, detect_s)
-        self.names = DnsRounds(
-            rng,
-            dns_rounds.SERVERS,
-            lambda fault_type, _: fault_type in context.fault_types,
-            detect_s,
-            context.settle_s,
-            context.answers,
-        )
+        self.names = _dns_rounds(rng, context)
         self._ids = (f"s{number}" for number in itertools.count(1))
         self.begin()
 
     def suited(self, usual: list[FaultTemplate]) -> list[FaultTemplate]:
-        """Returns the templates, adapted to the coordinators if the system has a primary with replicas."""
+        """Returns the templates, adapted to the hosts of a lock test, or to the coordinators of a primary."""
+        if self.context.lease:
+            return self.context.lease.adapted(usual)
         primary = self.context.primary
         return usual if primary is None else templates.with_coordinators(usual, self.context.servers, primary.apart)
 
@@ -206,8 +215,13 @@ class ScenarioScript:
         self.stop(*self._faults)
         return sorted(self._faults.values(), key=lambda fault: fault.at_s)
 
-    def available(self, fault_types: Iterable[str]) -> list[str]:
-        """Returns the given fault types that this run may use, in the same order."""
+    def available(self, fault_types: Iterable[str], target: str = "") -> list[str]:
+        """Returns the given fault types that this run may use, in the same order.
+
+        In a lock test, that depends on `target`. Unless it names one role, all hosts must support the fault type.
+        """
+        if lease := self.context.lease:
+            return [fault_type for fault_type in fault_types if lease.allows(fault_type, target)]
         return [
             fault_type
             for fault_type in fault_types
@@ -224,7 +238,7 @@ class ScenarioScript:
 
     def start(self, fault_types: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
         """Starts a fault of the first available type, and returns a reference such as "@s1". Raises Impossible."""
-        if not (available := self.available(fault_types)):
+        if not (available := self.available(fault_types, targets)):
             raise Impossible(fault_types)
         fault_type = FAULT_TYPES[available[0]]
         fault = FaultSpec("", fault_type.name, 0.0, None, targets, shape if fault_type.shaped else "", params)
@@ -232,7 +246,7 @@ class ScenarioScript:
 
     def maybe(self, fault_types: Sequence[str], targets: str = "", shape: str = "isolate", **params: Any) -> str:
         """Starts an optional fault like `start`, but returns "" if none of the fault types is available."""
-        return self.start(fault_types, targets, shape, **params) if self.available(fault_types) else ""
+        return self.start(fault_types, targets, shape, **params) if self.available(fault_types, targets) else ""
 
     def on(
         self, event: str, fault_types: Sequence[str], shape: str = "isolate", *, of: str = "", after: float = 0
@@ -288,6 +302,18 @@ class ScenarioScript:
         condition, self._condition = self._condition, ""
         self._now_s += STEP_S
         return condition
+
+
+def _dns_rounds(rng: random.Random, context: Context) -> DnsRounds:
+    """Returns the generator of DNS faults and their partner faults for this type of cluster."""
+    detect_s, answers = context.detect_s, context.answers
+    if (lease := context.lease) is None:
+        return DnsRounds(
+            rng, dns_rounds.SERVERS, lambda name, _: name in context.fault_types, detect_s, context.settle_s, answers
+        )
+    # Without a lock service, the candidates look up each other's names.
+    pairings = [pairing if lease.stores else pairing._replace(params={}) for pairing in dns_rounds.LEASES]
+    return DnsRounds(rng, pairings, lease.allows, detect_s, OUTLASTS_LEASE * detect_s, answers)
 
 
 def several(count: int, target: str) -> str:

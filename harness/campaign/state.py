@@ -70,7 +70,7 @@ class CampaignState:
         """A cache for the runs on disk, so that each outcome is read only once."""
         self._possible: dict[tuple[str, Combination], dict[str, bool]] = {}
         """A cache of `possible_scenarios` by worker and combination, because they are slow to compute."""
-        self._possible_pairs: dict[tuple[str, Combination], list[str]] = {}
+        self._possible_pairs: dict[tuple[str, Combination], dict[str, float]] = {}
         self._log = log
         self._lock = lock(folder / ".lock", "campaign", trust)
         self.totals = read_totals(folder) if (folder / journal.FILE).exists() else Totals()

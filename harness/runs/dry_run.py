@@ -92,7 +92,8 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     lines += _describe_schedule(schedule) if is_whole or fixed_schedule else [_sum_up(schedule)]
     if left_out or over_limits:
         lines.append(f"Omitted from the schedule: {left_out or over_limits}.")
-    if fixed_schedule is None and (untried := rules_of(system).describe_untried(schedule)):
+    is_default_mix = fixed_schedule is None and not plan.nemesis.scenarios
+    if is_default_mix and (untried := rules_of(system).describe_untried(schedule)):
         lines.append(f"{untried.capitalize()}.")
     lines += [f"Note: {line}." for line in system.profile().assumptions]
     lines += [f"{line}." for line in run_length.warnings(plan, system)]

@@ -6,11 +6,12 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis import generator, lease_generator
+from onethrone.nemesis import generator
 from onethrone.nemesis.fault_types.data import copy_times
 from onethrone.nemesis.faults import BACKENDS, FaultError, FaultSpec, check, describe_changes
+from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from tests.support.generated_schedules import generate
+from tests.support.generated_schedules import generate, generate_for_lease
 
 DATA = ("wipe", "restore", "truncate", "bitflip")
 CAPABILITIES = set(BACKENDS)
@@ -38,10 +39,10 @@ def test_later_random_faults_of_a_live_cluster_hit_the_server_of_the_first() -> 
 
 
 def test_with_a_lease_they_hit_one_server_of_a_store_that_can_spare_it() -> None:
-    first, *later = of_data(lease_generator.generate(1, lease_generator.Roles(3, 2, DATA, ()), 4.0, 150.0))
+    first, *later = of_data(generate_for_lease(1, LeaseRoles(3, 2, DATA, ()), 150.0))
     assert (first.targets, {fault.targets for fault in later}) == ("store-leader", {f"@{first.id}"})
     with pytest.raises(ScheduleError, match="a lock service with at least 3 servers"):
-        lease_generator.generate(1, lease_generator.Roles(1, 2, DATA, ()), 4.0, 150.0)
+        generate_for_lease(1, LeaseRoles(1, 2, DATA, ()), 150.0)
 
 
 @pytest.mark.parametrize(

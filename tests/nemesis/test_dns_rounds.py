@@ -7,11 +7,12 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis import lease_generator
+from onethrone.nemesis import generator
 from onethrone.nemesis.dns_rounds import DNS, DNS_FAULT_TYPES, MOVE, affordable
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, FaultSpec, default_fault_types
+from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.schedule import Schedule, mistakes
-from tests.support.generated_schedules import generate
+from tests.support.generated_schedules import generate, generate_for_lease
 
 JVM = {"nxdomain": 10.0, "servfail": 10.0, "timeout": 20.0, "slow": 20.0, "stale": 30.0}
 SEEDS = range(12)
@@ -22,10 +23,8 @@ def among_servers(seed: int, duration_s: float = 240.0, **options: Any) -> Sched
 
 
 def for_a_lease(seed: int, **options: Any) -> Schedule:
-    roles = lease_generator.Roles(
-        1, 3, default_fault_types(DefaultUse.STORES), default_fault_types(DefaultUse.CANDIDATES)
-    )
-    return lease_generator.generate(seed, roles, 4.0, lease_generator.default_s(4.0), **options)
+    roles = LeaseRoles(1, 3, default_fault_types(DefaultUse.STORES), default_fault_types(DefaultUse.CANDIDATES))
+    return generate_for_lease(seed, roles, generator.default_lease_limit_s(4.0), **options)
 
 
 def dns_faults(schedule: Schedule) -> list[FaultSpec]:
@@ -61,7 +60,7 @@ def test_a_partner_hits_the_host_that_asks() -> None:
 @pytest.mark.parametrize("fault_type", DNS_FAULT_TYPES)
 def test_one_fault_type_alone_is_generated_without_any_other(fault_type: str) -> None:
     assert {fault.type for fault in among_servers(1, fault_types=[fault_type]).faults} == {fault_type}
-    leases = lease_generator.generate(1, lease_generator.Roles(1, 3, [fault_type], [fault_type]), 4.0, 100.0)
+    leases = generate_for_lease(1, LeaseRoles(1, 3, [fault_type], [fault_type]), 100.0)
     assert {fault.type for fault in leases.faults} == {fault_type}
 
 

@@ -5,13 +5,15 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from onethrone.nemesis import lease_generator
+from onethrone.nemesis import lease_scenarios
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, FaultSpec, default_fault_types, resolve
-from onethrone.nemesis.lease_generator import Roles, default_s, generate
+from onethrone.nemesis.generator import default_lease_limit_s
+from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, parse
 from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor
 from onethrone.nemesis.targets import CANDIDATE, STORE, ClusterView, pick, rng_of, role_of
+from tests.support.generated_schedules import generate_for_lease
 
 STORES, CANDIDATES = ("s1", "s2", "s3"), ("c1", "c2", "c3", "c4")
 VIEW = ClusterView(
@@ -32,7 +34,8 @@ def hit(target: str, view: ClusterView = VIEW, seed: int = 1) -> tuple[str, ...]
 
 
 def generated(seed: int, stores: int = 1, fault_types: tuple[str, ...] = USUAL, duration_s: float = 0.0) -> Schedule:
-    return generate(seed, Roles(stores, 3, fault_types, fault_types), LEASE_S, duration_s or default_s(LEASE_S, stores))
+    roles = LeaseRoles(stores, 3, fault_types, fault_types)
+    return generate_for_lease(seed, roles, duration_s or default_lease_limit_s(LEASE_S, stores))
 
 
 @pytest.mark.parametrize(
@@ -185,8 +188,8 @@ def test_a_default_run_has_every_basic_scene_in_an_order_of_its_seed(stores: int
 
 @pytest.mark.parametrize("stores", [0, 1, 3])
 def test_a_long_run_has_every_fault_type_and_pairs_and_is_a_valid_file(stores: int) -> None:
-    roles = Roles(stores, 3, USUAL, USUAL)
-    schedule = generate(1, roles, LEASE_S, 1500.0, events=["leads"])
+    roles = LeaseRoles(stores, 3, USUAL, USUAL)
+    schedule = generate_for_lease(1, roles, 3000.0, events=["leads"])
     assert parse(schedule.to_json()) == schedule
     assert parse(schedule.for_lease(0.7).to_json()).lease_time_s == 0.7
     assert schedule.missing_roles(stores, 3) == []
@@ -207,15 +210,18 @@ def test_each_fault_type_makes_a_schedule_by_itself(fault_type: str) -> None:
 
 
 def test_a_fault_type_hits_only_the_role_that_supports_it() -> None:
-    faults = generate(1, Roles(3, 3, ("disk-slow",), ("clock",)), LEASE_S, 900.0).faults
-    assert {(fault.type, role_of(fault.targets)) for fault in faults} == {("disk-slow", STORE), ("clock", CANDIDATE)}
+    faults = generate_for_lease(1, LeaseRoles(3, 3, ("disk-slow",), ("clock",)), 900.0).faults
+    roles = {(fault.type, role_of(fault.targets)) for fault in faults if "@" not in fault.targets}
+    assert roles == {("disk-slow", STORE), ("clock", CANDIDATE)}
     with pytest.raises(ScheduleError, match="none of the selected fault types"):
-        generate(1, Roles(0, 3, ("disk-slow",), ()), LEASE_S, 900.0)
+        generate_for_lease(1, LeaseRoles(0, 3, ("disk-slow",), ()), 900.0)
 
 
 @pytest.mark.parametrize("limits", [Limits(max_down=1), Limits(never=("s1",))])
 def test_the_basic_scenes_of_candidates_keep_to_the_limits(limits: Limits) -> None:
-    schedule = generate(1, Roles(1, 3, USUAL, USUAL), LEASE_S, 75.0, limits=limits)
+    roles = LeaseRoles(1, 3, USUAL, USUAL, has_protected_hosts=bool(limits.never))
+    schedule = generate_for_lease(1, roles, 100.0, max_down=limits.max_down)
+    assert "partitioned-waiters" in {fault.scenario.partition(".")[0] for fault in schedule.faults}
     _, refused = within(schedule, limits, ("s1", "c1", "c2", "c3"), ("c1", "c2", "c3"))
     assert {fault.targets for fault in schedule.faults if fault.id in refused} <= {"store"}
 
@@ -233,7 +239,7 @@ def test_basic_faults_that_slow_failovers_leave_no_time_for_are_named(seed: int)
         cursor = ScheduleCursor(generated(seed))
         while cursor.next is not None:
             cursor.advance(wait_s if cursor.next.step == WAIT else 0.0)
-        return lease_generator.missing_basic_faults(cursor.recorded(), stores=1)
+        return lease_scenarios.missing_basic_faults(cursor.recorded(), stores=1)
 
     assert untried(wait_s=0.5) == []
     assert "graceful stop of the lease holder" in untried(wait_s=60.0)
@@ -242,11 +248,11 @@ def test_basic_faults_that_slow_failovers_leave_no_time_for_are_named(seed: int)
 
 def test_basic_faults_that_were_never_generated_are_named_too() -> None:
     no_pause = generated(1, stores=3, fault_types=("partition", "refuse", "kill", "stop", "slow-store"))
-    assert lease_generator.missing_basic_faults(no_pause, 3) == [
+    assert lease_scenarios.missing_basic_faults(no_pause, 3) == [
         f"pause of the {who}" for who in ("lease holder", "lock service", "lock service's leader")
     ]
     assert {"kill of the lock service", "slow lock service for the lease holder"} <= {
-        *lease_generator.missing_basic_faults(generated(1, duration_s=32.0), 1)
+        *lease_scenarios.missing_basic_faults(generated(1, duration_s=32.0), 1)
     }
     brief = replace(generated(1), faults=(FaultSpec("f1", "kill", 3, LEASE_S / 2, "store"),))
-    assert "kill of the lock service" in lease_generator.missing_basic_faults(brief, 1)
+    assert "kill of the lock service" in lease_scenarios.missing_basic_faults(brief, 1)

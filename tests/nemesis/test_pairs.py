@@ -9,15 +9,18 @@ import pytest
 
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import DefaultUse, default_fault_types
+from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.pairs import DURING, FAMILIES, PAIRS, least_tried, possible_pairs
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.script import SUPPORTING, Context, Primary, ScenarioScript
 
 VOTERS = Context(3, default_fault_types(DefaultUse.SERVERS | DefaultUse.DURABLE), SUPPORTING, detect_s=2.0)
 PRIMARY = VOTERS._replace(servers=2, primary=Primary(coordinators=3), detect_s=20.0)
+ROLES = LeaseRoles(1, 3, default_fault_types(DefaultUse.STORES), default_fault_types(DefaultUse.CANDIDATES))
+LEASE = Context.of_lease(ROLES, 4.0)
 
 
-@pytest.mark.parametrize("context", [VOTERS, PRIMARY], ids=["voters", "primary"])
+@pytest.mark.parametrize("context", [VOTERS, PRIMARY, LEASE], ids=["voters", "primary", "lease"])
 def test_each_possible_pair_is_a_valid_schedule_of_two_faults_in_its_order(context: Context) -> None:
     script = ScenarioScript(random.Random(1), context)
     for pair in map(PAIRS.__getitem__, possible_pairs(context)):
@@ -52,3 +55,25 @@ def test_a_long_default_run_gets_to_the_pairs_after_its_scenarios() -> None:
     names = [fault.scenario.partition(".")[0] for fault in generator.generate(1, VOTERS, 600.0).faults]
     first_pair = next(index for index, name in enumerate(names) if name in PAIRS)
     assert {"stale-voter", "split-vote", "snapshot"} <= set(names[:first_pair])
+
+
+def test_the_pairs_of_a_lock_test_use_the_roles_and_fault_types_that_it_has() -> None:
+    possible = possible_pairs(LEASE)
+    assert "clock-coordinators-with-partition-leader" in possible
+    assert "clock-leader-with-partition-same" not in possible
+    assert not any("coordinators" in name for name in possible_pairs(Context.of_lease(ROLES._replace(stores=0), 4.0)))
+    faults = PAIRS["pause-leader-with-crash-others"].scenario.generate(ScenarioScript(random.Random(1), LEASE))
+    assert [fault.targets for fault in faults] == ["working", "candidates except @s1"]
+
+
+def test_a_lock_test_begins_with_pairs_that_hit_the_holder() -> None:
+    for name in least_tried(possible_pairs(LEASE), {}, random.Random(1), 16):
+        assert "leader" in (PAIRS[name].first.role, PAIRS[name].second.role)
+
+
+def test_a_pair_keeps_the_holder_partitioned_or_paused_until_its_lease_has_expired() -> None:
+    script = ScenarioScript(random.Random(1), LEASE)
+    for pair in map(PAIRS.__getitem__, possible_pairs(LEASE)):
+        if pair.second.family in ("partition", "pause"):
+            _, second = pair.scenario.generate(script)
+            assert ((second.for_s or 0) > LEASE.detect_s, second.until) == (True, "converged"), pair.name

@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types
-from onethrone.nemesis.scenarios import LONG_PARTITION_S, SCENARIOS, Scenario, Sign, scenario
+from onethrone.nemesis.lease_roles import LeaseRoles
+from onethrone.nemesis.scenarios import LONG_PARTITION_S, SCENARIOS, Among, Scenario, Sign, scenario
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor, entries, timed
 from onethrone.nemesis.script import (
@@ -62,6 +63,9 @@ def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
         context = context._replace(supporting=SUPPORTING + AGAINST_CLIENTS, application=route)
     primary = Primary(3, agent="a", ineligible=("n2",), needs_replicas_s=5.0)
     context = context if SCENARIOS[name].suits(context) else context._replace(servers=2, primary=primary)
+    if SCENARIOS[name].among == Among.CANDIDATES:
+        fault_types = default_fault_types(DefaultUse.STORES)
+        context = Context.of_lease(LeaseRoles(3, 3, fault_types, fault_types, store_detect_s=5.0), 2.0)
     generated = generator.generate(1, context, 40.0, chosen=[name])
     assert names(generated)[0] == name
     assert set(names(generated)) <= {name, "random-faults"}

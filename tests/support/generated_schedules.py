@@ -7,6 +7,7 @@ from typing import Any
 
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import default_fault_types
+from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import Context
 
@@ -23,3 +24,8 @@ def generate(
     """A schedule of these fault types, or of the default ones.  `context` has further fields of `Context`."""
     cluster = Context(servers, fault_types or default_fault_types(), **context)
     return generator.generate(seed, cluster, duration_s, chosen=chosen, chosen_fault_types=fault_types)
+
+
+def generate_for_lease(seed: int, roles: LeaseRoles, duration_s: float, **context: Any) -> Schedule:
+    """A schedule for a lock test with a lease of 4 s.  `context` has further fields of `Context`."""
+    return generator.generate(seed, Context.of_lease(roles, 4.0)._replace(**context), duration_s)

@@ -65,7 +65,10 @@ def tables() -> dict[str, list[Row]]:
             if Among.VOTERS in one.among and not one.tests_clients
         ],
         "| scenario | what happens to a primary |": [
-            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS not in one.among
+            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if one.among == Among.REPLICAS
+        ],
+        "| scenario | what happens in a lock test |": [
+            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if one.among == Among.CANDIDATES
         ],
         "| scenario | what happens to your application |": [(f"`{one.name}`", one.doc) for one in CLIENT_BASIC],
         "| guarantee | statement | violation codes |": list(_guarantees()),

@@ -68,13 +68,13 @@ def possible_scenarios(plan: CampaignPlan, job: Job) -> dict[str, bool]:
     }
 
 
-def possible_pairs(plan: CampaignPlan, job: Job) -> list[str]:
-    """Returns the names of the pairs of faults that the job can run."""
+def possible_pairs(plan: CampaignPlan, job: Job) -> dict[str, float]:
+    """Maps each pair of faults that the job can run to its weight."""
     run = _with_all_scenarios(plan, job)
     try:
         return run_schedule.pairs(run, system_of(run), ensemble_of(run), _assumed_capabilities(plan, run))
     except ScheduleError:  # the run itself will report the unsupported fault types
-        return []
+        return {}
 
 
 def pairs_by_target(plan: CampaignPlan) -> dict[str, list[str]]:

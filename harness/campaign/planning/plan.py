@@ -112,11 +112,6 @@ READY_MADE: FaultSets = {
     "members": (*member_rounds.MEMBERSHIP_FAULT_TYPES, "kill", "pause", "partition"),
 }
 """The fault sets that a target may name if its plan defines none."""
-FOR_LEASES = ("all", "crashes", "network", "time", "refusals")
-"""The default fault sets for lease tests, which have no scenarios.
-
-Refusals get their own set, because an overlap after a silent partition would hide an overlap after a refusal.
-"""
 
 ProcessDeadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
@@ -651,7 +646,7 @@ def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
 
 def _default_fault_sets(target: Target) -> FaultSets:
     """Returns the built-in fault sets that the target uses if the plan defines none."""
-    names = target.fault_sets or (FOR_LEASES if registry.is_lease(target.system) else ("all",))
+    names = target.fault_sets or ("all",)
     return {name: fault_types for name, fault_types in READY_MADE.items() if name in names}
 
 

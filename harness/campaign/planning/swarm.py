@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from onethrone.harness.campaign.journal import Job
@@ -85,7 +85,7 @@ class Swarm:
         long = [name for name in names if takes_long(name)]
         return tuple(name for name in names if name not in long[1:])[:SCENARIOS_PER_RUN]
 
-    def choose_pairs(self, job: Job, possible: Iterable[str]) -> tuple[str, ...]:
+    def choose_pairs(self, job: Job, possible: Mapping[str, float]) -> tuple[str, ...]:
         """Returns the most urgent of the `possible` pairs of faults for a new job, which already has its scenarios."""
         rng, count = random.Random(f"pairs {job.seed}"), PAIRS_PER_SCENARIO * len(job.scenarios)
         return tuple(pairs.least_tried(possible, self._pair_attempts, rng, count))

@@ -3,7 +3,7 @@
 Every run takes the same steps, and asks its `ElectionRules` wherever they differ:
 
     step                    among servers                         through a lease
-    generate the faults     `nemesis.generator`                   `nemesis.lease_generator`, in units of the lease
+    generate the faults     every host gets the same fault types  each role has its own, timed in units of the lease
     start the servers       they are under test                   they are the lock service, and get the full deadline
     start the candidates    there are none                        the run begins with the first work report
     end a wait              when the checker sees convergence     when one candidate works steadily as leader
@@ -103,8 +103,10 @@ class ElectionRules(Protocol):
     ) -> dict[str, Impossible | None]:
         """Maps each scenario to what it lacks, or to None if it is possible. See `generate` for the arguments."""
 
-    def pairs(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> list[str]:
-        """Returns the names of the possible pairs of faults (`nemesis.pairs`). See `generate` for the arguments."""
+    def pairs(
+        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
+    ) -> dict[str, float]:
+        """Maps each possible pair of faults (`nemesis.pairs`) to its weight. See `generate` for the arguments."""
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
         """Yields a warning for each part of a written schedule that cannot prove anything."""

@@ -23,11 +23,14 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.first_work import await_first_work
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import System
-from onethrone.nemesis import generator, lease_generator
+from onethrone.nemesis import dns_rounds, generator, lease_scenarios
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, DefaultUse, default_fault_types
+from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.pairs import possible_pairs
+from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.script import Impossible
+from onethrone.nemesis.script import Context, Impossible
 
 CATCH_UP_S = 10.0
 """Seconds that the hosts get to send their latest work reports."""
@@ -45,29 +48,40 @@ class LeaseRules:
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
         """Generates a schedule of faults for the candidates and the lock service, timed in units of the lease."""
-        generator.check_fault_types(plan.nemesis.faults, BACKENDS)
-        return lease_generator.generate(
+        return generator.generate(
             run["seed"],
-            self._roles(plan, capabilities, run),
-            self._lease.duration_s,
+            self._context(plan, capabilities, run),
             time_limit_s(plan, self._system),
-            events=tuple(events_of(plan, self._system)),
-            limits=limits,
+            chosen=plan.nemesis.scenarios or (),
+            chosen_fault_types=plan.nemesis.faults,
         )
 
     def scenarios(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
     ) -> dict[str, Impossible | None]:
-        """Returns no scenarios, because every lease schedule already covers all that a lease has to survive."""
-        return {}
+        """Maps each scenario that suits this lock test to what it lacks, or to None if it can be generated."""
+        context = self._context(plan, capabilities, run)
+        return {name: scenario.why_not(context) for name, scenario in SCENARIOS.items() if scenario.suits(context)}
 
-    def pairs(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> list[str]:
-        """Returns no pairs, because a lease schedule has no scenarios."""
-        return []
-
-    def _roles(
+    def pairs(
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
-    ) -> lease_generator.Roles:
+    ) -> dict[str, float]:
+        """Returns the weight of each pair of faults that can be generated, by name."""
+        return possible_pairs(self._context(plan, capabilities, run))
+
+    def _context(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> Context:
+        """Returns the generator's context. Raises ScheduleError if the plan names an unknown fault type."""
+        generator.check_fault_types(plan.nemesis.faults, BACKENDS)
+        run_op = msgspec.convert(run, RunOp)
+        # If the user asked for DNS faults, they get every wrong answer, however long the recovery from it takes.
+        costs_s = {} if plan.nemesis.faults else allowances_s(run_op)
+        return Context.of_lease(self._roles(plan, capabilities, run_op), self._lease.duration_s)._replace(
+            events=tuple(events_of(plan, self._system)),
+            answers=dns_rounds.affordable(costs_s, time_limit_s(plan, self._system)),
+            max_down=plan.nemesis.max_down,
+        )
+
+    def _roles(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: RunOp) -> LeaseRoles:
         """Returns the number of lock service hosts and of candidates, and the fault types that each role supports."""
         system, asked_for = self._system, plan.nemesis.faults
 
@@ -88,15 +102,13 @@ class LeaseRules:
                     supported.append(fault_type)
             return supported
 
-        run_op = msgspec.convert(run, RunOp)
-        stores, candidates = run_op.voters, run_op.candidates
-        of_stores, of_candidates = (
-            fault_types_of(stores, DefaultUse.STORES),
-            fault_types_of(candidates, DefaultUse.CANDIDATES),
-        )
-        store_detect_s = self._profile.candidate_traits.store_detect_s
-        return lease_generator.Roles(
-            len(stores), len(candidates), of_stores, of_candidates, allowances_s(run_op), store_detect_s
+        return LeaseRoles(
+            stores=len(run.voters),
+            candidates=len(run.candidates),
+            store_fault_types=fault_types_of(run.voters, DefaultUse.STORES),
+            candidate_fault_types=fault_types_of(run.candidates, DefaultUse.CANDIDATES),
+            store_detect_s=self._profile.candidate_traits.store_detect_s,
+            has_protected_hosts=bool(plan.nemesis.never),
         )
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
@@ -105,11 +117,8 @@ class LeaseRules:
 
     def describe_untried(self, generated: Schedule) -> str | None:
         """Returns a note about the standard lease faults that the schedule omits, or None if it has them all."""
-        if not (
-            untried := lease_generator.missing_basic_faults(
-                generated, generated.servers - len(self._profile.candidates)
-            )
-        ):
+        stores = generated.servers - len(self._profile.candidates)
+        if not (untried := lease_scenarios.missing_basic_faults(generated, stores)):
             return None
         return (
             f"this run does not include the {join_with_and(untried)}; for full coverage, raise --time-limit, and "

@@ -68,8 +68,10 @@ class ServerRules:
         context = self._context(plan, capabilities, run)
         return {name: scenario.why_not(context) for name, scenario in SCENARIOS.items() if scenario.suits(context)}
 
-    def pairs(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> list[str]:
-        """Returns the names of the pairs of faults that can be generated."""
+    def pairs(
+        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
+    ) -> dict[str, float]:
+        """Returns the weight of each pair of faults that can be generated, by name."""
         return possible_pairs(self._context(plan, capabilities, run))
 
     def _context(self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]) -> Context:

@@ -112,10 +112,10 @@ def _has_default_time_limit(context: RunContext) -> bool:
 def _log_untried_faults(context: RunContext, schedule: Schedule, already_logged: str = "") -> str:
     """Logs which of the usual faults a generated schedule does not contain, unless that line is `already_logged`.
 
-    Returns the line, which is empty if no fault is missing or the user supplied the schedule.
+    Returns the line, which is empty if no fault is missing or the plan names a schedule or scenarios.
     """
     line = ""
-    if not context.plan.nemesis.schedule:
+    if not (context.plan.nemesis.schedule or context.plan.nemesis.scenarios):
         line = context.rules.describe_untried(schedule) or ""
     if line != already_logged:
         context.progress.log(line)

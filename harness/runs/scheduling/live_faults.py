@@ -18,7 +18,7 @@ from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, r
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.services import WithServices
-from onethrone.nemesis import SEED_MAX, generator, scenarios, target_lists
+from onethrone.nemesis import SEED_MAX, generator, lease_scenarios, scenarios, target_lists
 from onethrone.nemesis.fault_types.backends import CLIENTS
 from onethrone.nemesis.fault_types.interface import ENDLESS_S
 from onethrone.nemesis.fault_types.members import MembershipFaultType
@@ -55,7 +55,8 @@ def _announced(fault_types: Collection[str], capabilities: Mapping[str, str]) ->
 _LIVE_SCENARIOS = tuple(
     name
     for name, scenario in scenarios.SCENARIOS.items()
-    if scenario.introduces or scenario in (scenarios.random_faults, scenarios.failover, *generator.PRIMARY_BASIC)
+    if scenario.introduces
+    or scenario in (scenarios.random_faults, scenarios.failover, *generator.PRIMARY_BASIC, *lease_scenarios.BASIC)
 )
 """The scenarios that a live cluster's random faults may use.
 

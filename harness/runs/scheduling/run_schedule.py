@@ -574,8 +574,8 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
     return {name: _describe_lack(lack, impossible) if lack else "" for name, lack in lacks.items()}
 
 
-def pairs(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> list[str]:
-    """Returns the names of the pairs of faults that the plan can generate. Raises ScheduleError."""
+def pairs(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, float]:
+    """Maps each pair of faults that the plan can generate to its weight. Raises ScheduleError."""
     present = _capabilities_for_generator(plan, _available_backends(_of_servers(capabilities, ensemble)))
     return rules_of(system).pairs(plan, present, run_op_value(plan, system, ensemble))
 

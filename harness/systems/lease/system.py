@@ -58,7 +58,7 @@ from onethrone.harness.systems.toml_system.system import (
     settings_class,
     with_settings,
 )
-from onethrone.nemesis import lease_generator
+from onethrone.nemesis import generator
 from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 
 FIRST_WORK_S, FIRST_PROBED_WORK_S = 30.0, 90.0
@@ -156,7 +156,7 @@ class LeaseSystem:
                 typical_boot_s=store.timing.typical_boot_s,
                 boot_deadline_s=boot_s,
                 lookups=longest_lookups(lookups),
-                run_s=lease_generator.default_s(terms.duration_s, self._store_count, self._store_detect_s(store)),
+                run_s=generator.default_lease_limit_s(terms.duration_s, self._store_count, self._store_detect_s(store)),
             ),
             words=Vocabulary.of(epoch=store.words.epoch),
             complete_reports=store.complete_reports,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from onethrone.harness.campaign.outputs import report as campaign_report
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.markdown import markdown
 from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.cli.failover import _new_plan, _with_defaults
 from onethrone.harness.plan.file import copy_system
 from onethrone.harness.plan.schema import HostsPlan, Plan
@@ -297,12 +299,23 @@ def candidates(tmp_path: Path) -> Path:
     return file
 
 
-def test_a_plan_gives_candidates_their_own_size_and_refusals_and_other_systems_neither(candidates: Path) -> None:
+def test_a_plan_gives_candidates_their_own_size_and_the_usual_fault_set(candidates: Path) -> None:
     plan = plans.from_document({"targets": [{"system": str(candidates)}, {"system": "onethrone"}]})
     lease, own = plan.targets
     assert (lease.servers, own.servers) == ((3,), (5, 3))
-    assert "refusals" in plans.fault_sets_of(plan, lease)
-    assert "refusals" not in plans.fault_sets_of(plan, own)
+    assert list(plans.fault_sets_of(plan, lease)) == list(plans.fault_sets_of(plan, own)) == ["all"]
+
+
+def test_the_parallel_runs_of_a_campaign_give_candidates_different_scenarios_and_pairs(
+    candidates: Path, tmp_path: Path
+) -> None:
+    plan = plans.from_document({"targets": [{"system": str(candidates)}]})
+    with closing(CampaignState(tmp_path, plan, lambda _: None)) as state:
+        state.append("session", pid=1, length_s=9, fault_types={})
+        _, second, third = (state.next_run(plan.hosts.ensembles[0]).job for _ in range(3))
+    assert "isolated-holder" in second.scenarios + third.scenarios
+    assert len({*second.pairs, *third.pairs}) > len(second.pairs) > 0
+    assert second.scenarios[0] != third.scenarios[0]
 
 
 def test_the_copy_of_a_candidate_outlives_its_files(candidates: Path, tmp_path: Path) -> None:

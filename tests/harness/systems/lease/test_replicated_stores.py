@@ -11,10 +11,11 @@ from onethrone.harness.plan.schema import host_names, roles_of, system_of
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.lease import stores
-from onethrone.nemesis import lease_generator
 from onethrone.nemesis.fault_types.interface import FaultSpec
 from onethrone.nemesis.faults import resolve
+from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.targets import ClusterView
+from tests.support.generated_schedules import generate_for_lease
 from tests.support.outputs import command
 from tests.support.paths import ROOT
 
@@ -97,8 +98,8 @@ def test_candidates_use_the_proxy_of_a_compose_file(tmp_path: Path) -> None:
 
 def test_a_schedule_begins_with_three_failovers_of_a_replicated_database() -> None:
     fault_types = ("kill", "pause", "partition")
-    roles = lease_generator.Roles(3, 2, fault_types, fault_types, store_detect_s=20)
-    faults = lease_generator.generate(1, roles, 4.0, 300.0).faults[:3]
+    roles = LeaseRoles(3, 2, fault_types, fault_types, store_detect_s=20)
+    faults = generate_for_lease(1, roles, 300.0).faults[:3]
     assert [(fault.type, fault.until) for fault in faults] == [(name, "converged") for name in fault_types]
     kill, pause, split = (resolve(fault, VIEW, 1) for fault in faults)
     assert kill.targets == pause.targets == ("n2",)
