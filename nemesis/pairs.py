@@ -259,11 +259,12 @@ def _write_during(pair: FaultPair, script: ScenarioScript) -> None:
         _await_reaction(script, pair.first)
     else:
         script.sleep(script.rng.uniform(0.3, 1))
-    _start(script, _second_templates(script, pair, first), pair.second)
+    second = _start(script, _second_templates(script, pair, first), pair.second)
     if not (script.context.lease and pair.first.family == "latency"):  # or the last replies would no longer be late
         script.sleep(script.rng.uniform(0.1, 0.8))
         script.stop(first)
     _hold_second(script, pair)
+    script.stop(second)
 
 
 def _write_after(pair: FaultPair, script: ScenarioScript) -> None:

@@ -13,6 +13,7 @@ from onethrone.checker.scenarios import Reach
 from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import Sign
 from tests.checker.history_builder import HistoryBuilder, partition
+from tests.checker.lease_builder import LeaseHistoryBuilder
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 
 
@@ -48,6 +49,12 @@ def remove(builder: HistoryBuilder, host: str, at: float, outcome: str, via: str
 def failover(builder: HistoryBuilder, hits: bool) -> None:
     isolate(builder, "n1" if hits else "n3", 5, 9)
     builder.elect("n2", epoch=2, at=7, voters="n2 n3")
+
+
+def lease_failover(builder: LeaseHistoryBuilder, hits: bool) -> None:
+    builder.works("n2", 1, 6)
+    isolate(builder, "n2", 5, 25)
+    builder.works("n3" if hits else "n2", 26, 35, lead=True)
 
 
 def restart_in_election(builder: HistoryBuilder, hits: bool) -> None:
@@ -206,6 +213,8 @@ CLIENT_SIGNS = {sign.key for scenario in CLIENT_BASIC for sign in scenario.shows
 
 def builder_for(sign: str) -> HistoryBuilder:
     run: dict[str, Any] = {"scenarios": {"it": [sign]}}
+    if sign == Sign.LEASE_FAILOVER.key:
+        return LeaseHistoryBuilder(stores=0, run=run)
     if sign in CLIENT_SIGNS:
         services = {host: {"sid": sid, "role": "service", "used_by": []} for sid, host in enumerate(("api", "lb"), 20)}
         run |= {"ensemble": services, "proxies": ["lb"], "applications": {"api": {"kind": "http", "host": "api"}}}

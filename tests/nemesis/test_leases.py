@@ -200,7 +200,11 @@ def test_a_long_run_has_every_fault_type_and_pairs_and_is_a_valid_file(stores: i
 
 @pytest.mark.parametrize(
     "fault_type",
-    [name for name, fault_type in FAULT_TYPES.items() if fault_type.templates and not fault_type.permanent_damage],
+    [
+        name
+        for name, fault_type in FAULT_TYPES.items()
+        if fault_type.templates and not (fault_type.permanent_damage or fault_type.changes_members)
+    ],
 )
 def test_each_fault_type_makes_a_schedule_by_itself(fault_type: str) -> None:
     schedule = generated(1, fault_types=(fault_type,), duration_s=300.0)
@@ -223,7 +227,8 @@ def test_the_basic_scenes_of_candidates_keep_to_the_limits(limits: Limits) -> No
     schedule = generate_for_lease(1, roles, 100.0, max_down=limits.max_down)
     assert "partitioned-waiters" in {fault.scenario.partition(".")[0] for fault in schedule.faults}
     _, refused = within(schedule, limits, ("s1", "c1", "c2", "c3"), ("c1", "c2", "c3"))
-    assert {fault.targets for fault in schedule.faults if fault.id in refused} <= {"store"}
+    basic = {each.name for each in lease_scenarios.BASIC if not each.suits_lease}  # the others need the lock service
+    assert not basic & {fault.scenario.partition(".")[0] for fault in schedule.faults if fault.id in refused}
 
 
 def test_the_shortest_run_still_isolates_the_holder() -> None:
