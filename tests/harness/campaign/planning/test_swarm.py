@@ -154,4 +154,4 @@ def test_parallel_runs_get_different_pairs_and_a_pair_without_time_keeps_its_tur
         assert set(plan_of(state.plan, first).nemesis.scenarios or ()) > set(first.pairs)
         tried, skipped = first.pairs[0], first.pairs[1]
         state.count(first, JobOutcome(passed=1, coverage=Coverage(pairs={tried: Reach(1, 1)})))
-    assert state.totals.swarms["etcd"].choose_pairs(first, [tried, skipped])[0] == skipped
+    assert state.totals.swarms["etcd"].choose_pairs(first, {tried: 1.0, skipped: 1.0})[0] == skipped
