@@ -17,6 +17,7 @@ from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.checker.leases.store_failovers import NO_STORE_FAILOVER, store_failovers
 from onethrone.checker.results import Reason, Result, format_duration, seconds
+from onethrone.checker.schema import EarlyStop
 
 NOTHING_CHECKED = Reason("nothing-checked", "no guarantee is enforced")
 FAULTS_UNKNOWN = Reason(
@@ -34,6 +35,17 @@ def effective_faults(table: Table) -> list[RecordedFault]:
     return [fault for fault in table.faults if fault.started and not fault.had_no_effect]
 
 
+def describe_early_stop(stop: EarlyStop) -> str:
+    """Says when and why a run skipped its remaining faults, in a phrase without a subject.
+
+    >>> describe_early_stop(EarlyStop(15 * 10**9, "crash"))
+    'stopped injecting faults after 15 s, because a server crashed'
+    """
+    kind = catalog.violation_types().get(stop.code)
+    why = kind.title if kind else "it had found a failure"
+    return f"stopped injecting faults after {format_duration(seconds(stop.time))}, because {why}"
+
+
 def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
     """Yields the reasons why the run as a whole is inconclusive, given the results of the built-in guarantees."""
     if not table.run.faults_known:
@@ -45,6 +57,9 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
         )
     elif not table.end.complete:
         yield Reason("ended-early", "the run ended early" + (f": {table.end.reason}" if table.end.reason else ""))
+    elif table.end.stopped_early and not any(result.violations for result in results.values()):
+        stop = describe_early_stop(table.end.stopped_early)
+        yield Reason("stopped-early", f"the run {stop}, but that is not a failure in the final check")
     yield from (uncertainty.reason for uncertainty in uncertainties.defects(table))
     yield from members.reasons(table)
     yield from services.reasons(table)

@@ -74,6 +74,7 @@ class ViolationType:
         rank: The order among types of the same severity. The lowest rank is the worst.
         extent: Returns a key that is greater for the worse of two violations. In a tie, the earlier violation is worse.
         data_fault_rule: How a data fault can explain such a violation. Without a rule, it counts despite data faults.
+        needs_whole_run: Whether later ops can still explain such a violation, so that it never stops a run early.
     """
 
     code: str
@@ -86,6 +87,7 @@ class ViolationType:
     rank: int = 1000
     extent: Callable[[ViolationRecord], tuple[float, ...]] = lambda _: ()
     data_fault_rule: DataFaultRule | None = None
+    needs_whole_run: bool = False
 
     def __post_init__(self) -> None:
         """Raises ValueError if the code is malformed or the severity is unknown."""

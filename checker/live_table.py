@@ -8,6 +8,7 @@ In that table, whatever is true now stays true forever.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from onethrone.checker import application
 from onethrone.checker.application import TestedApplication
@@ -19,7 +20,7 @@ from onethrone.checker.facts.table import Table, last_until
 from onethrone.checker.history import Op
 from onethrone.checker.loading import tabulate
 from onethrone.checker.parsing import parse_value
-from onethrone.checker.schema import InvalidValue, RunOp
+from onethrone.checker.schema import InvalidValue, RunOp, State
 
 IGNORED = frozenset(
     {"stored", "snapshot", "status", "complaint", "unmatched", "unreadable", "symptom", "toggle", "end"}
@@ -27,6 +28,16 @@ IGNORED = frozenset(
 """The `f` of the ops that cannot affect whether a wait is over."""
 _FIELDS_WITHOUT_ROLE = 2
 """The number of fields that `_repeats_role` remembers of a server that neither leads nor follows."""
+_SAME_EXIT_NS = 200_000_000
+"""A server and its host may both report one exit. Reports that are this close count as one."""
+
+
+class FailedStarts(NamedTuple):
+    """When a server exited by itself since it last had a role: the first time, and the last two times, in ns."""
+
+    first_at: int
+    previous_at: int
+    last_at: int
 
 
 class LiveTable:
@@ -44,6 +55,8 @@ class LiveTable:
         written_through: Maps each server to the time of the latest write that it acknowledged.
         before_faults: Which members forwarded writes before the first fault, or None until that fault.
         applications: Follows the requests of the user's applications and of the automatic client.
+        failed_starts: Maps each server that has exited by itself, and has had no role since, to those exits.
+        alarms: How often a server exited by itself, or led an epoch that is not newer than that of another leader.
     """
 
     def __init__(self) -> None:
@@ -55,6 +68,10 @@ class LiveTable:
         self.written_through: dict[str | None, int] = {}
         self.before_faults: writes.BeforeFaults | None = None
         self.applications: dict[TestedApplication, ApplicationWatch] = {}
+        self.failed_starts: dict[str, FailedStarts] = {}
+        self.alarms = 0
+        self._newest_leaders: dict[str | None, tuple[int, str]] = {}
+        """Maps each group to its highest epoch so far, and the host that led it."""
         self._accepting: list[Span] = []
         self._record: HistoryRecord | None = None
         self._table: Table | None = None
@@ -180,10 +197,38 @@ class LiveTable:
             self.phase = record.events[-1].value.phase
         elif op.f in ("started", "stopped"):
             self._roles.pop(op.process, None)
+            if op.f == "stopped" and op.process in record.run.ensemble:
+                self._add_exit(record.events[-1])
         elif op.f == "state" and (state := record.events[-1].value).has_joined and state.role != "OBSERVING":
-            self.joined_at = max(self.joined_at, op.earliest)
-            if state.role == "LEADING":
-                self.elected_at = max(self.elected_at, op.earliest)
+            self._add_role(op, state)
+
+    def _add_role(self, op: Op, state: State) -> None:
+        """Notes that a server has become the leader or a follower."""
+        self.joined_at = max(self.joined_at, op.earliest)
+        self.failed_starts.pop(str(op.process), None)
+        if state.role == "LEADING":
+            self.elected_at = max(self.elected_at, op.earliest)
+            self._add_leader(str(op.process), state)
+
+    def _add_exit(self, op: Op) -> None:
+        """Adds a parsed `stopped` op to `failed_starts` and `alarms`, unless a fault ended the server."""
+        host, stopped = str(op.process), op.value
+        if stopped.asked or stopped.is_sigkill or stopped.how == "power":
+            return
+        earlier = self.failed_starts.get(host, FailedStarts(op.time, -FOREVER, -FOREVER))
+        if op.time - earlier.last_at > _SAME_EXIT_NS:
+            self.failed_starts[host] = FailedStarts(earlier.first_at, earlier.last_at, op.time)
+            self.alarms += 1
+
+    def _add_leader(self, host: str, state: State) -> None:
+        """Remembers the leader of the newest epoch, or counts an alarm if another host has led this or a later one."""
+        if state.epoch is None:
+            return
+        epoch, leader = self._newest_leaders.get(state.group, (-1, host))
+        if state.epoch > epoch:
+            self._newest_leaders[state.group] = state.epoch, host
+        elif leader != host:
+            self.alarms += 1
 
     def _needs_past(self, table: Table) -> bool:
         """Returns True if the writes before the first fault are yet to be evaluated, or a recovery is ongoing."""

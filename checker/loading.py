@@ -50,10 +50,16 @@ def load(ops: Iterable[Op]) -> Table:
     Raises:
         InvalidValue: An op is malformed, or there is none.
     """
+    record = load_record(ops)
+    return tabulate(record, record.run)
+
+
+def load_record(ops: Iterable[Op]) -> HistoryRecord:
+    """Returns the validated ops of a history, from which `tabulate` builds a table. Raises InvalidValue."""
     remaining = iter(ops)
     record = _begin(remaining)
     record.extend(remaining)
-    return tabulate(record, record.run)
+    return record
 
 
 def load_readable(ops: Iterable[Op]) -> Table:

@@ -999,6 +999,15 @@ class ServiceEnd(msgspec.Struct, omit_defaults=True):
     loop: RestartLoop | None = None
 
 
+class EarlyStop(msgspec.Struct, frozen=True):
+    """Says that a run skipped its remaining faults, because a failure was certain (`checker.certain_failures`)."""
+
+    time: Count
+    """The run time, in ns, at which the run knew of the failure."""
+    code: str
+    """The code of the violation."""
+
+
 class End(msgspec.Struct):
     """The value of `end`, the last op: whether the run completed, and how many events came from each host."""
 
@@ -1023,6 +1032,7 @@ class End(msgspec.Struct):
     """Host -> how often its server exited before it first joined, and was restarted. The history leaves those out."""
     stopping_at: Count | None = None
     """The run time, in ns, at which the run began to stop its servers."""
+    stopped_early: EarlyStop | None = None
 
 
 UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "unmatched", "status", "ready", "symptom"})

@@ -42,7 +42,7 @@ from onethrone.checker.loading import load, tabulate
 from onethrone.checker.reported_errors import LoggedError, LoggedErrorCounter
 from onethrone.checker.results import Reason, Result, SettingResult, Valid, ViolationRecord, not_reported, seconds
 from onethrone.checker.scenarios import Reach
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.schema import EarlyStop, InvalidValue
 from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
@@ -105,6 +105,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The `--fail-on` and `--accept` options that this verdict needs, if they differ from those of the run."""
     applications: list[downtime.ApplicationSummary] = []
     """The downtime, lost writes and duplicate writes of each of the user's applications."""
+    stopped_early: EarlyStop | None = None
+    """When and why the run stopped injecting faults, if it did so because it had already failed."""
 
     @property
     def outcome(self) -> Outcome:
@@ -228,11 +230,18 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def caveats(self) -> str:
-        """Sentences on DNS, untested guarantees, speedup and snapshots, for a page without `details`."""
+        """Sentences on an early stop, DNS, untested guarantees, speedup and snapshots, for a page without `details`."""
         speed = shortened_timeouts.describe(self.speedup, self.results, self.fast_misses)
         dns_text, untested = self.dns_text, summary.describe_untested(self.results)
         snapshots = summary.describe_snapshots(self.snapshots, self.low_thresholds)
-        return " ".join(filter(None, [dns_text, untested, speed, snapshots]))
+        return " ".join(filter(None, [self.early_stop_text, dns_text, untested, speed, snapshots]))
+
+    @property
+    def early_stop_text(self) -> str:
+        """For a failed run that stopped injecting faults early, a sentence that says when and why. Otherwise ""."""
+        if self.stopped_early is None or self.valid is not False:
+            return ""
+        return f"The run {insufficient_testing.describe_early_stop(self.stopped_early)}."
 
     @property
     def worst_first(self) -> list[ViolationRecord]:
@@ -321,7 +330,7 @@ def check(
     history = read(path)
     history.on_progress = on_progress
     try:
-        with contextlib.nullcontext() if guarantees else _gc_paused():  # User code may create cycles.
+        with contextlib.nullcontext() if guarantees else gc_paused():  # User code may create cycles.
             table = load(history)
             saved_policy = table.run.warning_policy
             if policy is not None:
@@ -337,7 +346,7 @@ def check(
 
 
 @contextlib.contextmanager
-def _gc_paused() -> Iterator[None]:
+def gc_paused() -> Iterator[None]:
     """Disables the garbage collector inside the block. A table only grows, so collecting would just waste time."""
     was_enabled = gc.isenabled()
     gc.disable()
@@ -398,6 +407,7 @@ def check_table(
         snapshots=len(table.ops("snapshot")),
         low_thresholds=run.low_thresholds,
         applications=downtime.summaries(table),
+        stopped_early=table.end.stopped_early if table.end else None,
     )
     _add_sentences(verdict, table, results)
     return verdict
@@ -498,6 +508,7 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
     )
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         head,
+        verdict.early_stop_text,
         shortened_timeouts.describe(verdict.speedup, verdict.results, verdict.fast_misses),
         summary.describe_snapshots(verdict.snapshots, verdict.low_thresholds),
         verdict.fault_impact_text,

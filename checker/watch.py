@@ -20,7 +20,8 @@ does. After that, the wait ends as `CONVERGED` once every group has been stable:
     detector may be about to fire. The same applies in full recovery, because the run ends afterward;
 3.  until a client's write was acknowledged after the last step and under the new leader, or for `WRITE_WAIT_NS`;
 4.  in a recovery phase, until `convergence` has seen that recovery;
-5.  with a primary, until its replicas have followed for `settle_s`, and a diverged member has had time to rejoin;
+5.  with a primary, until a diverged member has had time to rejoin, and the replicas have followed for `settle_s`. If no
+    fault can start before the next wait, `FOLLOWED_NS` is enough. This replaces the first two times for replicas;
 6.  in full recovery, until a write through each member has succeeded, if followers forwarded writes before the faults.
 
 Full recovery also waits for the health checks of supporting services (`checker.guarantees.service_recovery`).
@@ -32,6 +33,8 @@ the state of a healthy voter is only `assumed`, because a server that hangs has 
 Otherwise the wait ends as `DEADLINE_PASSED`. It always ends, at the latest after 4/3 of the boot deadline plus four
 times the longer of the failover and step-down deadlines. The allowance for DNS faults (`checker.facts.dns`) is added to
 all these times.
+
+Only full recovery waits again for a convergence that an earlier wait has shown cannot come (`checker.stuck_members`).
 
 Once the cluster needs no more time, the wait continues for the applications (`checker.application_watch`).
 
@@ -52,8 +55,8 @@ from typing import Final
 
 from onethrone.checker import application, forwarding, recovery
 from onethrone.checker.application_watch import ApplicationWatch
-from onethrone.checker.facts import dns, restarts
-from onethrone.checker.facts.conditions import certain_majority, conditions, converged, parties
+from onethrone.checker.facts import dns, replicas, restarts
+from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, conditions, converged, parties
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
@@ -62,6 +65,7 @@ from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
 from onethrone.checker.live_table import LiveTable
 from onethrone.checker.schema import RunOp
+from onethrone.checker.stuck_members import StuckMembers
 from onethrone.checker.waits import Duty, DutyWait, best_case_waits
 
 CONVERGED: Final = "converged"
@@ -79,6 +83,8 @@ SLOW_ELECTION: Final = 4
 """How long to wait for a leader if slow or lossy links leave no healthy majority, as a multiple of `detect_s`."""
 WRITE_WAIT_NS: Final = 2_500_000_000
 """How long to wait for an acknowledged write. It exceeds a client's default timeout for an unresponsive server."""
+FOLLOWED_NS: Final = 2 * replicas.POLL_NS
+"""How long a replica must follow to show that it has rejoined. A diverged replica may follow for an instant."""
 IN_FLIGHT_NS: Final = 50_000_000
 """How long an acknowledgement may take to reach its client."""
 APPLICATION_POLL_NS: Final = 400_000_000
@@ -126,6 +132,10 @@ class Watch(ABC):
 
     def __init__(self) -> None:
         self._live = LiveTable()
+        self._stuck = StuckMembers(self._live)
+        self._missed_deadlines = 0
+        self._needs_replicas = True
+        """Whether a fault may follow the current wait at once, and need a replica that can be promoted."""
         self._waiting_ns: int | None = None
         """When the current wait began."""
         self.awaited_applications: list[str] = []
@@ -137,18 +147,27 @@ class Watch(ABC):
         """Adds the next ops of the history, with unparsed values. The ops are not modified."""
         self._live.extend(ops)
 
-    def outcome(self, now_ns: int) -> str:
+    @property
+    def alarms(self) -> int:
+        """How often something has happened that may be a failure, such as a missed deadline or a second leader."""
+        return self._live.alarms + self._missed_deadlines
+
+    def outcome(self, now_ns: int, needs_replicas: bool = True) -> str:
         """Returns `CONVERGED` or `DEADLINE_PASSED` if the wait is over at run time `now_ns`, or "" to keep waiting.
 
-        The first call after a wait has ended starts the next wait.
+        The first call after a wait has ended starts the next wait. `needs_replicas` may be False if no fault can start
+        before the next wait, so that no replica has to be ready for a promotion yet.
         """
         if (run := self._live.run) is None:
             return ""
+        self._needs_replicas = needs_replicas
         waiting_ns = now_ns if self._waiting_ns is None else self._waiting_ns
         if self._live.is_malformed:
             outcome = DEADLINE_PASSED if now_ns - self._live.step_at > longest_clock_ns(run) else ""
         elif self._has_waited_too_long(run, max(waiting_ns, self._live.step_at), now_ns):
             outcome = DEADLINE_PASSED
+            for group in self._live.table.groups.values():
+                self._stuck.give_up(group)
         else:
             outcome = self._answer(run, now_ns)
             if outcome and self._awaits_services(run, now_ns):
@@ -156,6 +175,9 @@ class Watch(ABC):
         self._waiting_ns = None if outcome else waiting_ns
         if outcome:
             self._end_wait_for_applications()
+            self._stuck.forget_rejoined()
+        if outcome == DEADLINE_PASSED or (outcome and self.late_applications):
+            self._missed_deadlines += 1
         if outcome == CONVERGED:
             self._live.forget_past(self.memory_ns)
         return outcome
@@ -178,10 +200,22 @@ class Watch(ABC):
             return False
         if self._has_waited_too_long(run, live.step_at, now_ns):
             return False
-        return any(
-            has_missed(group, duty._replace(deadline_ns=fast_ns), now_ns) and has_time_left(group, duty, now_ns)
+        late = [
+            (group, duty)
             for group, duty, fast_ns in self._open_duties(run, now_ns)
-        )
+            if has_missed(group, duty._replace(deadline_ns=fast_ns), now_ns)
+        ]
+        if any(has_time_left(group, duty, now_ns) for group, duty in late):
+            return True
+        for group, _ in late:
+            self._stuck.give_up(group)
+            self._missed_deadlines += 1
+        return False
+
+    def _replicas_settle_at(self) -> int:
+        """Returns when the replicas that are not stuck will have had the time that this wait has to give them."""
+        table = self._live.table
+        return replicas_settle_at(table, self._needs_replicas, self._stuck.of(table))
 
     def _has_waited_too_long(self, run: RunOp, since_ns: int, now_ns: int) -> bool:
         """Returns True if a wait that began at `since_ns` has exceeded its maximum length plus the DNS allowance."""
@@ -247,10 +281,22 @@ class ConvergenceWatch(Watch):
         """Returns (table, duty, shortened deadline in ns) for each unmet duty to elect, step down or accept writes."""
         live = self._live
         is_trying = now_ns - max(live.tried_at.values(), default=-FOREVER) <= 2 * run.client_timeout_ns
-        duties = [(group, *pair) for group in live.table.groups.values() for pair in _duties(group)]
+        duties = [
+            (group, *pair)
+            for group in live.table.groups.values()
+            for pair in _duties(group, not self._is_in_vain(run, group, now_ns))
+        ]
         if is_trying and live.written_at > -FOREVER and (duty := self._duty_to_write()):
             duties.append((live.table.written, duty, availability.deadline_ns(run.at_fast_deadlines())))
         return duties
+
+    def _is_in_vain(self, run: RunOp, group: Table, now_ns: int) -> bool:
+        """Returns True if the wait need not last until this group converges, because it will not."""
+        live, since_step_ns = self._live, now_ns - self._live.step_at
+        is_overdue = since_step_ns >= PAST_DEADLINE * max(run.convergence_ns, run.boot_deadline_ns)
+        if is_overdue and self._stuck.crash_looping() & self._stuck.of(group):
+            return True  # each start of that server would restart the timers
+        return live.phase != "everyone" and self._stuck.is_wait_in_vain(group)
 
     def _is_too_early(self, run: RunOp, now_ns: int) -> bool:
         """Returns True if the wait cannot be over yet whatever the facts are, which saves rebuilding the table."""
@@ -271,7 +317,9 @@ class ConvergenceWatch(Watch):
         live = self._live
         is_unnoticed = live.elected_at < live.fault_started_at
         share = DETECTED if is_unnoticed or live.phase == "everyone" else STABLE
-        return now_ns - max(live.step_at, live.joined_at) >= share * self._detect_ns
+        # A voter that joins may yet depose the leader. A replica cannot, and has a wait of its own.
+        role_at = live.elected_at if live.run and live.run.replication else live.joined_at
+        return now_ns - max(live.step_at, role_at) >= share * self._detect_ns
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
         """Returns the outcome for the cluster once no application needs more time either, or "" to keep waiting."""
@@ -292,17 +340,22 @@ class ConvergenceWatch(Watch):
         groups, (unanswered, is_changing) = list(table.groups.values()), _unfinished(table)
         if unanswered or (is_changing and now_ns - live.step_at < PAST_DEADLINE * run.convergence_ns):
             return ""
-        duties = [(group, duty) for group in groups for duty, _ in _duties(group)]
+        stuck = [group for group in groups if self._is_in_vain(run, group, now_ns)]
+        duties = [(group, duty) for group in groups for duty, _ in _duties(group, group not in stuck)]
         if (duty := self._duty_to_write()) and self._owes_write(run, duty, now_ns):
             duties.append((table.written, duty))
-        boots = [boot.after(round(PAST_DEADLINE * run.boot_deadline_ns)) for group in groups for boot in _boots(group)]
-        is_joining = now_ns < max([replicas_settle_at(table), *boots])
-        if is_joining or any(has_time_left(group, duty, now_ns) for group, duty in duties):
+        boot_ns = round(PAST_DEADLINE * run.boot_deadline_ns)
+        boots = [boot.after(boot_ns) for group in stuck for boot in _boots(group, self._stuck.of(group))]
+        groups = [group for group in groups if group not in stuck]
+        boots += [boot.after(boot_ns) for group in groups for boot in _boots(group, NOBODY)]
+        is_joining = now_ns < max([self._replicas_settle_at(), *boots])
+        may_be_cured = now_ns - live.step_at < SLOW_ELECTION * self._detect_ns and not all(map(_has_leader, stuck))
+        if is_joining or may_be_cured or any(has_time_left(group, duty, now_ns) for group, duty in duties):
             return ""
         if self._has_stayed_stable(groups, now_ns):
             if not duties and self._awaits_members(run, now_ns):
                 return ""
-            return DEADLINE_PASSED if duties or boots or is_changing else CONVERGED
+            return DEADLINE_PASSED if duties or boots or is_changing or stuck else CONVERGED
         return self._outcome_while_unstable(run, groups, now_ns)
 
     def _outcome_while_unstable(self, run: RunOp, groups: list[Table], now_ns: int) -> str:
@@ -316,6 +369,9 @@ class ConvergenceWatch(Watch):
         )
         if quiet_ns >= round(PAST_DEADLINE * deadline_ns):
             self._stayed_leaderless = True
+            for group in groups:
+                if not _is_stable(group) or _is_assumed(group):
+                    self._stuck.give_up(group)
             return DEADLINE_PASSED
         may_rest = (
             not is_enforced and quiet_ns >= UNENFORCED_WAIT * self._detect_ns and self._may_rest_leaderless(table)
@@ -427,13 +483,14 @@ def has_time_left(table: Table, duty: Duty, now_ns: int) -> bool:
 
 
 @derived
-def _duties(table: Table) -> list[tuple[Duty, int]]:
+def _duties(table: Table, must_elect: bool) -> list[tuple[Duty, int]]:
     """Returns each enforced duty to elect or step down that is not met now, with its shortened deadline in ns.
 
     The duties' own uncertainties are dropped, so that evidence against the servers' logs cannot prolong a wait.
+    Without `must_elect`, only the duties to step down are returned.
     """
     run, fast, duties = table.run, table.run.at_fast_deadlines(), []
-    if "convergence" not in run.unchecked:
+    if must_elect and "convergence" not in run.unchecked:
         duties += [(duty, fast.convergence_ns) for duty in convergence.best_case_duties(table)]
     if "stepping-down" not in run.unchecked:
         duties += [(duty, fast.stepping_down_ns) for duty in stepping_down.best_case_duties(table)]
@@ -463,16 +520,16 @@ def _unfinished(table: Table) -> tuple[bool, bool]:
 
 
 @derived
-def _boots(table: Table) -> list[Intervals]:
+def _boots(table: Table, ignored: Hosts) -> list[Intervals]:
     """Returns the time spent so far by each server that is still booting, or still rejoining with changed data.
 
-    For a rejoining server, only the time without an active fault counts.
+    For a rejoining server, only the time without an active fault counts. The `ignored` servers are left out.
     """
     if "convergence" in table.run.unchecked:
         return []
     hosts = [host for host in table.hosts("booting", LAST) if table.group is None or host in table.run.voters]
-    times = [boot for host in hosts for boot in convergence.boots(table, host)]
-    for host in table.hosts("recovering", LAST):
+    times = [boot for host in hosts if host not in ignored for boot in convergence.boots(table, host)]
+    for host in set(table.hosts("recovering", LAST)) - ignored:
         repairs = Intervals((op.time, op.time + 1) for op in table.by_host("repaired")[host])
         free = table.when("recovering", of=host).may - table.when(*EFFECTS).may - repairs
         times.append(Intervals(free.overlapping(LAST, FOREVER)) - table.when("outsider", of=host).may)
@@ -480,13 +537,18 @@ def _boots(table: Table) -> list[Intervals]:
 
 
 @derived
-def replicas_settle_at(table: Table) -> int:
-    """Returns when the replicas will have had enough time to become eligible for promotion, in ns, or 0.
+def replicas_settle_at(table: Table, must_be_eligible: bool, stuck: Hosts) -> int:
+    """Returns when the replicas will have had enough time to rejoin, in ns, or 0.
 
-    A member that may have diverged gets one failover deadline without faults to rejoin.
+    A member that may have diverged gets one failover deadline without faults to rejoin, unless it is `stuck`. With
+    `must_be_eligible`, the replicas also get the time to become eligible for promotion.
     """
     caught_up = [since for _, extent in table.rows("caught-up") for since, _ in extent.may.overlapping(LAST, FOREVER)]
-    spans = (Intervals(extent.may.overlapping(LAST, FOREVER)) for _, extent in table.rows("diverged"))
+    if table.run.replication and not must_be_eligible:
+        spare_ns = max(0, round(table.run.replication.settle_s * 1e9) - FOLLOWED_NS)
+        caught_up = [time - spare_ns for time in caught_up]
+    diverged = (extent for fact, extent in table.rows("diverged") if fact.host not in stuck)
+    spans = (Intervals(extent.may.overlapping(LAST, FOREVER)) for extent in diverged)
     free = [times - table.when(*EFFECTS).may for times in spans]
     return max([0, *caught_up, *(times.after(table.run.convergence_ns) for times in free if LAST in times)])
 

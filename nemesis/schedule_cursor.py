@@ -18,6 +18,7 @@ The rules:
     fault that cannot be shortened.
 3.  To estimate the remaining time, future waits count as average, plus one that is as long as the longest so far.
 4.  The driver may exempt part of a wait from the limit, such as the time in which only an application was recovering.
+5.  The driver may skip all faults that have not started (`skip_remaining_faults`), even in the middle of a round.
 
 Example: a kill lasts 1.5 s longer than its minimum, and the recovery phases move with it.
 
@@ -121,11 +122,17 @@ class ScheduleCursor:
         self._schedule = schedule
         self._entries = entries(schedule)
         self._index = 0
+        self._done: set[tuple[str, str, str]] = set()
+        """The entries that were done when `_entries` was last rebuilt."""
         self._delay_s = self._lost_s = self._exempt_s = 0.0
         self._waited_s: dict[str, float] = {}
         self._longest_wait_s = 0.0
         self._permanent_at_s = [fault.at_s for fault in schedule.faults if fault.for_s is None]
         self._rounds = 0
+        self._last_start_s: float | None = None
+        """When the latest fault started, without the waits."""
+        self._carried_s = 0.0
+        """The time waited for a fault that was then skipped. It is recorded as part of the next wait."""
         self.next = self._delayed()
         """The next entry, delayed by the waits so far; None at the end."""
 
@@ -137,15 +144,48 @@ class ScheduleCursor:
         entry = self._entries[self._index]
         self._index += 1
         if entry.step == WAIT:
-            waited_s = self._waited_s[entry.wait] = round(waited_s, 3)
+            waited_s = round(waited_s, 3)
+            self._waited_s[entry.wait], self._carried_s = round(self._carried_s + waited_s, 3), 0.0
             self._delay_s += waited_s
             self._exempt_s += exempt_s
             self._longest_wait_s = max(self._longest_wait_s, waited_s - exempt_s)
             if entry.begins_round:
                 self._rounds += 1
+        elif entry.step == START:
+            self._last_start_s = entry.at_s
         if self._rounds and self._index < len(self._entries) and not self._has_time() and self._may_end_fault_phase():
-            self._end_fault_phase()
+            self._end_fault_phase(self._fault_phase_end_s(self._entries[self._index].at_s))
         self.next = self._delayed()
+
+    def skip_remaining_faults(self) -> bool:
+        """Drops all faults that have not started, and ends the active faults, so that the recovery phases come next.
+
+        Returns False, and changes nothing, if the schedule cannot end before `next` and still be repeatable. That is
+        the case unless `next` starts a fault or waits to start one. The driver then tries again at the next entry.
+        """
+        schedule, entry = self._schedule, self._entries[self._index]
+        if entry.fault is None or _rank(entry) not in (_BEFORE_START, _START) or self._last_start_s is None:
+            return False
+        if not self._last_start_s < entry.at_s < schedule.majority_at_s or not self._may_shorten_faults(entry.at_s):
+            return False
+        started = tuple(fault for fault in schedule.faults if fault.at_s < entry.at_s)
+        for fault in schedule.faults[len(started) :]:
+            self._carried_s += self._waited_s.pop(f"{fault.id}.{START}", 0.0)
+        self._schedule = replace(schedule, faults=started)
+        self._end_fault_phase(schedule.majority_at_s)
+        self.next = self._delayed()
+        return True
+
+    def precedes_another_wait(self) -> bool:
+        """Returns True if `next` ends a recovery phase, or if the run waits for the cluster again before any fault."""
+        if self._entries[self._index].fault is None:
+            return True
+        for entry in self._entries[self._index + 1 :]:
+            if entry.step == START:
+                return False
+            if entry.step == WAIT and not (entry.holds or entry.awaited_trigger):
+                return True
+        return False
 
     def upcoming(self, within_s: float) -> list[FaultSpec]:
         """Returns the faults that start within `within_s` of `next` if no wait delays them. Thread-safe."""
@@ -194,7 +234,12 @@ class ScheduleCursor:
         schedule, wait = self._schedule, self._entries[self._index]
         if wait.at_s < schedule.warm_up_s or self._entries[self._index - 1].begins_round:
             return False
-        in_force = (fault for fault in schedule.faults if fault.at_s < wait.at_s < round(schedule.end_s(fault), 6))
+        return self._may_shorten_faults(wait.at_s)
+
+    def _may_shorten_faults(self, at_s: float) -> bool:
+        """Returns True if all faults that are active at `at_s` can simply end then."""
+        schedule = self._schedule
+        in_force = (fault for fault in schedule.faults if fault.at_s < at_s < round(schedule.end_s(fault), 6))
         return not any(
             fault.when or fault.until or len(FAULT_TYPES[fault.type].parts(fault, schedule.servers)) > 1
             for fault in in_force
@@ -204,12 +249,12 @@ class ScheduleCursor:
         """Returns when the last round ends: at the first permanent fault from `after_s` on, or at majority recovery."""
         return min([self._schedule.majority_at_s, *(at_s for at_s in self._permanent_at_s if at_s >= after_s)])
 
-    def _end_fault_phase(self) -> None:
-        """Drops the next round and all later rounds. No wait of theirs has begun, so `recorded` stays accurate."""
-        done = {_identity(entry) for entry in self._entries[: self._index]}
+    def _end_fault_phase(self, until_s: float) -> None:
+        """Cuts the time from the next entry until `until_s` out of the schedule, with the faults that start in it."""
+        self._done.update(map(_identity, self._entries[: self._index]))
         at_s = self._entries[self._index].at_s
-        self._schedule = _end_fault_phase_at(self._schedule, at_s, self._fault_phase_end_s(at_s) - at_s)
-        self._entries = [entry for entry in entries(self._schedule) if _identity(entry) not in done]
+        self._schedule = _end_fault_phase_at(self._schedule, at_s, until_s - at_s)
+        self._entries = [entry for entry in entries(self._schedule) if _identity(entry) not in self._done]
         self._index = 0
 
 

@@ -76,7 +76,10 @@ def _check_outages(table: Table, findings: Findings, application: TestedApplicat
     for outage in rules.outages_of(table, application):
         overall, strict = rules.timers(table, application, outage, rules.accepting_writes(table), observed_until)
         waits = measure(table, strict, strict)
-        if stuck := [wait for wait in waits.overdue if wait.duty.until < outage.until]:
+        down_until = outage.until
+        if table.record.known_until is not None:  # in a run in progress, it may yet recover while a timer is running
+            down_until = min(down_until, observed_until, table.checked_until)
+        if stuck := [wait for wait in waits.overdue if wait.duty.until < down_until]:
             has_failed = True
             _add_missed_deadline(table, findings, DID_NOT_RECONNECT, application, outage, stuck[0])
             continue

@@ -472,6 +472,7 @@ CANNOT_START = ViolationType(
     severity="high",
     title="a server could not restart",
     impact=lambda of: f"{of.servers} could not restart",
+    needs_whole_run=True,
 )
 RESTART_LOOP = ViolationType(
     code="restart-loop", severity="medium", title="a service was in a restart loop", impact=_describe_restart_loops

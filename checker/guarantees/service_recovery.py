@@ -225,6 +225,7 @@ STAYED_DOWN = ViolationType(
     title="a service exited and stayed down",
     impact=lambda of: f"{_services(of)} exited after a fault and stayed down",
     states_count=True,
+    needs_whole_run=True,
 )
 
 GUARANTEE = Guarantee(

@@ -518,6 +518,7 @@ NOT_REWOUND = ViolationType(
     impact=_did_not_work,
     rank=2,
     extent=by_number("duration_s"),
+    needs_whole_run=True,
 )
 
 _ADVICE: Final = {

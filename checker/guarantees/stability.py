@@ -196,6 +196,7 @@ WRITES_REJECTED = ViolationType(
     rank=22,
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
+    needs_whole_run=True,
 )
 
 GUARANTEE = Guarantee(

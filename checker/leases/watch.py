@@ -5,7 +5,8 @@ table of facts. Work reports reach the history late and collapsed, so a `WorkMon
 The first rule that applies says how long the wait lasts, counted from the last step or the lock service's return:
 
 1.  The lock service could serve, but does not. Wait until it does, or until its deadlines have passed. Between faults,
-    a primary's replicas must also have rejoined, so that the next fault can cause a failover.
+    a primary's replicas must also have rejoined, so that the next fault can cause a failover. Members that have
+    already used up that time once are not waited for again (`checker.stuck_members`).
 2.  Several candidates are working. During a fault, wait for one lease, so that the overlap shows. Otherwise wait for
     4/3 of the longest allowance, so that the violation is proved. The older leaders are then assumed to work forever,
     and later waits ignore them. Both times are extended by two of the slowest candidate's rounds, because each unit of
@@ -22,13 +23,14 @@ The first rule that applies says how long the wait lasts, counted from the last 
     So does a leader that prints a new `lead` line.
 6.  No candidate is working. Wait for the failover deadline. If `failover` is not enforced, as for a lock that never
     expires, such waits would leave no time for other faults. So once that deadline has been missed, later faults of
-    the same type last only three leases.
+    the same type last only three leases. So do the waits between faults, while the same outage goes on.
 
 With candidates that announce many turns, the second and fourth rules would never end the wait. So it ends with a turn
 that begins after a third of a lease, or after one and a half leases during a fault.
 
 Between two faults, the wait then continues until every candidate is `ready`, for at most the failover deadline. A
-candidate that is still catching up could not take over, so the next outage would be Onethrone's fault.
+candidate that is still catching up could not take over, so the next outage would be Onethrone's fault. A
+candidate that misses this deadline is not waited for again until it has been ready.
 
 Example: the holder is isolated at 0 s, the lease is 3 s, and the failover deadline is 6 s.
 
@@ -54,6 +56,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.leases.access import Access, backoffs, best_possible_access, ready_at
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.schema import RunOp
+from onethrone.checker.stuck_members import missing_members
 from onethrone.checker.waits import Duty
 from onethrone.checker.watch import (
     CONVERGED,
@@ -63,7 +66,6 @@ from onethrone.checker.watch import (
     STABLE,
     Watch,
     has_time_left,
-    replicas_settle_at,
 )
 
 UNNOTICED = 1.5
@@ -78,6 +80,8 @@ QUICK_TURNS = 4
 """Number of `lead` lines within one wait that show that the candidates take turns."""
 MARGIN_NS = 10**9
 """Added to a wait that has to prove something, for clock errors and late reports."""
+NO_FAULT = "none"
+"""Stands for the type of the active faults while there are none."""
 RESTART_NS = 2 * 10**9
 """A candidate's start within this time after a nemesis step is attributed to that step."""
 
@@ -201,15 +205,48 @@ class LeaseFailoverWatch(Watch):
         if any(fault.steps[-1].answer is None for fault in table.faults):
             return ""
         if _awaits_store(table):
-            return "" if _store_has_time_left(table, step_at, now_ns) else DEADLINE_PASSED
-        if _awaits_replicas(table, now_ns) and _store_has_time_left(table, step_at, now_ns):
+            return self._await_store(table, now_ns)
+        if self._awaits_replicas(table, now_ns):
             return ""
         outcome = CONVERGED if self._has_taken_turns(table) else self._await_candidates(table, now_ns)
         if outcome == CONVERGED and self._unready and not table.faults_at(LAST):
             if now_ns - step_at < lease_of(table).failover_deadline_ns:
                 return ""
             self._monitor.log(f"`ready` still fails on {join_with_and(sorted(self._unready))}; continuing")
+            self._unready.clear()
+        if outcome == CONVERGED and self._monitor.leaderships():
+            self._missed_under.discard(NO_FAULT)
         return outcome
+
+    def _await_store(self, table: Table, now_ns: int) -> str:
+        """Returns `DEADLINE_PASSED` once a lock service without a leader has had enough time, or else ""."""
+        live, run = self._live, table.run
+        if live.phase != "everyone" and self._stuck.is_wait_in_vain(table):
+            return "" if now_ns - live.step_at < UNENFORCED_WAIT * lease_of(table).duration_ns else DEADLINE_PASSED
+        if _store_has_time_left(table, live.step_at, run.convergence_ns, now_ns):
+            return ""
+        self._stuck.give_up(table)
+        return DEADLINE_PASSED
+
+    def _awaits_replicas(self, table: Table, now_ns: int) -> bool:
+        """Returns True if no fault is active, and a replica of the lock service still has time to become eligible."""
+        run = table.run
+        if run.replication is None or table.faults_at(LAST):
+            return False
+        now = conditions(table, "may").at(LAST)
+        expected = now.voters - now.stopped - now.hosts("diverged") - late_followers(run) - {*run.without_data}
+        expected -= self._stuck.of(table)
+        has_rejoined = any(expected <= party.hosts for party in parties(table, "may").at(LAST))
+        if has_rejoined and now_ns >= self._replicas_settle_at():
+            return False
+        # No verdict depends on this wait, so it need not allow for the retries that the failover deadline does.
+        rejoin_ns = min(run.convergence_ns, run.stepping_down_ns + round(2 * run.replication.settle_s * 1e9))
+        if _store_has_time_left(table, max(self._live.step_at, self._live.elected_at), rejoin_ns, now_ns):
+            return True
+        if missing := missing_members(table) - self._stuck.of(table):
+            self._monitor.log(f"{join_with_and(sorted(missing))} did not rejoin the lock service; continuing")
+        self._stuck.give_up(table)
+        return False
 
     def _has_taken_turns(self, table: Table) -> bool:
         """Returns True if candidates have announced several leaderships since the last step, for long enough."""
@@ -241,7 +278,7 @@ class LeaseFailoverWatch(Watch):
 
     def _has_waited_for_failover(self, table: Table, now_ns: int) -> bool:
         """Returns True if no candidate has worked for long enough to give up on a failover."""
-        fault_types = {fault.f for fault in table.faults_at(LAST)}
+        fault_types = {fault.f for fault in table.faults_at(LAST)} or {NO_FAULT}
         if not has_time_left(table, self._duty_to_take_over(), now_ns - MARGIN_NS):
             self._missed_under |= fault_types
             self._is_cut_short = False
@@ -310,20 +347,9 @@ def _awaits_store(table: Table) -> bool:
     return bool(store) and not any(store <= hosts or not has_followers for hosts in led)
 
 
-def _awaits_replicas(table: Table, now_ns: int) -> bool:
-    """Returns True if no fault is active, but a replica of the lock service could not be promoted yet."""
-    if table.run.replication is None or table.faults_at(LAST):
-        return False
-    now = conditions(table, "may").at(LAST)
-    expected = now.voters - now.stopped - now.hosts("diverged") - late_followers(table.run) - {*table.run.without_data}
-    has_rejoined = any(expected <= party.hosts for party in parties(table, "may").at(LAST))
-    return not has_rejoined or now_ns < replicas_settle_at(table)
-
-
-def _store_has_time_left(table: Table, step_at: int, now_ns: int) -> bool:
-    """Returns True if the lock service may still be booting or converging after the nemesis step at `step_at`."""
-    run = table.run
-    duty = Duty(_current_access(table).store, step_at, FOREVER, run.boot_deadline_ns + run.convergence_ns)
+def _store_has_time_left(table: Table, since: int, deadline_ns: int, now_ns: int) -> bool:
+    """Returns True if the lock service has not yet had the time for a boot plus `deadline_ns`, counted from `since`."""
+    duty = Duty(_current_access(table).store, since, FOREVER, table.run.boot_deadline_ns + deadline_ns)
     return has_time_left(table, duty, now_ns)
 
 

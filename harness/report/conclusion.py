@@ -84,6 +84,7 @@ def conclusion(path: Path, verdict: Verdict, *, with_explanation: bool = True) -
         "Outage": _outage(verdict),
         "Settings": _describe_settings(verdict),
         "Tested": tested,
+        "Stopped": _early_stop(verdict),
         "Not tested": next(_untested(verdict), other_faults),
         "Report": _report(resolve(path), verdict),
         # Checking the history again would only print this text again.
@@ -206,6 +207,13 @@ def _downtime(verdict: Verdict) -> list[str]:
         for application in verdict.applications
         for clause in downtime_text.describe_downtime(application, verdict.cluster_under_test)
     ]
+
+
+def _early_stop(verdict: Verdict) -> str:
+    """Says when a failed run stopped injecting faults. Returns "" if it ran its whole schedule."""
+    if verdict.stopped_early is None or verdict.valid is not False:
+        return ""
+    return f"early: the failure was certain after {format_duration(verdict.stopped_early.time / 1e9)}"
 
 
 def _outage(verdict: Verdict) -> str:

@@ -38,6 +38,10 @@ EXPLANATIONS = {
     ),
     "cut-off": ("The history is incomplete.", "Wait for the run to finish. If the run was killed, repeat it."),
     "ended-early": ("The run ended early.", "Fix whatever stopped the run, then repeat it."),
+    "stopped-early": (
+        "The run stopped early for a failure that the final check did not count.",
+        "Repeat the run, because it skipped its remaining faults.",
+    ),
     "harness-failed": ("Onethrone failed before the run was over.", "Fix the error, then repeat the run."),
     "events-missing": ("Some events from the servers are missing.", _CONNECTION),
     "disturbed": ("Onethrone's clock fault interfered with a server's timers.", "Leave out the clock fault."),

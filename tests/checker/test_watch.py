@@ -286,3 +286,70 @@ def test_a_membership_change_that_is_refused_holds_no_fault_beyond_the_deadline(
         "controller", "invoke", "reconfigure", {"change": "c", "action": "remove", "host": "n1", "fault": "f2"}, at=2
     )
     assert ending(builder, 2.0) == (DEADLINE_PASSED, about(2.0 + 4 / 3 * CONVERGENCE_S))
+
+
+def with_straggler() -> HistoryBuilder:
+    """n1 stops following at 1 s, and never follows again. It is paused from 20 s to 21 s, which does not help."""
+    builder = led()
+    builder.state("n1", at=1.0)
+    builder.fault("f1", "pause", [{"paused": ["n1"]}], begin=20.0, end=21.0)
+    return builder
+
+
+def test_a_member_that_did_not_rejoin_is_waited_for_once_and_in_full_recovery() -> None:
+    builder = with_straggler()
+    assert ending(builder, 1.0) == (DEADLINE_PASSED, about(1.0 + 4 / 3 * CONVERGENCE_S))
+    assert ending(builder, 1.0, next_s=21.0) == (DEADLINE_PASSED, about(21.02 + STABLE_S))
+    builder.phase("everyone", at=21.0)
+    assert ending(builder, 1.0, next_s=21.0) == (DEADLINE_PASSED, about(21.02 + 4 / 3 * CONVERGENCE_S))
+
+
+def test_the_others_still_get_their_time_while_a_member_is_stuck() -> None:
+    builder = with_straggler()
+    builder.state("n2", at=21.0)
+    assert ending(builder, 1.0, next_s=21.0) == (DEADLINE_PASSED, about(21.02 + 4 / 3 * CONVERGENCE_S))
+
+
+def test_a_miss_under_a_fault_does_not_shorten_the_wait_after_that_fault() -> None:
+    builder = led()
+    builder.fault("f1", "pause", [{"paused": ["n3"]}], begin=2.0, end=20.0)
+    for host in builder.hosts:
+        builder.state(host, at=2.0)
+    assert ending(builder, 2.0, next_s=20.0) == (DEADLINE_PASSED, about(20.02 + 4 / 3 * CONVERGENCE_S))
+
+
+@pytest.mark.parametrize(("shape", "wait_s"), [("bridge", 4 * DETECT_S), ("one-way", 4 / 3 * CONVERGENCE_S)])
+def test_the_same_gray_failure_is_waited_out_only_once(shape: str, wait_s: float) -> None:
+    builder, drops = led(known_limits=[]), [{"drops": {"n1": ["n3"], "n3": ["n1"]}}]
+    builder.fault("f1", "partition", drops, begin=2.0, end=10.0, shape="bridge")
+    builder.fault("f2", "partition", drops, begin=20.0, shape=shape)
+    for host in builder.hosts:
+        builder.state(host, at=2.5)
+    assert ending(builder, 2.0, next_s=20.0) == (DEADLINE_PASSED, about(20.02 + wait_s))
+
+
+@pytest.mark.parametrize(("phase", "end_s"), [("storm", 10.0), ("everyone", 2.02 + 40)])
+def test_servers_that_crash_at_each_start_get_one_boot_and_in_the_end_one_deadline(phase: str, end_s: float) -> None:
+    builder = led(bounds={"convergence_s": 30.0, "stepping_down_s": 30.0, "boot_s": 5.0})
+    builder.fault("f1", "kill", [{"down": ["n1", "n2"]}], begin=1.0, end=2.0)
+    builder.phase(phase, at=2.0)
+    builder.state("n3", at=1.5)
+    for host, offset_s in (("n1", 0.0), ("n2", 0.5)):
+        builder.stopped(host, at=1.01)
+        for second in range(3, 99):
+            builder.started(host, at=second + offset_s)
+            builder.add(host, "info", "stopped", {"how": "exit", "code": 1}, at=second + offset_s + 0.9)
+    outcome, ended_s = ending(builder, 2.0)
+    assert (outcome, ended_s) == (DEADLINE_PASSED, pytest.approx(end_s, abs=0.6))
+
+
+def test_a_second_leader_and_a_crash_are_alarms_but_a_kill_and_an_election_are_not() -> None:
+    builder, alarms = isolated_leader(), []
+    builder.stopped("n3", at=5.0)
+    builder.elect("n1", epoch=2, at=6.0, voters="n1")
+    builder.add("n2", "info", "stopped", {"how": "exit", "code": 1}, at=7.0)
+    for until_s in (5.5, 6.5, 7.5):
+        watch = ConvergenceWatch(DETECT_S)
+        watch.feed(op for op in builder.ops if op.time < until_s * 1e9)
+        alarms.append(watch.alarms)
+    assert alarms == [0, 1, 2]

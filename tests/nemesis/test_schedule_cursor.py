@@ -178,3 +178,33 @@ def test_the_wait_before_a_fault_that_is_left_out_passes_to_the_next() -> None:
 def test_a_wrong_condition_is_named(wrong: Schedule, message: str) -> None:
     with pytest.raises(ScheduleError, match=message):
         parse(wrong.to_json(), "s.json")
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_the_remaining_faults_can_be_skipped_from_anywhere_and_leave_a_schedule_that_repeats_the_run(seed: int) -> None:
+    rng, cursor = random.Random(seed), ScheduleCursor(generate(seed, 5, 60.0))
+    steps, skip_from, is_skipped, waited_s = [], rng.randrange(3, 40), False, 0.0
+    while (entry := cursor.next) is not None:
+        if len(steps) >= skip_from and cursor.skip_remaining_faults():
+            assert not is_skipped
+            is_skipped = True
+            continue
+        assert not (is_skipped and entry.step == "start")
+        if entry.step != WAIT:
+            steps.append((f"{entry.step} {entry.fault.id}" if entry.fault else entry.phase, round(entry.at_s, 3)))
+        waited_s += 0.25 if entry.step == WAIT else 0.0
+        cursor.advance(0.25 if entry.step == WAIT else 0.0)
+    saved = parse(cursor.recorded().to_json())
+    assert is_skipped
+    assert sorted(name for name, _ in steps) == sorted(walk(saved)[0])
+    assert sum(saved.waited_s.values()) == waited_s
+    assert walk(saved, saved.waited_s.__getitem__)[0]["end"] == pytest.approx(steps[-1][1], abs=0.002)
+
+
+@pytest.mark.parametrize(("after", "expected"), [("converged", True), ("", False)])
+def test_only_a_wait_that_leads_straight_to_a_fault_needs_replicas(after: str, expected: bool) -> None:
+    cursor, precedes = ScheduleCursor(schedule(HELD, replace(NEXT, after=after), until="converged")), {}
+    while (entry := cursor.next) is not None:
+        precedes[entry.wait] = cursor.precedes_another_wait()
+        cursor.advance()
+    assert (precedes["f1.stop"], precedes.get("f2.start", False), precedes["everyone"]) == (expected, False, True)

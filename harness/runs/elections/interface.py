@@ -53,11 +53,11 @@ class RunWatch:
         with self._lock:
             self._watch.feed([self._ops.popleft() for _ in range(len(self._ops))])
 
-    def outcome(self) -> str:
-        """Returns `CONVERGED` or `DEADLINE_PASSED` if the current wait is over, or "" to keep waiting."""
+    def outcome(self, needs_replicas: bool = True) -> str:
+        """Returns `CONVERGED` or `DEADLINE_PASSED` if the current wait is over, or "". See `Watch.outcome`."""
         with self._lock:
             self.catch_up()
-            return self._watch.outcome(self._recorder.now())
+            return self._watch.outcome(self._recorder.now(), needs_replicas)
 
     def is_late(self) -> bool:
         """Returns True if the cluster has missed a shortened deadline, but may still meet the normal one."""
@@ -68,6 +68,11 @@ class RunWatch:
     def describe_deadline(self) -> str:
         """Returns what is still wrong, for a wait that has just ended as `DEADLINE_PASSED`."""
         return self._watch.describe_deadline()
+
+    @property
+    def alarms(self) -> int:
+        """How often something has happened that may be a failure, such as a missed deadline or a second leader."""
+        return self._watch.alarms
 
     @property
     def awaited_applications(self) -> list[str]:

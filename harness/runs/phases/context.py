@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from onethrone.checker.schema import RunOp
+from onethrone.checker.schema import EarlyStop, RunOp
 from onethrone.harness import HarnessError
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.folder import RunFolder
@@ -50,6 +50,8 @@ class RunContext:
     """The errors of a workload that runs in the test's own process. Only a live cluster has such a workload."""
     applications: list[ApplicationTraffic] = field(default_factory=list)
     """The traffic to each of the user's applications."""
+    stopped_early: EarlyStop | None = None
+    """When and why the run skipped its remaining faults, if it did."""
 
     def __post_init__(self) -> None:
         """Creates `member_changes`, which depends on the other fields."""

@@ -11,6 +11,7 @@ from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
@@ -19,6 +20,9 @@ from onethrone.harness.terminal.progress import Progress
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule
+
+CATCH_UP_S = 5.0
+"""Seconds that the hosts get to send their pending reports, before a check during the run."""
 
 LiveHandler = Callable[[RunContext, LiveNemesis, Workload | None], None]
 """Requests the faults of a live cluster, in place of a schedule (`harness.runs.live`). The run ends when it returns."""
@@ -39,8 +43,9 @@ def inject_schedule(context: RunContext, schedule: Schedule, watch: RunWatch | N
     finally:
         context.recorder.listener = None
         _save_actual_times(context, driver.cursor.recorded())
-    # Fewer faults may have run than were planned.
-    _log_untried_faults(context, driver.cursor.recorded(), already_logged=untried)
+    context.stopped_early = driver.stopped_early
+    if not driver.stopped_early:  # fewer faults may have run than were planned
+        _log_untried_faults(context, driver.cursor.recorded(), already_logged=untried)
     return driver
 
 
@@ -100,7 +105,18 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         election=context.run_op.election,
         objection=lambda: context.rules.objection(context.deployment, context.monitor, context.folder.history),
         extends_for_applications=_has_default_time_limit(context),
+        # A schedule that the user or `shrink` supplies runs in full, because it may be after another finding.
+        failures=None if plan.nemesis.schedule else _create_failure_watch(context),
     )
+
+
+def _create_failure_watch(context: RunContext) -> FailureWatch:
+    """Returns the watch that tells the driver when the run has certainly failed."""
+
+    def catch_up() -> bool:
+        return all(stream["sent"] is not None for stream in context.deployment.catch_up(CATCH_UP_S).values())
+
+    return FailureWatch(context.recorder, catch_up, context.rules.leader_timeout_s(context.run_op.at_fast_deadlines()))
 
 
 def _has_default_time_limit(context: RunContext) -> bool:

@@ -6,6 +6,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from onethrone.checker import recovery
 from onethrone.checker.watch import PAST_DEADLINE
 from onethrone.harness.runs.error_text import describe_error, summarize_errors
@@ -128,6 +130,8 @@ def _record_end(context: RunContext, why_incomplete: str | None, streams: object
     value: dict[str, Any] = {"complete": not why_incomplete, "streams": streams}
     if why_incomplete:
         value["reason"] = why_incomplete
+    if context.stopped_early:
+        value["stopped_early"] = msgspec.to_builtins(context.stopped_early)
     if context.host_problems:
         value["hindered"] = context.host_problems
     if own_errors := deployment.own_errors.collect():

@@ -15,6 +15,9 @@ skipped. The schedule ends at once if a fault cannot be undone.
 
 A recovery phase begins only when no membership change is in progress. Recovery phases and conditions also wait for a
 triggered fault whose answer is overdue, because it may be active without any op saying so. Both waits have timeouts.
+
+With a `FailureWatch`, the driver checks the history between rounds and during long waits. Once a failure is certain, it
+skips the remaining faults and waits. Only full recovery still waits, for a limited time, so that the final reads work.
 """
 
 from __future__ import annotations
@@ -30,8 +33,11 @@ from functools import partial
 import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
+from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
+from onethrone.checker.insufficient_testing import describe_early_stop
+from onethrone.checker.schema import EarlyStop
 from onethrone.checker.watch import DEADLINE_PASSED
 from onethrone.harness import describe_unexpected
 from onethrone.harness.hosts.injector_client import InjectorAnswer
@@ -40,6 +46,7 @@ from onethrone.harness.process import signals
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.faults import (
     FAULT_TYPES,
@@ -114,6 +121,7 @@ class NemesisDriver:
         election: ElectionKind = AMONG_SERVERS,
         objection: Callable[[], str | None] = lambda: None,
         extends_for_applications: bool = False,
+        failures: FailureWatch | None = None,
     ) -> None:
         """Prepares to execute `schedule`.
 
@@ -127,6 +135,7 @@ class NemesisDriver:
             objection: Called before each fault until the first one starts. If it returns a reason, the schedule ends.
             extends_for_applications: Whether the time in which only applications are recovering is added to the
                 schedule's time limit.
+            failures: If given, the remaining faults are skipped once this finds a certain failure. Requires `watch`.
         """
         self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
@@ -135,6 +144,9 @@ class NemesisDriver:
         self._election = election
         self._objection = objection
         self._extends_for_applications = extends_for_applications
+        self._failures = failures
+        self.stopped_early: EarlyStop | None = None
+        """When and why the remaining faults were skipped, if they were."""
         self._send_all = send_all
         self._arm = arm
         self._timed = sum(map(_keeps_thread, schedule.faults))
@@ -188,18 +200,48 @@ class NemesisDriver:
             if is_calm and entry.fault and (objection := self._objection()):
                 self._progress.announce(f"{objection}, so no faults will be injected")
                 break
+            if self._stop_early(cursor):
+                continue
             is_calm &= entry.step != START
             if entry.awaited_trigger:
                 self._wait_while(partial(self._scheduler.is_armed, entry.awaited_trigger), EVENT_POLL_S)
                 cursor.advance(max(0.0, time.monotonic() - started - entry.at_s))
             elif entry.step == WAIT:
-                cursor.advance(*self._await_condition(entry, started + entry.at_s))
+                needs_replicas = not cursor.precedes_another_wait()
+                cursor.advance(*self._await_condition(entry, started + entry.at_s, needs_replicas))
             else:
                 self._on_due(pool, entry)
                 cursor.advance()
                 lost_s = self._await_answers(entry, started + entry.at_s, cursor.next)
                 started += lost_s
                 cursor.shorten(lost_s)
+
+    def _stop_early(self, cursor: ScheduleCursor) -> bool:
+        """Skips the remaining faults if a failure is certain and the schedule can end here. Returns True if it did."""
+        failure = self._failures and self._failures.failure
+        if not failure or not cursor.skip_remaining_faults():
+            return False
+        self.stopped_early = EarlyStop(self._recorder.now(), failure.code)
+        self._progress.announce(f"{describe_early_stop(self.stopped_early)}; healing, and finishing the run")
+        return True
+
+    def _check_for_failure(self, entry: TimelineEntry) -> None:
+        """Checks the history if that is due, unless `entry` comes too late to save any faults."""
+        if self._candidates and self._scheduler.active:
+            return  # a candidate that is paused or down cannot send its work reports, and a check would wait for them
+        if self._failures and self._watch and entry.fault:
+            self._failures.poll(self._watch.alarms)
+
+    def _is_wait_needless(self, entry: TimelineEntry, waited_s: float) -> bool:
+        """Returns True if a failure is certain, and the wait `entry` need not last longer than `waited_s`."""
+        if not (self._failures and self._failures.failure):
+            return False
+        if entry.wait == "everyone":
+            return self.stopped_early is not None and waited_s > self._failures.recovery_s
+        if entry.fault is None:
+            return self.stopped_early is not None
+        # A wait that is proving a missed deadline runs out, so that a repeat with the recorded times proves it too.
+        return not (waited_s and catalog.is_liveness(self._failures.failure.guarantee))
 
     def _await_answers(self, last: TimelineEntry, due: float, following: TimelineEntry | None) -> float:
         """Briefly waits for the hosts to confirm a scenario's step `last`, so that `following` cannot overtake it.
@@ -243,7 +285,11 @@ class NemesisDriver:
             lost_s += self._wait_while(lambda: self._scheduler.has_overdue_trigger)
         if entry.phase in RECOVERY_PHASES:
             lost_s += self._wait_while(lambda: self._scheduler.changes_members)
-        return lost_s if entry.step == WAIT else lost_s + self._hold_while_late()
+        began = time.monotonic()
+        if entry.step != WAIT and self._hold_while_late():
+            self._check_for_failure(entry)
+            lost_s += time.monotonic() - began
+        return lost_s
 
     def _wait_while(self, condition: Callable[[], bool], poll_s: float = POLL_S) -> float:
         """Waits while `condition`, evaluated under the lock, is true. Returns the seconds waited."""
@@ -257,7 +303,7 @@ class NemesisDriver:
 
     def _hold_while_late(self) -> float:
         """Pauses the schedule while the cluster is past a shortened deadline. Returns the seconds waited."""
-        if self._watch is None or not self._watch.is_late():
+        if self._watch is None or (self._failures and self._failures.failure) or not self._watch.is_late():
             return 0.0
         started = time.monotonic()
         while self._watch.is_late() and not self._finished.is_set() and not self._ends_within(POLL_S):
@@ -277,13 +323,16 @@ class NemesisDriver:
                 self._watch.catch_up()
         return False
 
-    def _await_condition(self, entry: TimelineEntry, due: float) -> tuple[float, float]:
+    def _await_condition(self, entry: TimelineEntry, due: float, needs_replicas: bool) -> tuple[float, float]:
         """Waits until the cluster and the applications have recovered, or their deadlines have passed.
 
-        Returns the seconds since the entry was `due`, and how many of them do not count against the time limit.
+        Returns the seconds since the entry was `due`, and how many of them do not count against the time limit. For
+        `needs_replicas`, see `Watch.outcome`.
         """
         assert self._watch is not None
-        outcome, for_applications_s = self._await_outcome(entry, self._watch)
+        outcome, for_applications_s = self._await_outcome(entry, self._watch, needs_replicas)
+        if entry.begins_round or outcome == DEADLINE_PASSED:
+            self._check_for_failure(entry)
         waited_s = max(0.0, time.monotonic() - due)
         exempt_s = min(waited_s, for_applications_s) if self._extends_for_applications else 0.0
         if not outcome:
@@ -303,14 +352,19 @@ class NemesisDriver:
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
         return waited_s, exempt_s
 
-    def _await_outcome(self, entry: TimelineEntry, watch: RunWatch) -> tuple[str, float]:
+    def _await_outcome(self, entry: TimelineEntry, watch: RunWatch, needs_replicas: bool) -> tuple[str, float]:
         """Polls the watch until the wait is over, and tells the user if an application makes it long.
 
-        Returns the outcome, or "" if the schedule has to be aborted, and the seconds spent only on applications.
+        Returns the outcome, or "" if the wait was abandoned, and the seconds spent only on applications.
         """
         for_applications_s, is_announced, polled = 0.0, False, time.monotonic()
-        while self._awaits_change(entry) or not (outcome := watch.outcome()):
-            if self._ends_within(POLL_S):
+        began, long_s = polled, max(self._detect_s, LONG_WAIT_MIN_S) * LONG_WAIT
+        if self._is_wait_needless(entry, 0.0):
+            return "", 0.0
+        while self._awaits_change(entry) or not (outcome := watch.outcome(needs_replicas)):
+            if polled - began > long_s:
+                self._check_for_failure(entry)
+            if self._ends_within(POLL_S) or self._is_wait_needless(entry, time.monotonic() - began):
                 return "", for_applications_s
             previous, polled = polled, time.monotonic()
             if awaited := watch.awaited_applications:

@@ -279,12 +279,14 @@ def test_a_report_blames_no_replica_for_the_fall_of_a_primary(effects: Any, caus
     assert [election.cause for election in elections_of(Timeline.of(ops), load(ops))] == ["start", cause]
 
 
-def converges_at(builder: PrimaryHistoryBuilder, since: int, expected: str = CONVERGED) -> int:
+def converges_at(
+    builder: PrimaryHistoryBuilder, since: int, expected: str = CONVERGED, needs_replicas: bool = True
+) -> int:
     watch, ops = ConvergenceWatch(detect_s=1), builder.ops
     for second in range(since, 60):
         watch.feed([op for op in ops if op.time <= second * 10**9])
         ops = [op for op in ops if op.time > second * 10**9]
-        if outcome := watch.outcome(second * 10**9):
+        if outcome := watch.outcome(second * 10**9, needs_replicas):
             assert outcome == expected
             return second
     raise AssertionError("the wait never ended")
@@ -312,6 +314,12 @@ def test_the_watch_waits_for_the_promotion_and_gives_a_diverged_member_one_deadl
     builder.streams("n3", "n2", 15.5)
     assert converges_at(builder, 11) == 19
     assert converges_at(failed_over(rewinds=False), 31) == 41
+
+
+def test_replicas_need_only_follow_for_a_moment_if_no_fault_can_come_next() -> None:
+    builder = failed_over(3, settle_s=13)
+    builder.streams("n3", "n2", 15.5)
+    assert (converges_at(builder, 11), converges_at(builder, 11, needs_replicas=False)) == (29, 20)
 
 
 @pytest.mark.parametrize(("streams_at", "violated"), [(3, DUE), (12, NOT_DUE)])

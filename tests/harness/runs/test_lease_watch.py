@@ -367,3 +367,27 @@ def test_a_fast_run_is_late_from_its_fast_deadline_until_a_failover_or_the_users
             world.until(tick / 10)
             times_s += [round(tick / 10)] * world.watch.is_late()
     assert times_s[:1] + times_s[-1:] == late_s
+
+
+def test_a_candidate_that_stays_unready_is_waited_for_only_once(world: World) -> None:
+    world.report("b", "ready", ready=False)
+    for end_s in (6, 7):
+        world.start("pause", "waiting")
+        world.step("stop")
+        assert world.wait() == ("converged", end_s)
+
+
+def test_a_replica_that_does_not_rejoin_the_lock_service_is_waited_for_only_once(tmp_path: Path) -> None:
+    ensemble = {host: {"sid": sid, "role": "candidate"} for sid, host in enumerate(CANDIDATES, 2)}
+    run: dict[str, Any] = {
+        "ensemble": {"s": {"sid": 1}, "replica": {"sid": 9}} | ensemble,
+        "bounds": {"convergence_s": 150, "stepping_down_s": 6, "boot_s": 3},
+        "replication": {"settle_s": 3},
+    }
+    with contextlib.closing(World(tmp_path / "history.jsonl", ("convergence",), **run)) as world:
+        world.note("replica", "info", "state", {"role": "LOOKING"})
+        for end_s in (20, 21):
+            world.start("pause", "waiting")
+            world.step("stop")
+            assert world.wait() == ("converged", end_s)
+        assert world.progress.lines.count("replica did not rejoin the lock service; continuing") == 1

@@ -87,7 +87,7 @@ class Bench:
     def describe_deadline(self) -> str:
         return "the cluster did not recover in time"
 
-    def outcome(self) -> str:
+    def outcome(self, needs_replicas: bool = True) -> str:
         return self.answer
 
     def saved(self) -> tuple[FaultSpec, ...]:

@@ -169,7 +169,7 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
         def describe_deadline(self) -> str:
             return "the cluster did not recover in time"
 
-        def outcome(self) -> str:
+        def outcome(self, needs_replicas: bool) -> str:
             return next(self.outcomes)
 
         def is_late(self) -> bool:

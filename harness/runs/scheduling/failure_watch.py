@@ -1,0 +1,88 @@
+"""Checks the history now and then during a run, so that the run can stop once a failure is certain.
+
+A check reads the whole history, so it gets slower as the run goes on. The checks therefore share a time budget, which
+is a small part of the run so far. After an *alarm*, such as a missed deadline or a second leader, the budget is larger,
+so that the next check usually follows at once.
+
+A host's reports can arrive late, and may explain what looks like a failure. So a failure counts only if it is still
+there after a pause, and after every host has sent all that it has:
+
+    152.0 s  alarm    152.3 s  a check finds two leaders    154.4 s  all hosts have caught up    154.7 s  it is certain
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from onethrone.checker.certain_failures import certain_failures
+from onethrone.checker.history import read
+from onethrone.checker.results import ViolationRecord
+from onethrone.harness.results.recorder import Recorder
+
+LOG = logging.getLogger("onethrone.nemesis")
+
+ROUTINE_SHARE, ALARM_SHARE = 0.015, 0.04
+"""The largest part of the run's time that checks may take: without an alarm, and after one."""
+ROUTINE_EVERY_S = 10.0
+"""The minimum time between two checks without an alarm."""
+ROUTINE_MAX_S = 5.0
+"""Once a check takes this long, only an alarm starts another. Long checks delay the controller's other threads."""
+LATE_REPORTS_S = 2.0
+"""The pause before a failure is confirmed. Hosts report a stall or a wait for a CPU only when it is over."""
+
+
+class FailureWatch:
+    """Finds out whether a run in progress has certainly failed.
+
+    Args:
+        recorder: Writes the run's history.
+        catch_up: Fetches all pending reports. Returns False if a host did not answer.
+        recovery_s: How long a run that has failed still waits for the cluster to recover, before the final reads.
+    """
+
+    def __init__(self, recorder: Recorder, catch_up: Callable[[], bool], recovery_s: float) -> None:
+        self._recorder = recorder
+        self._catch_up = catch_up
+        self.recovery_s = recovery_s
+        self.failure: ViolationRecord | None = None
+        """The worst certain failure, once there is one."""
+        self._spent_s = self._last_check_s = self._checked_at_s = 0.0
+        self._alarms_checked = 0
+        self._is_broken = False
+
+    def poll(self, alarms: int) -> None:
+        """Checks the history if a check is due, and sets `failure`. `alarms` is the number of alarms in the run."""
+        is_alarmed = alarms > self._alarms_checked
+        if self.failure or self._is_broken or not self._is_due(is_alarmed):
+            return
+        self._alarms_checked = alarms
+        began_s = self._recorder.now() / 1e9
+        try:
+            self.failure = self._find(is_alarmed)
+        except Exception:  # stopping early only saves time, and the final check reports what is wrong with the history
+            LOG.exception("cannot check the history during the run")
+            self._is_broken = True
+        self._checked_at_s = self._recorder.now() / 1e9
+        self._last_check_s = self._checked_at_s - began_s
+        self._spent_s += self._last_check_s
+
+    def _is_due(self, is_alarmed: bool) -> bool:
+        """Returns True if the time budget allows another check now."""
+        now_s = self._recorder.now() / 1e9
+        if is_alarmed:
+            return self._spent_s <= ALARM_SHARE * now_s
+        if now_s - self._checked_at_s < ROUTINE_EVERY_S or self._last_check_s > ROUTINE_MAX_S:
+            return False
+        return self._spent_s + self._last_check_s <= ROUTINE_SHARE * now_s
+
+    def _find(self, is_alarmed: bool) -> ViolationRecord | None:
+        """Returns the worst failure that the history shows now, and still shows once late reports have arrived."""
+        if is_alarmed:
+            self._catch_up()  # candidates buffer the work reports that prove an overlap
+        known_until = self._recorder.now()
+        if not certain_failures(read(self._recorder.path), known_until):
+            return None
+        if self._recorder.failed.wait(LATE_REPORTS_S) or not self._catch_up():
+            return None
+        return next(iter(certain_failures(read(self._recorder.path), known_until)), None)

@@ -1,0 +1,122 @@
+"""A run stops injecting faults once a failure is certain, and checks for one within its time budget."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.watch import ConvergenceWatch
+from onethrone.harness.hosts.injector_client import InjectorAnswer
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
+from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
+from onethrone.harness.terminal.progress import Progress
+from onethrone.nemesis.faults import FaultSpec, Request
+from onethrone.nemesis.schedule import Schedule, parse
+from tests.checker.shared_histories import led
+
+HOSTS = ("n1", "n2", "n3")
+
+
+class RunInProgress(Recorder):
+    """Three servers that have had a leader for a while."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path)
+        self.origin_ns -= 5 * 10**9
+        first, *others = led().ops
+        self.watch = RunWatch(ConvergenceWatch(0.01), self, first)
+        self.listener, listener = None, self.listener
+        self.note(first.process, first.type, first.f, first.value, at=0)
+        self.listener = listener
+        for op in others:
+            self.note(op.process, op.type, op.f, op.value, at=op.time)
+
+    def crash(self) -> None:
+        self.note("n1", "info", "stopped", {"how": "signal", "code": 11})
+
+
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RunInProgress]:
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.failure_watch.LATE_REPORTS_S", 0.0)
+    run = RunInProgress(tmp_path / "history.jsonl")
+    yield run
+    run.close()
+
+
+def test_a_run_heals_and_ends_after_the_round_in_which_it_failed(run: RunInProgress) -> None:
+    def send_all(requests: Mapping[str, Request], _: float) -> dict[str, InjectorAnswer]:
+        if not run.watch.alarms:
+            run.crash()
+        return {host: InjectorAnswer(ok=True, verified={"paused": True}) for host in requests}
+
+    faults = [FaultSpec(f"f{number}", "pause", 0.0, 0.01, "n2", after="converged") for number in (1, 2, 3)]
+    schedule = Schedule.in_sequence(
+        faults, servers=3, warm_up_s=0.0, rest_s=0.01, majority_recovery_s=0.01, full_recovery_s=0.01, until="converged"
+    )
+    progress = Progress(quiet=True)
+    monitor, addresses = ClusterMonitor(run, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
+    failures = FailureWatch(run, lambda: True, recovery_s=0.1)
+    driver = NemesisDriver(schedule, send_all, addresses, run, monitor, progress, watch=run.watch, failures=failures)
+    driver.run()
+    assert driver.stopped_early
+    assert (driver.stopped_early.code, driver.errors, run.phase) == ("crash", [], "end")
+    steps = [
+        (op.value["fault"], op.value["step"]) for op in read(run.path) if (op.process, op.type) == ("nemesis", "ok")
+    ]
+    assert steps == [("f1", "start"), ("f1", "stop")]
+    assert [fault.id for fault in parse(driver.cursor.recorded().to_json()).faults] == ["f1"]
+
+
+def catching_up(last: Callable[[], bool]) -> Callable[[], bool]:
+    """Returns a `catch_up` that finds nothing new before the first check, and calls `last` before the second."""
+    answers = iter([lambda: True, last])
+
+    def catch_up() -> bool:
+        return next(answers)()
+
+    return catch_up
+
+
+def test_a_failure_is_not_certain_while_a_host_does_not_answer(run: RunInProgress) -> None:
+    run.crash()
+    failures = FailureWatch(run, catching_up(lambda: False), recovery_s=1)
+    failures.poll(alarms=1)
+    assert failures.failure is None
+
+
+@pytest.mark.parametrize("has_rejoined", [True, False])
+def test_a_late_report_can_explain_a_missed_deadline(run: RunInProgress, has_rejoined: bool) -> None:
+    following = next(op.value for op in reversed(led().ops) if (op.process, op.f) == ("n1", "state"))
+    run.note("n1", "info", "state", following | {"role": "LOOKING", "phase": "election", "leader": None}, at=10**9)
+
+    def deliver() -> bool:
+        if has_rejoined:
+            run.note("n1", "info", "state", following, at=2 * 10**9)
+        return True
+
+    failures = FailureWatch(run, catching_up(deliver), recovery_s=1)
+    failures.poll(alarms=1)
+    assert (failures.failure is None) is has_rejoined
+
+
+def test_endless_alarms_do_not_exceed_the_time_budget(run: RunInProgress) -> None:
+    checks = []
+
+    def take_a_while() -> bool:
+        checks.append(run.now())
+        run.origin_ns -= 10**9
+        return True
+
+    failures = FailureWatch(run, take_a_while, recovery_s=1)
+    for alarms in range(1, 100):
+        failures.poll(alarms)
+    assert len(checks) == 1
+    run.origin_ns -= 1000 * 10**9
+    failures.poll(100)
+    assert len(checks) == 2
