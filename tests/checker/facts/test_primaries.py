@@ -317,9 +317,9 @@ def test_the_watch_waits_for_the_promotion_and_gives_a_diverged_member_one_deadl
 
 
 def test_replicas_need_only_follow_for_a_moment_if_no_fault_can_come_next() -> None:
-    builder = failed_over(3, settle_s=13)
+    builder = failed_over(3, settle_s=8)
     builder.streams("n3", "n2", 15.5)
-    assert (converges_at(builder, 11), converges_at(builder, 11, needs_replicas=False)) == (29, 20)
+    assert (converges_at(builder, 11), converges_at(builder, 11, needs_replicas=False)) == (24, 20)
 
 
 @pytest.mark.parametrize(("streams_at", "violated"), [(3, DUE), (12, NOT_DUE)])

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.certain_failures import certain_failures
 from onethrone.checker.downtime_text import describe_downtime
 from onethrone.checker.facts.applications import FIRST_PROCESS, NOT_SENT
 from onethrone.checker.verdict import Verdict
@@ -118,6 +119,14 @@ def test_a_missed_deadline_fails_the_run_only_if_nothing_excuses_it(
         assert "'HTTP 500'" in finding.message
         assert "api is responsible" in finding.message
         assert "api was down for" in str(explanation_of(builder.ops, verdict))
+
+
+@pytest.mark.parametrize(("now_s", "expected"), [(108, []), (115, ["did-not-reconnect"])])
+def test_during_the_run_it_has_not_failed_while_it_could_still_be_merely_slow(now_s: int, expected: list[str]) -> None:
+    builder = failover("kill", healed_s=110)
+    send(builder, down_until(NEVER))
+    so_far = [op for op in builder.ops if op.time <= now_s * 10**9]
+    assert [failure.code for failure in certain_failures(so_far, now_s * 10**9)] == expected
 
 
 def test_it_is_enforced_without_a_failover_deadline_or_built_in_clients(tmp_path: Path) -> None:
