@@ -79,15 +79,17 @@ def check_hosts(
     ssh: SshTransport = "paramiko",
     *,
     directory: str = STATE_DIRECTORY,
+    is_new_lab: bool = False,
 ) -> list[HostReport]:
     """Checks the hosts, ten at a time, and returns their reports in the order of `names`.
 
     `directory` is where a run will keep its files on each host. Every step has its own timeout. Three lab hosts take
-    about 2 s.
+    about 2 s. For a lab that we have just created (`is_new_lab`), only Python and the capabilities are checked. We set
+    up its folders and its sshd ourselves, and it has our clock.
     """
 
     def check_one(name: str) -> HostReport:
-        return check_host(name, ssh_config, ssh, directory=directory)
+        return check_host(name, ssh_config, ssh, directory=directory, is_new_lab=is_new_lab)
 
     return signals.thread_map(check_one, names, CONNECTING_AT_ONCE)
 
@@ -98,6 +100,7 @@ def check_host(
     ssh: SshTransport = "paramiko",
     *,
     directory: str = STATE_DIRECTORY,
+    is_new_lab: bool = False,
 ) -> HostReport:
     """Checks one host and returns its report. Problems with the host or its SSH config are reported, not raised."""
     report = HostReport(name)
@@ -105,7 +108,7 @@ def check_host(
         try:
             remote.connect()
             report.findings.append(HostFinding("fine", "SSH connects, and the host key matches"))
-            _inspect(remote, report, directory)
+            _inspect(remote, report, directory, is_new_lab=is_new_lab)
         except HostError as error:
             what = f"{error.message}: {'; '.join(error.output.splitlines())}" if error.output else error.message
             report.findings.append(HostFinding("unusable", what, error.texts["remedy"]))
@@ -119,7 +122,7 @@ def check_host(
     return report
 
 
-def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
+def _inspect(remote: Remote, report: HostReport, directory: str, *, is_new_lab: bool) -> None:
     """Runs all checks on a connected host, and adds the findings to `report`. Stops early if Python is unsuitable.
 
     The checks cover root access, Python, capabilities, file access, the clock offset and the SSH session limit.
@@ -153,6 +156,8 @@ def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
     probe_command = sudo + remote.limited(_PROBE_DEADLINE_S, "python3", "-", directory, *tests)
     answer = remote.run(probe_command, input=_PROBE.read_bytes(), deadline_s=_PROBE_DEADLINE_S + 3, idempotent=True)
     _read_probe(json.loads(answer.stdout), report, directory, add)
+    if is_new_lab:
+        return
     if report.usable:
         privileges.check_run_folder_access(remote, sudo, directory)
         add("fine", f"runs can store their files in {directory}")

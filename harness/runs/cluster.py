@@ -118,12 +118,15 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         hosts = stack.enter_context(registry.hosts_for(spec, progress.announce, keep=keep))
         progress.log(f"checking {', '.join(hosts.names)}")
         checked = hosts.names[:1] if hosts.alike else hosts.names  # a check starts dozens of processes
-        reports = check_hosts(checked, hosts.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory)
+        is_new_lab = hosts.alike and registry.is_lab(spec)
+        reports = check_hosts(
+            checked, hosts.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory, is_new_lab=is_new_lab
+        )
         _refuse_unusable(reports)
         remotes, privilege = stack.enter_context(connected(hosts.names, hosts.ssh_config, plan.hosts.ssh))
-        ports = (
-            () if plan.attach.enabled else system_of(plan).profile().ports
-        )  # attached servers already use their ports
+        # Attached servers already use their ports. A new lab has no firewall and no other programs. Its network is
+        # still checked after the run, before the system is blamed for anything.
+        ports = () if plan.attach.enabled or is_new_lab else system_of(plan).profile().ports
         reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
         reachable.refuse()
         containers = {} if plan.attach.enabled else containers_by_host(system_of(plan), hosts.names, services)

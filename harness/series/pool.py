@@ -1,8 +1,8 @@
 """Decides when this machine has room for one more lab in parallel.
 
-A lab is idle most of the time, so each core can handle several. How many depends on the system under test, its
-timeouts, and whatever else runs on the machine. The pool therefore measures the load instead of using a fixed number.
-It does not start runs itself. The caller asks it before each start:
+A lab may need a fifth of a core or two cores. That depends on the system under test, its timeouts, and the machine. The
+pool therefore measures the load (`harness.series.machine_load`) instead of using a fixed number. It does not start runs
+itself. The caller asks it a few times a second:
 
     while work:
         if pool.has_room(len(running)):
@@ -12,47 +12,67 @@ It does not start runs itself. The caller asks it before each start:
 
 The rules:
 
-1.  There is always room for one lab.
-2.  The cost of a lab is the machine's average load divided by the average number of labs. Another lab starts if that
-    brings the CPU usage closer to `BUSY` and there is enough memory. The current load would be misleading, because a
-    lab uses little CPU while it boots or shuts down. Starts are spaced out so that boots do not coincide.
-3.  CPU starvation lowers the limit to three quarters of the running labs. Every `HOLD_S` seconds without starvation
-    raise it again, as in TCP's congestion control. The pool detects starvation the same way as a host does, so it backs
-    off while the runs can still be checked. It never stops a run.
-4.  If the user gave a number with `--jobs`, that is the limit, regardless of the load.
+1.  There is always room for one lab. The pool never stops a run.
+2.  Another lab starts if all labs together then stay within the *CPU budget*, and there is enough memory. The budget
+    begins at `BUSY` of the cores.
+3.  The cost of a lab is the machine's load per lab in the last `HISTORY_S`. Times in which a lab was booting count
+    very little, because a system that mostly waits may still need all cores to boot.
+4.  Averages lag, so there must also have been room since the last start, and in the last `RECENT_S`. Starts are spaced
+    out. A lab that costs more than the earlier ones is thus noticed before the next one starts, and a boot does not
+    coincide with another burst.
+5.  The budget shrinks while threads wait too long for a CPU, and grows back slowly when they do not.
+6.  The budget also shrinks when a run is lost to CPU starvation. It takes `GOOD_RUNS_PER_LOSS` good runs to undo that,
+    so in the long term, only about one run in that many is lost.
+7.  If the user gave a number with `--jobs`, that is the limit, regardless of the load.
+
+Example: two cores give a budget of 1.8. Three labs use 1.2 cores, so a fourth starts. Four use 1.6, so a fifth waits.
+
+`--verbose` prints each decision with its measurements.
 """
 
 from __future__ import annotations
 
-import contextlib
 import math
-import os
 import time
-from collections.abc import Callable, Collection
-from functools import cache
-from pathlib import Path
+from collections import deque
+from collections.abc import Callable, Collection, Sequence
+from itertools import takewhile
+from statistics import fmean
 from typing import NamedTuple
 
-from onethrone.nemesis.injector.starvation import StarvationMonitor
+from onethrone.checker.plural import plural
+from onethrone.harness.series.machine_load import LocalMachine, MachineLoad
+from onethrone.harness.terminal import progress
 
-LABS_PER_CORE_MAX = 6
+# ---- how hard to drive the machine ----
+
 BUSY = 0.9
-"""The share of the cores to keep in use."""
-SAMPLE_S, SMOOTHING_S = 0.5, 15.0
-"""Seconds between two measurements of the load, and the time constant of the averages."""
-SPACING_S = 4.0
-"""Seconds between two starts on a single core."""
-HOLD_S = 20.0
-"""Seconds for which the pool keeps a new limit before changing it again."""
-BACKOFF = 0.75
-"""After CPU starvation, the limit drops to this share of the running labs."""
+"""The largest CPU budget, as a share of the cores."""
+QUEUE_MAX = 5.0
+"""The machine is overloaded if it has more runnable threads per core, on average. At `BUSY`, it has about 3.5."""
+OVERLOAD_FACTOR, CALM_FACTOR = 0.85, 1.03
+"""What the budget is multiplied by after each `ADJUST_S` with an overload, and without one."""
+LOSS_FACTOR, GOOD_RUNS_PER_LOSS = 0.9, 30
+"""What the budget is multiplied by after each lost run, and how many good runs restore it."""
+FACTOR_MIN = 0.5
+"""Neither overloads nor losses shrink the budget to less than this share, since the labs may not be their cause."""
+LABS_PER_CORE_MAX = 6
+
+# ---- how to measure ----
+
+SAMPLE_S = 0.25
+RECENT_S, HISTORY_S = 3.0, 40.0
+ADJUST_S = 30.0
+"""Seconds between two adjustments of the budget to the run queue, in which excess labs can finish."""
+SPACING_CORE_S = 12.0
+"""Seconds between two starts on a single core. A start uses about half as much CPU time."""
+BOOT_S, BOOT_WEIGHT = 20.0, 0.05
+"""For how long after its start a lab may be booting, and how much a measurement counts meanwhile."""
 LAB_BYTES = 1 << 30
 """The memory reserved for a lab that is still booting. It is enough for five JVMs."""
-BOOT_S = 5.0
-"""Seconds after its start by which a lab is assumed to have allocated its memory."""
-STARVED_REASONS = frozenset({"starved", "clock-error", "uncertain"})
+
+STARVED_REASONS = frozenset({"starved", "clock-error", "uncertain", "events-missing"})
 """The reasons for an inconclusive verdict that can be caused by a lack of CPU time."""
-_CGROUP = Path("/sys/fs/cgroup")
 
 
 def starved(codes: Collection[str]) -> bool:
@@ -60,91 +80,35 @@ def starved(codes: Collection[str]) -> bool:
     return not STARVED_REASONS.isdisjoint(codes)
 
 
-class MachineLoad(NamedTuple):
-    """The machine's load since the previous measurement."""
-
-    busy: float
-    """The share of its cores that was in use, from 0 to 1."""
-    available_bytes: int
-    starved: bool
-    """Whether an idle monitoring thread woke up late, which indicates CPU starvation."""
+def labs_max(cores: float) -> int:
+    """Returns how many labs may run in parallel on this many cores, however little they cost."""
+    return math.ceil(LABS_PER_CORE_MAX * cores)
 
 
-class LocalMachine:
-    """Measures the cores and the memory that this process may use, within the limits of its container."""
+class _Sample(NamedTuple):
+    """A measurement that covers the `length_s` seconds before `at_s`, in which `labs` labs were running."""
 
-    def __init__(self) -> None:
-        self._cpus = {f"cpu{number}" for number in os.sched_getaffinity(0)}
-        self.cores = min(len(self._cpus), _quota_cores())
-        self._ticks = self._read_ticks()
-
-    def measure(self) -> MachineLoad:
-        """Returns the CPU usage and starvation since the previous call, and the memory available now."""
-        before, self._ticks = self._ticks, self._read_ticks()
-        free, total = (now - then for now, then in zip(self._ticks, before, strict=True))
-        late = any(name == "starved" for name, _ in _monitor().pop_events())
-        return MachineLoad(1 - free / total if total > 0 else 0.0, _available_bytes(), late)
-
-    def _read_ticks(self) -> tuple[int, int]:
-        """Returns the free and the total CPU ticks since boot, summed over the cores that we may use.
-
-        Time spent on niced processes counts as free, because they yield to us, unless this process is niced too.
-        """
-        rows = [line.split() for line in Path("/proc/stat").read_text().splitlines()]
-        ours = [[int(word) for word in row[1:9]] for row in rows if row and row[0] in self._cpus]
-        free = sum(idle + iowait for _, _, _, idle, iowait, *_ in ours)
-        if os.nice(0) <= 0:
-            free += sum(nice for _, nice, *_ in ours)
-        return free, sum(map(sum, ours))
+    at_s: float
+    length_s: float
+    labs: int
+    is_boot: bool
+    load: MachineLoad
 
 
-@cache
-def _monitor() -> StarvationMonitor:
-    """Returns the shared starvation monitor. Its thread runs until the process exits."""
-    return StarvationMonitor()
+class _Averages(NamedTuple):
+    """The load over the last `HISTORY_S`."""
 
-
-def _cgroup_numbers(*names: str) -> list[int]:
-    """Returns the integers in these files of our cgroup, or [] if a file is missing or says "max" (no limit)."""
-    with contextlib.suppress(OSError, ValueError):
-        return [int(word) for name in names for word in (_CGROUP / name).read_text().split()]
-    return []
-
-
-def _quota_cores() -> float:
-    """Returns the CPU quota of our cgroup (v2 or v1) as a number of cores, or infinity if there is none."""
-    quota_us, period_us = (
-        _cgroup_numbers("cpu.max") or _cgroup_numbers("cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us") or (0, 0)
-    )
-    return quota_us / period_us if quota_us > 0 else math.inf
-
-
-def _number_after(file: Path, name: str) -> int:
-    """Returns the integer that follows the word `name` in a file such as /proc/meminfo, or 0 if there is none."""
-    with contextlib.suppress(OSError, ValueError):
-        words = file.read_text().split()
-        return int(words[words.index(name) + 1])
-    return 0
-
-
-def _available_bytes() -> int:
-    """Returns the available memory of the machine, or what is left of our cgroup's limit if that is less."""
-    available = _number_after(Path("/proc/meminfo"), "MemAvailable:") << 10
-    for limit, usage, statistics in (
-        ("memory.max", "memory.current", "memory.stat"),
-        ("memory/memory.limit_in_bytes", "memory/memory.usage_in_bytes", "memory/memory.stat"),
-    ):
-        if numbers := _cgroup_numbers(limit, usage):  # the usage includes a page cache that the kernel would drop
-            available = min(available, numbers[0] - numbers[1] + _number_after(_CGROUP / statistics, "inactive_file"))
-    return available
+    lab_cores: float
+    queue_per_core: float
+    used_cores: float
+    """The cores in use since the number of labs last changed, or in the last `RECENT_S` if that is more."""
 
 
 class LabPool:
     """Decides how many labs may run on this machine at once. No method blocks.
 
     Attributes:
-        maximum: The highest limit that the pool will ever set.
-        size: The current limit. A busy machine may have room for fewer labs.
+        maximum: The number of labs that is never exceeded. A busy machine has room for fewer.
     """
 
     def __init__(
@@ -152,55 +116,121 @@ class LabPool:
     ) -> None:
         """Creates a pool for exactly `jobs` labs, or for as many as the machine can handle if `jobs` is None."""
         self._machine, self._clock, self._is_fixed = machine or LocalMachine(), clock, bool(jobs)
-        self.maximum = self.size = jobs or math.ceil(LABS_PER_CORE_MAX * self._machine.cores)
-        self._load = MachineLoad(0.0, 0, False)
-        self._mean_busy = self._mean_labs = 0.0
-        self._running = 0
-        self._starts: list[float] = []
+        self.maximum = jobs or labs_max(self._machine.cores)
+        self._samples: deque[_Sample] = deque()
+        self._averages: _Averages | None = None
+        """None unless the last `RECENT_S` were measured."""
+        self._boots: deque[float] = deque()
         """The start times of the labs that may still be booting."""
-        self._measured_at = self._resized_at = clock()
-        self._lowered_at = -math.inf
+        self._overload_factor = self._loss_factor = 1.0
+        self._measured_at = self._adjusted_at = clock()
+        self._started_at = -math.inf
+
+    @property
+    def budget_cores(self) -> float:
+        """How many cores the machine may keep busy at present."""
+        return BUSY * self._machine.cores * self._overload_factor * self._loss_factor
+
+    @property
+    def size(self) -> int:
+        """How many labs of the present average cost fit into the budget. It is `maximum` until that cost is known."""
+        if self._averages is None or self._averages.lab_cores <= 0:
+            return self.maximum
+        return max(1, min(self.maximum, math.floor(self.budget_cores / self._averages.lab_cores)))
 
     def has_room(self, running: int) -> bool:
         """Returns True if another lab may start while `running` labs are already running."""
         if self._is_fixed:
-            return running < self.size
-        self._running, now = running, self._clock()
+            return running < self.maximum
+        now = self._clock()
         if now - self._measured_at >= SAMPLE_S:
-            self._measure(now)
-        self._starts = [at for at in self._starts if now - at < BOOT_S]
-        spaced = not self._starts or now - self._starts[-1] >= SPACING_S / self._machine.cores
-        has_memory = self._load.available_bytes >= (len(self._starts) + 1) * LAB_BYTES
-        # One more lab brings the load closer to BUSY if half of its average cost still fits below BUSY.
-        has_cores = self._mean_busy * (running + 0.5) < BUSY * self._mean_labs
-        return not running or (running < self.size and spaced and has_memory and has_cores)
+            self._measure(now, running)
+            self._adjust_budget(now, running)
+        if not running:
+            return True
+        is_spaced = now - self._started_at >= SPACING_CORE_S / self._machine.cores
+        return running < self.maximum and is_spaced and self._has_cores(running) and self._has_memory()
 
     def started(self) -> None:
         """Records that a lab has started, so that the next start is delayed and memory is reserved."""
         if not self._is_fixed:
-            self._starts.append(self._clock())
+            self._started_at = self._clock()
+            self._boots.append(self._started_at)
+            self._log("starting a lab")
 
     def finished(self, starved: bool) -> None:
-        """Records that a lab has ended. If its hosts were short of CPU time (`starved`), lowers the limit."""
-        if starved and not self._is_fixed:
-            self._back_off(self._clock())
+        """Records that a lab has ended. `starved` says that its run may have been lost for lack of CPU time."""
+        if self._is_fixed:
+            return
+        if starved:
+            self._loss_factor = max(FACTOR_MIN, self._loss_factor * LOSS_FACTOR)
+            self._log("a run was short of CPU time")
+        else:
+            self._loss_factor = min(1.0, self._loss_factor / LOSS_FACTOR ** (1 / GOOD_RUNS_PER_LOSS))
 
-    def _measure(self, now: float) -> None:
-        """Updates the load averages. Lowers the limit on CPU starvation, or raises it after a calm period."""
-        self._load = self._machine.measure()
-        weight = 1 - math.exp((self._measured_at - now) / SMOOTHING_S)  # for exponential moving averages
-        self._mean_busy += weight * (self._load.busy - self._mean_busy)
-        self._mean_labs += weight * (self._running - self._mean_labs)
+    def _has_cores(self, running: int) -> bool:
+        """Returns True if the CPU budget has room for one more lab of the average cost."""
+        averages = self._averages
+        if averages is None or averages.queue_per_core > QUEUE_MAX:
+            return False
+        used_cores = max(averages.used_cores, running * averages.lab_cores)
+        return used_cores + averages.lab_cores <= self.budget_cores
+
+    def _has_memory(self) -> bool:
+        """Returns True if there is enough memory for one more lab, and for the labs that are still booting."""
+        return self._samples[-1].load.available_bytes >= (len(self._boots) + 1) * LAB_BYTES
+
+    def _measure(self, now: float, running: int) -> None:
+        """Takes a sample of the load, forgets old samples and boots, and updates the averages."""
+        load, length_s = self._machine.measure(), now - self._measured_at
         self._measured_at = now
-        if self._load.starved:
-            self._back_off(now)
-        elif now - self._resized_at >= HOLD_S:
-            self.size = min(self.maximum, self.size + math.ceil(self._machine.cores / 2))
-            self._resized_at = now
+        while self._boots and now - self._boots[0] >= BOOT_S:
+            self._boots.popleft()
+        while self._samples and now - self._samples[0].at_s >= HISTORY_S:
+            self._samples.popleft()
+        if running and length_s <= RECENT_S:  # after a longer gap, we do not know how many labs caused this load
+            self._samples.append(_Sample(now, length_s, running, bool(self._boots), load))
+        self._averages = _averages_of(self._samples, now)
 
-    def _back_off(self, now: float) -> None:
-        """Lowers the limit after CPU starvation, at most once every `HOLD_S` seconds, and delays the next raise."""
-        if now - self._lowered_at >= HOLD_S:  # give the excess labs time to finish before lowering it again
-            self.size = max(1, min(self.size, math.floor(BACKOFF * self._running)))
-            self._lowered_at = now
-        self._resized_at = now
+    def _adjust_budget(self, now: float, running: int) -> None:
+        """Once every `ADJUST_S`, shrinks the CPU budget if the machine is overloaded, and otherwise lets it grow."""
+        if self._averages is None or now - self._adjusted_at < ADJUST_S:
+            return
+        self._adjusted_at = now
+        if self._averages.queue_per_core <= QUEUE_MAX:
+            self._overload_factor = min(1.0, self._overload_factor * CALM_FACTOR)
+        elif running > 1:  # no budget would have prevented the overload of a single lab
+            self._overload_factor = max(FACTOR_MIN, self._overload_factor * OVERLOAD_FACTOR)
+        self._log(f"{plural(running, 'lab')} running")
+
+    def _log(self, event: str) -> None:
+        """Logs an event with the budget and the measurements. It is only printed with `--verbose`."""
+        line = f"{event}; the CPU budget is {self.budget_cores:.2f} of {self._machine.cores:g} cores"
+        if averages := self._averages:
+            line += (
+                f" ({averages.used_cores:.2f} in use, {averages.lab_cores:.2f} per lab, "
+                f"{averages.queue_per_core:.1f} runnable threads per core)"
+            )
+        progress.current().log(line)
+
+
+def _averages_of(samples: Sequence[_Sample], now: float) -> _Averages | None:
+    """Returns the averages of these samples, or None if they cover less than half of the last `RECENT_S`."""
+    recent = [sample for sample in samples if now - sample.at_s < RECENT_S]
+    if sum(sample.length_s for sample in recent) < RECENT_S / 2:
+        return None
+    of_present_labs = list(takewhile(lambda sample: sample.labs == samples[-1].labs, reversed(samples)))
+    return _Averages(
+        lab_cores=_mean(samples, lambda sample: sample.load.busy_cores / sample.labs),
+        queue_per_core=_mean(samples, lambda sample: sample.load.queue_per_core),
+        used_cores=max(
+            fmean(sample.load.busy_cores for sample in recent),
+            _mean(of_present_labs, lambda sample: sample.load.busy_cores),
+        ),
+    )
+
+
+def _mean(samples: Sequence[_Sample], value_of: Callable[[_Sample], float]) -> float:
+    """Returns the average of a value over time, in which boots count only `BOOT_WEIGHT`."""
+    weights = [sample.length_s * (BOOT_WEIGHT if sample.is_boot else 1.0) for sample in samples]
+    return fmean([value_of(sample) for sample in samples], weights)

@@ -181,7 +181,7 @@ class Measurement:
             self._running_since[measured.system] = time.monotonic()
             self._side_by_side = max(self._side_by_side, len(self._running_since))
             is_watched = self._progress.verbose or self._progress.terminal is not None
-            yield SeriesRequest(plan, schedule, shown=is_watched and self._series.pool.size == 1)
+            yield SeriesRequest(plan, schedule, shown=is_watched and self._series.pool.maximum == 1)
 
     def _timing_run(self, measured: MeasuredSystem, missing: Mapping[str, int]) -> tuple[Plan, Schedule]:
         """Announces and returns the plan and schedule of a run for the `missing` rounds of each fault."""
