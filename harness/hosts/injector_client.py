@@ -163,7 +163,8 @@ class Injector:
         self._archive = f"{directory}/{ARCHIVE}"
         # sudo clears the environment, but the injector needs SSH_CONNECTION so that it never blocks our connection.
         keep_env = 'env SSH_CONNECTION="$SSH_CONNECTION" ' if privilege else ""
-        self._command = f"{privilege}{keep_env}python3 {shlex.quote(self._archive)}"
+        # -S skips the host's site-packages, whose startup hooks can take longer than the rest of Python's start.
+        self._command = f"{privilege}{keep_env}python3 -S {shlex.quote(self._archive)}"
         self._on_lines = on_lines
         self._on_event = on_event
         self._lock = threading.Lock()

@@ -66,12 +66,8 @@ def take_sample(pids: Collection[int]) -> Sample:
     threads = {}
     for pid in pids:
         for thread in linux.thread_ids(pid):
-            try:
-                with open("/proc/%d/task/%d/schedstat" % (pid, thread), "rb", buffering=0) as file:
-                    ran_ns, waited_ns = file.read(128).split()[:2]
-            except (OSError, ValueError):
-                continue
-            threads[thread] = ThreadTimes(int(ran_ns), int(waited_ns))
+            if counters := linux.read_proc_file("/proc/%d/task/%d/schedstat" % (pid, thread)).split():
+                threads[thread] = ThreadTimes(int(counters[0]), int(counters[1]))
     return Sample(time.monotonic_ns(), threads, [linux.total_cpu_ticks(pid) for pid in pids])
 
 

@@ -55,6 +55,8 @@ DISCONNECT_BYTES = 16 << 20
 """Close the connection when more than this waits to be sent."""
 TAIL_PERIOD_S = 0.02
 """Seconds between two reads of the streamed files. A slow host reads less often."""
+SILENCE_PERIOD_S = 0.1
+"""Maximum seconds between two checks of whether the controller has gone silent."""
 DISK_PERIOD_S = 0.5
 """Seconds between two scans for new folders with watched files."""
 STARVATION_PERIOD_S = 0.1
@@ -102,6 +104,7 @@ class Daemon:
         self.connection: ControlConnection | None = None
         self.timers: list[tuple[float, int, Callable[[], None]]] = []
         self.numbers = itertools.count()
+        self._started_at = time.monotonic()
         self.answers: collections.OrderedDict[int, bytes | None] = collections.OrderedDict()
         """The cached responses by request id. None means that the request is still being executed."""
         self.evicted_id = 0
@@ -138,13 +141,13 @@ class Daemon:
             self.selector.register(self.host.triggers.fd, selectors.EVENT_READ, self.host.triggers.changed)
         if self.host.state_files.fd >= 0:
             self.selector.register(self.host.state_files.fd, selectors.EVENT_READ, self.host.state_files.changed)
-        self.later(0.1, self._watch_silence)
-        self.later(TAIL_PERIOD_S, self._read_tails)
-        self.later(STARVATION_PERIOD_S, self._watch_starvation)
-        self.later(cpu_wait.SAMPLE_PERIOD_S, self._watch_cpu_wait)
-        self.later(DISK_PERIOD_S, self._watch_disks)
-        self.later(PEERS_PERIOD_S, self._watch_peers)
-        self.later(RESTART_PERIOD_S, self._restart_servers)
+        self._every(min(SILENCE_PERIOD_S, self.heal_after_s / 10), self._watch_silence)
+        self._every(DEADLINES.scaled(TAIL_PERIOD_S), self._read_tails)
+        self._every(STARVATION_PERIOD_S, self._report_starvation)
+        self._every(DEADLINES.scaled(cpu_wait.SAMPLE_PERIOD_S), self._watch_cpu_wait)
+        self._every(DISK_PERIOD_S, self.host.state_files.scan)
+        self._every(PEERS_PERIOD_S, self._watch_peers)
+        self._every(RESTART_PERIOD_S, self._restart_servers)
         try:
             while self.running:
                 self._run_once()
@@ -168,6 +171,20 @@ class Daemon:
         """Schedules `call` to run once in the event loop, after `delay_s` seconds."""
         heapq.heappush(self.timers, (time.monotonic() + delay_s, next(self.numbers), call))
 
+    def _every(self, period_s: float, call: Callable[[], None]) -> None:
+        """Schedules `call` to run in the event loop every `period_s` seconds. Calls that were missed are skipped.
+
+        All periods are counted from the daemon's start, so that one wakeup serves several of them. On an idle host,
+        waking up takes more CPU time than the calls do.
+        """
+
+        def repeat() -> None:
+            self._every(period_s, call)
+            call()
+
+        elapsed_s = time.monotonic() - self._started_at
+        self.later((round(elapsed_s / period_s) + 1) * period_s - elapsed_s, repeat)
+
     def _stop(self, *_: object) -> None:
         """Makes the event loop exit. Also serves as the handler for SIGTERM and SIGINT."""
         self.running = False
@@ -183,7 +200,6 @@ class Daemon:
 
         Undoes all faults after `heal_after_s`, and makes the daemon exit after twice that time.
         """
-        self.later(min(0.1, self.heal_after_s / 10), self._watch_silence)
         silent_s = time.monotonic() - self.last_request_at
         if self.silent_periods == 0 and silent_s > self.heal_after_s:
             self.silent_periods = 1
@@ -209,32 +225,15 @@ class Daemon:
 
         self._drive(self.operations.undo_all(), healed, on_failure)
 
-    def _watch_starvation(self) -> None:
-        """Reports periodically whether the host has become short of CPU time or has recovered."""
-        self.later(STARVATION_PERIOD_S, self._watch_starvation)
-        self._report_starvation()
-
     def _watch_cpu_wait(self) -> None:
         """Measures periodically how long the server waited for a CPU, and reports long waits."""
-        self.later(DEADLINES.scaled(cpu_wait.SAMPLE_PERIOD_S), self._watch_cpu_wait)
         server = self.host.servers.get("server")  # the others are our own helpers
-        pids = []
-        if server is not None and server.proc is not None:
-            pids = [process.pid for process in server.own_members()]
-            if server.syncs is not None:  # each fsync of the server waits for this supervisor
-                pids.append(server.syncs.pid)
-        report = self._cpu_wait.measure(pids)
+        report = self._cpu_wait.measure(server.measured_pids() if server is not None else [])
         if report is not None:
             self.notify("cpu-wait", **report)
 
-    def _watch_disks(self) -> None:
-        """Scans periodically for new folders with state files that must be watched."""
-        self.later(DISK_PERIOD_S, self._watch_disks)
-        self.host.state_files.scan()
-
     def _restart_servers(self) -> None:
         """Looks periodically for exited servers and children, runs health checks, and does due restarts."""
-        self.later(RESTART_PERIOD_S, self._restart_servers)
         self.host.reap()  # no signal announces the end of a process that has lost its guardian
         for server in self.host.servers.values():
             server.check_health()
@@ -244,7 +243,6 @@ class Daemon:
 
     def _watch_peers(self) -> None:
         """Sends a `peer` event periodically for each new network peer, if a server has `reports_peers`."""
-        self.later(PEERS_PERIOD_S, self._watch_peers)
         for server in self.host.servers.values():
             if server.definition.get("reports_peers"):
                 for peer in self._peers.new(server.definition.get("proxy_ports", ()), server.open_sockets):
@@ -588,7 +586,6 @@ class Daemon:
 
     def _read_tails(self) -> None:
         """Polls the triggers and sends the new lines of all streamed files, periodically."""
-        self.later(DEADLINES.scaled(TAIL_PERIOD_S), self._read_tails)
         self.host.triggers.poll()
         self._read_tails_once()
 

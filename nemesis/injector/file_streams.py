@@ -57,7 +57,7 @@ class FileStream:
         A file that does not exist yet counts as empty. Raises OSError if the file has been truncated or deleted.
         """
         try:
-            if self.offset and os.stat(self.path).st_size == self.offset:
+            if os.stat(self.path).st_size == self.offset:
                 self._whole_at = read_at
                 return None  # the usual case, which must be cheap on a slow host
             with open(self.path, "rb") as file:

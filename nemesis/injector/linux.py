@@ -17,6 +17,7 @@ COMMAND_S = 10.0
 """Maximum seconds for one command. It blocks the event loop, so this is far below `heal_after_s`."""
 LISTINGS_MAX = 10
 """Maximum number of times that /proc is listed for one table of processes."""
+PROC_FILE_MAX_BYTES = 4096
 
 
 class Identity(NamedTuple):
@@ -42,16 +43,29 @@ class ProcessInfo(NamedTuple):
         return Identity(self.pid, self.started)
 
 
+def read_proc_file(path: str) -> bytes:
+    """Returns the content of a small file in /proc, or b"" if it cannot be read, as when its process is gone.
+
+    The injector reads hundreds of these files a second, and `open` would take several times as long.
+    """
+    try:
+        descriptor = os.open(path, os.O_RDONLY)
+    except OSError:
+        return b""
+    try:
+        return os.read(descriptor, PROC_FILE_MAX_BYTES)
+    except OSError:
+        return b""
+    finally:
+        os.close(descriptor)
+
+
 def _stat(path: str) -> list[str] | None:
     """Returns the fields after the command name in a /proc stat file, or None if the file cannot be read.
 
     Index 0 is the state, which is field 3 in proc(5).
     """
-    try:
-        with open(path, encoding="utf-8", errors="replace") as stream:
-            return stream.read().rsplit(")", 1)[1].split()
-    except (OSError, IndexError):
-        return None
+    return read_proc_file(path).rpartition(b")")[2].decode().split() or None
 
 
 def read_process(pid: int) -> ProcessInfo:
@@ -66,6 +80,11 @@ def read_process(pid: int) -> ProcessInfo:
     )
 
 
+def process_ids() -> list[int]:
+    """Returns the pids of all processes, including zombies."""
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+
+
 def processes() -> dict[int, ProcessInfo]:
     """Returns all processes by pid.
 
@@ -73,13 +92,13 @@ def processes() -> dict[int, ProcessInfo]:
     exits.
     """
     table: dict[int, ProcessInfo] = {}
-    listed: set[str] = set()
+    listed: set[int] = set()
     for _ in range(LISTINGS_MAX):
-        fresh = [name for name in os.listdir("/proc") if name.isdigit() and name not in listed]
+        fresh = [pid for pid in process_ids() if pid not in listed]
         if not fresh:
             break
         listed.update(fresh)
-        for pid in map(int, fresh):
+        for pid in fresh:
             with contextlib.suppress(ProcessLookupError):
                 table[pid] = read_process(pid)
     return table

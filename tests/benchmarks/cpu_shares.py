@@ -20,12 +20,13 @@ import os
 import re
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 import click
 
+from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.server.process_tree import HELPER_MARK, PR_SET_CHILD_SUBREAPER
 
 SAMPLE_PERIOD_S = 0.25
@@ -90,10 +91,14 @@ class Meter:
         self.ticks: collections.Counter[tuple[str, str]] = collections.Counter()
         """By part and program."""
         self._processes: dict[int, Process] = {}
+        self._strangers = set(linux.process_ids())
+        """The processes that ran before the command. Skipping them keeps the samples cheap."""
 
     def sample(self) -> None:
         """Counts the CPU time that was used since the last sample."""
-        stats = read_stats()
+        listed = set(linux.process_ids())
+        self._strangers &= listed
+        stats = read_stats(listed - self._strangers)
         self._forget_dead(stats)
         children = collections.defaultdict(list)
         for pid, stat in stats.items():
@@ -117,7 +122,7 @@ class Meter:
             while reaper is not None and id(reaper) in dead_ids:
                 reaper = reaper.parent
             if reaper is not None:
-                reaper.counted_reaped_ticks += process.stat.own_ticks + process.stat.reaped_ticks
+                reaper.counted_reaped_ticks += process.stat.own_ticks + process.counted_reaped_ticks
 
     def _count(self, pid: int, stat: Stat) -> None:
         """Counts the new CPU time of one process, and of the children that it has reaped."""
@@ -128,28 +133,24 @@ class Meter:
         unseen_ticks = max(0, stat.reaped_ticks - process.counted_reaped_ticks)
         self.ticks[program.children_part, f"short-lived children of {program.name}"] += unseen_ticks
         process.stat, process.program, process.parent = stat, program, parent
-        process.counted_reaped_ticks = stat.reaped_ticks
+        process.counted_reaped_ticks += unseen_ticks
         self._processes[pid] = process
 
 
-def read_stats() -> dict[int, Stat]:
-    """Returns the CPU time and the parent of every process of this machine, by pid."""
+def read_stats(pids: Iterable[int]) -> dict[int, Stat]:
+    """Returns the CPU time and the parent of each process that still exists, by pid."""
     stats = {}
-    for name in filter(str.isdigit, os.listdir("/proc")):
+    for pid in pids:
         with contextlib.suppress(IndexError):  # the process is gone
-            fields = read_proc(int(name), "stat").rpartition(")")[2].split()
+            fields = read_proc(pid, "stat").rpartition(")")[2].split()
             own_ticks, reaped_ticks = int(fields[11]) + int(fields[12]), int(fields[13]) + int(fields[14])
-            stats[int(name)] = Stat(int(fields[1]), int(fields[19]), own_ticks, reaped_ticks)
+            stats[pid] = Stat(int(fields[1]), int(fields[19]), own_ticks, reaped_ticks)
     return stats
 
 
 def read_proc(pid: int, name: str) -> str:
     """Returns the text of one of a process's files in /proc, or "" if the process is gone."""
-    try:
-        with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
-            return file.read(4096).decode(errors="replace")
-    except OSError:
-        return ""
+    return linux.read_proc_file(f"/proc/{pid}/{name}").decode(errors="replace")
 
 
 def identify(pid: int, parent: Process | None, before: Process | None) -> Program:

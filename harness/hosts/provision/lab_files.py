@@ -46,6 +46,8 @@ Host {known_as}
   StrictHostKeyChecking yes
   # A login never leaves this machine, and OpenSSH's first choice takes five times the CPU.
   KexAlgorithms curve25519-sha256,curve25519-sha256@libssh.org
+  # With GCM, paramiko needs no second pass over each packet. Its older releases have only CTR.
+  Ciphers aes128-gcm@openssh.com,aes128-ctr
   ProxyCommand {nsenter} {user}-F -t {pid} {arguments}
 
 """

@@ -10,12 +10,14 @@ from collections.abc import Iterator
 from paramiko import Channel, SSHException
 
 from onethrone.harness import HostError
+from onethrone.harness.hosts.ssh.alarms import Alarms
 from onethrone.harness.hosts.ssh.connection import Deadline, SshConnection
 
 LINE_MAX_BYTES = 16 << 20
 CHUNK_BYTES = 1 << 16
 _STDERR_TAIL_BYTES = 16 << 10
 _CLOSE_S = 2.0
+_ALARMS = Alarms("SSH deadlines")
 
 
 class _Wake(threading.Event):
@@ -222,16 +224,14 @@ def enforce_deadline(connection: SshConnection, channel: Channel, deadline: Dead
     """
     finished = threading.Event()
 
-    def guard() -> None:
-        if finished.wait(deadline.remaining_s()):
-            return
+    def interrupt() -> None:
         threading.Thread(target=_close_quietly, args=(channel,), daemon=True).start()
         if not finished.wait(_CLOSE_S):
             connection.close()
 
-    threading.Thread(target=guard, name=f"deadline of {connection.name}", daemon=True).start()
     try:
-        yield
+        with _ALARMS.after(deadline.remaining_s(), interrupt):
+            yield
     finally:
         finished.set()
 

@@ -18,6 +18,8 @@ SILENT_NS = 1_000_000_000
 """How long a named leader may stay silent. This is longer than a leader's log lags behind a follower's."""
 
 _LEADING = re.compile(r"lead|elect|promot|primary|master|\bwon\b|\bactive\b|t(?:ak|ook)\w* over", re.IGNORECASE)
+_LEADING_PARTS = ("lead", "elect", "promot", "primary", "master", "won", "active", " over")
+"""Each match of `_LEADING` contains one of these. They rule out most lines in a fraction of the pattern's time."""
 
 
 @dataclass
@@ -34,6 +36,12 @@ def has_matched(parser: LogParser, line: str) -> bool:
     """Returns True if the parser says that it recognized the line, even though that produced no report."""
     ask: Callable[[str], bool] | None = getattr(parser, "has_matched", None)  # optional, so that plug-ins need none
     return ask is not None and ask(line)
+
+
+def _speaks_of_leading(line: str) -> bool:
+    """Returns True if a log line has a word such as "leader" or "promoted"."""
+    lowered = line.lower()
+    return any(part in lowered for part in _LEADING_PARTS) and _LEADING.search(line) is not None
 
 
 class UnmatchedLines:
@@ -56,7 +64,7 @@ class UnmatchedLines:
             # Only this host's thread writes these fields.  A lock for each line would make all hosts take turns.
             server = self._servers[host]
             if not server.leads and line.strip():
-                rank = (_LEADING.search(line) is not None, server.named_ns is None or not server.line)
+                rank = (_speaks_of_leading(line), server.named_ns is None or not server.line)
                 if rank > (server.speaks_of_leading, False):
                     server.line, server.speaks_of_leading = line, rank[0]
             return

@@ -231,7 +231,7 @@ class Etcd:
 
         etcd requires a named successor. A leader that cannot reach the successor stays leader.
         """
-        return ["python3", "-c", _TRANSFER, self._client_address(self._nodes[host])]
+        return ["python3", "-S", "-c", _TRANSFER, self._client_address(self._nodes[host])]
 
     def _command(self, host: str) -> Command:
         """Returns the command that runs etcd on a host, with its options as flags or in a configuration file."""

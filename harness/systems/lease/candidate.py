@@ -64,7 +64,7 @@ class CandidateSpec:
 def server(spec: CandidateSpec, node: Node) -> ServerSpec:
     """Returns the `ServerSpec` that runs a candidate on the host `node`, through `candidate_on_host`."""
     directory = node.directory
-    program = ("python3", "-B", f"{directory}/candidate_on_host.py", f"{directory}/{CONFIGURATION}")
+    program = ("python3", "-B", "-S", f"{directory}/candidate_on_host.py", f"{directory}/{CONFIGURATION}")
     check_log = ("python3", "-B", f"{directory}/commands_on_host.py", program[-1], commands_on_host.CHECK_LOG)
     modules = [Path(str(module.__file__)) for module in _PROGRAMS]
     environment = {**candidate_on_host.ENVIRONMENT, **spec.env}

@@ -42,7 +42,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Iterator
@@ -57,7 +56,7 @@ OUTPUT_MAX = 64 << 10
 """Maximum number of bytes that a short command may print."""
 LOG_MAX = 256 << 20
 """Maximum size of the server's log in bytes. The server is killed if its log grows larger."""
-LOG_PERIOD_S = 0.1
+LOG_PERIOD_S = 0.25
 """Seconds between checks of the log's size."""
 POLL_DEADLINE_S = 5.0
 """Maximum number of seconds that `poll` and `ready` may take."""
@@ -160,6 +159,8 @@ class Commands:
 
     def write_file(self, name: str, content: bytes) -> None:
         """Writes a file in the working directory, owned by the configured user. The write is atomic and is synced."""
+        import tempfile  # imported late, to keep each restart of a server fast
+
         path = os.path.join(self.folder, name)
         descriptor, partial = tempfile.mkstemp(dir=os.path.dirname(path))
         with open(descriptor, "wb") as file:
@@ -357,7 +358,7 @@ class Commands:
         It exits when this program does, because that closes its stdin.
         """
         directory = os.path.dirname(self.folder)
-        argv = [sys.executable, "-B", os.path.join(directory, CLIENTS_PROGRAM), self.config_path]
+        argv = [sys.executable, "-B", "-S", os.path.join(directory, CLIENTS_PROGRAM), self.config_path]
         with open(os.path.join(directory, CLIENTS_LOG), "ab") as log:
             subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True).wait()
 
@@ -511,27 +512,28 @@ def stop_others() -> None:
     signal_others(signal.SIGKILL)
 
 
-def reap_daemons(server: subprocess.Popen[bytes]) -> None:
-    """Reaps the adopted daemons that have exited, because the server may be waiting for them to disappear.
-
-    If this reaps the server itself, it sets `server.returncode`. Our other threads wait for their own children.
-    """
-    with contextlib.suppress(OSError):
-        while (child := os.waitpid(-1, os.WNOHANG | WAIT_NOT_THREAD))[0]:
-            if child[0] == server.pid:
-                server.returncode = os.waitstatus_to_exitcode(child[1])
-
-
 def supervise(server: subprocess.Popen[bytes]) -> None:
-    """Waits until the server exits, and reaps its daemons. Kills the server if its log exceeds LOG_MAX bytes."""
-    while server.poll() is None:
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            server.wait(LOG_PERIOD_S)
-        reap_daemons(server)
+    """Waits until the server exits, and sets its `returncode`. Kills the server if its log exceeds LOG_MAX bytes.
+
+    Meanwhile it reaps the adopted daemons that exit, because the server may be waiting for them to disappear. Our other
+    threads wait for their own children.
+    """
+    threading.Thread(target=_limit_log, args=(server,), daemon=True).start()
+    while server.returncode is None:
+        pid, status = os.waitpid(-1, WAIT_NOT_THREAD)
+        if pid == server.pid:
+            server.returncode = os.waitstatus_to_exitcode(status)
+
+
+def _limit_log(server: subprocess.Popen[bytes]) -> None:
+    """Kills the server once its log exceeds LOG_MAX bytes. Returns when the server has exited or was killed."""
+    while server.returncode is None:
         if os.fstat(1).st_size > LOG_MAX:
             log_event(ended=f"its log, including the poll output, exceeded Onethrone's limit of {LOG_MAX >> 20} MB")
-            server.kill()
-            server.wait()
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(server.pid, signal.SIGKILL)  # `server.kill` might reap it behind the back of `supervise`
+            return
+        time.sleep(LOG_PERIOD_S)
 
 
 def start(commands: Commands, wrappers: tuple[str, ...]) -> subprocess.Popen[bytes]:

@@ -350,7 +350,7 @@ class TomlSystem:
             contents = {name: file_content(entry, values) for name, entry in file.files.items()}
             return json.dumps({"user": file.user, "start": fill(start, values), "files": contents}).encode()
 
-        argv = ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
+        argv = ("python3", "-S", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
         spec = service(argv, directory, Startup(name=values["host"]))
         return replace(
             spec,
@@ -388,7 +388,7 @@ class TomlSystem:
     def _server(self, host: str) -> ServerSpec:
         """Returns the `ServerSpec` that runs the file's commands on a host, without a separate poller."""
         file, values, directory = self._file_on(host), self._values(host), self._nodes[host].directory
-        argv = ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
+        argv = ("python3", "-S", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
         container, folder = self._container(host), f"{directory}/{commands_on_host.WORKING_DIRECTORY}"
         data_dir = self._data_dir(host)
         if data_dir:
@@ -609,7 +609,7 @@ class TomlSystem:
     def _step(self, host: str, step: str, within_s: float) -> list[str]:
         """Returns the argv that runs one step of `steps_on_host` on a host, with a time limit of `within_s` seconds."""
         directory = self._nodes[host].directory
-        return ["python3", "-B", f"{directory}/{STEPS_PROGRAM}", f"{directory}/{COMMANDS}", step, f"{within_s:g}"]
+        return ["python3", "-B", "-S", f"{directory}/{STEPS_PROGRAM}", f"{directory}/{COMMANDS}", step, f"{within_s:g}"]
 
     @cached_property
     def _client_ports(self) -> dict[str, int]:

@@ -23,7 +23,6 @@ ahead.
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import select
 import subprocess
@@ -198,10 +197,10 @@ class ClockReading(NamedTuple):
 
 
 _PROBE = """
-import json, sys, time
+import sys, time
 print("ready", flush=True)
 for line in sys.stdin:
-    print(json.dumps({"wall_ns": time.time_ns(), "monotonic_ns": time.monotonic_ns()}), flush=True)
+    print(time.time_ns(), time.monotonic_ns(), flush=True)
 """
 
 
@@ -228,8 +227,8 @@ def probe(skewed: linux.Identity, gap_s: float) -> Generator[float, None, list[C
             vdso.copy(skewed, linux.read_process(process.pid).identity)
             process.stdin.write(b"\n")
             process.stdin.flush()
-            reply = json.loads((yield from _read_line(process.stdout.fileno(), until)))
-            readings.append(ClockReading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
+            wall_ns, monotonic_ns = (yield from _read_line(process.stdout.fileno(), until)).split()
+            readings.append(ClockReading(before, time.time_ns(), int(wall_ns), int(monotonic_ns)))
     except ProcessLookupError:
         raise
     except (OSError, ValueError) as error:

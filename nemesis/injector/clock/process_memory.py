@@ -166,12 +166,16 @@ class Memory:
     def _replace(self, start: int, size: int, targets: Mapping[int, int]) -> None:
         """Replaces each 8-byte word in this memory range that is a key of `targets` with its value."""
         data = self.read(start, size)
-        words = memoryview(data).cast("Q")
-        if data != _ZEROS and not set(targets).isdisjoint(words):
-            for index, word in enumerate(words):
+        if data == _ZEROS:
+            return
+        for word in set(targets).intersection(memoryview(data).cast("Q")):
+            old = WORD.pack(word)
+            offset = data.find(old)
+            while offset >= 0:
                 # Read the word again, because the running program may have changed it.
-                if word in targets and self.read(start + 8 * index, 8) == WORD.pack(word):
-                    self.write(start + 8 * index, WORD.pack(targets[word]))
+                if offset % WORD.size == 0 and self.read(start + offset, WORD.size) == old:
+                    self.write(start + offset, WORD.pack(targets[word]))
+                offset = data.find(old, offset + 1)
 
     def _ffi_heap(self) -> Iterator[range]:
         """Yields the heap's address ranges, up to SEARCH_BYTES_MAX, if the program uses libffi, ctypes or cffi.

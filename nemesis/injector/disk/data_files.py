@@ -207,7 +207,9 @@ def _walk(root: str) -> Iterator[tuple[str, os.stat_result]]:
     """
     count = 0
     for folder, folders, files in os.walk(root):
-        for path in (os.path.join(folder, name) for name in folders + files):
+        relative_folder = "" if folder == root else os.path.relpath(folder, root)
+        for name in folders + files:
+            path = os.path.join(folder, name)
             try:
                 status = os.lstat(path)
             except FileNotFoundError:
@@ -218,7 +220,7 @@ def _walk(root: str) -> Iterator[tuple[str, os.stat_result]]:
             if stat.S_ISDIR(status.st_mode) and os.path.ismount(path):
                 raise Refused("another file system is mounted on %s, so it may not belong to this run" % path)
             if stat.S_IFMT(status.st_mode) in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK):
-                yield os.path.relpath(path, root), status
+                yield os.path.join(relative_folder, name), status
 
 
 def _safe_path(root: str, name: str) -> str:

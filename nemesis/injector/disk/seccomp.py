@@ -67,7 +67,7 @@ _LOAD, _JUMP_IF_EQUAL, _JUMP_IF_ANY, _RETURN = 0x20, 0x15, 0x45, 0x06
 _ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
 
 _WRAPPER = """# onethrone: traps the server's syncs
-import ctypes, errno, os, signal, socket, struct, sys
+import _signal as signal, _socket as socket, ctypes, errno, os, struct, sys
 door, number, code, *argv = sys.argv[1:]
 libc, code = ctypes.CDLL(None, use_errno=True), ctypes.create_string_buffer(bytes.fromhex(code))
 program = struct.pack("HP", len(code) // 8, ctypes.addressof(code))
@@ -83,11 +83,15 @@ if listener < 0 and ctypes.get_errno() == errno.EACCES:
     libc.prctl(NO_NEW_PRIVS, *map(ctypes.c_long, (1, 0, 0, 0)))
     listener = install()
 error = os.strerror(ctypes.get_errno()).encode()
-with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
-    sock.bind("")
-    sock.connect("\\0" + door)
-    socket.send_fds(sock, [b"."], [listener]) if listener >= 0 else sock.send(error)
-    sock.recv(1)
+sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+sock.bind("")
+sock.connect("\\0" + door)
+if listener >= 0:
+    sock.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", listener))])
+else:
+    sock.send(error)
+sock.recv(1)
+sock.close()
 # Undo what Python did at its start.
 with open("/proc/self/environ", "rb") as file:
     locale = [entry[9:] for entry in file.read().split(b"\\0") if entry.startswith(b"LC_CTYPE=")]
@@ -100,7 +104,10 @@ except OSError as failure:
     print("%s: %s" % (argv[0], failure.strerror), file=sys.stderr)
     sys.exit(127)
 """
-"""The wrapper's code. It is a separate program, because the server's user may be unable to read our files."""
+"""The wrapper's code. It is a separate program, because the server's user may be unable to read our files.
+
+It runs at each start of a server, and the C modules behind `signal` and `socket` halve the CPU time that this takes.
+"""
 
 
 class TrappedCall(NamedTuple):

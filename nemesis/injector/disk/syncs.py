@@ -65,7 +65,7 @@ class SyncSupervisorClient:
             door.bind("\0" + self._door)
             descriptors = [sock.fileno() for sock in (control, door, spares)]
             self._process = subprocess.Popen(
-                [sys.executable, "-I", "-c", _SUPERVISOR, *map(str, descriptors)],
+                [sys.executable, "-I", "-S", "-c", _SUPERVISOR, *map(str, descriptors)],
                 env={**os.environ, "ONETHRONE_CODE": __file__.rsplit("/", __name__.count(".") + 1)[0]},
                 stdin=subprocess.DEVNULL,
                 pass_fds=descriptors,

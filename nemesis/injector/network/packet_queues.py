@@ -56,6 +56,7 @@ HELD_MAX_BYTES = 100_000_000
 """Maximum bytes that a link on hold queues. Further packets are dropped."""
 RELEASED_S = 2.0
 """Maximum seconds to wait for the held packets to leave."""
+_DISCARD_PORT = 9
 _ETHERTYPE = b"\x88\xb5"
 """For local experiments (IEEE 802): whoever receives such a frame drops it."""
 
@@ -127,7 +128,8 @@ class Queues:
             script.append("qdisc add dev %s parent %s handle %s %s" % leaf)
         try:
             _tc("-batch", "-", stdin="\n".join(script) + "\n")
-            missing = [queue for queue in queues.values() if queue.handle not in _handles(queue.device)]
+            handles = {device: _handles(device) for device in {queue.device for queue in queues.values()}}
+            missing = [queue for queue in queues.values() if queue.handle not in handles[queue.device]]
             if missing:
                 raise Refused("the kernel does not list %s" % ", ".join(queue.handle for queue in missing))
             for queue in queues.values():
@@ -170,9 +172,19 @@ class Queues:
 
 def check_routes(addresses: list[str]) -> None:
     """Raises Refused if this host has no route to one of the addresses."""
-    unrouted = [address for address in addresses if not device_to(address)]
+    unrouted = [address for address in addresses if not (_can_connect(address) or device_to(address))]
     if unrouted:
         raise Refused("there is no route to %s" % ", ".join(unrouted))
+
+
+def _can_connect(address: str) -> bool:
+    """Returns True if a UDP socket can connect to the address. That proves a route without a packet or a process."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            sock.connect((address, _DISCARD_PORT))
+    except OSError:
+        return False
+    return True
 
 
 def discipline(link: Link) -> str:

@@ -16,6 +16,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import select
 import signal
 import struct
 import time
@@ -28,6 +29,8 @@ from onethrone.nemesis.injector.server.process_tree import ProcessTree
 SYS_PIDFD_OPEN = 434
 SCAN_S = 0.5
 """Seconds between searches for new children."""
+RECHECK_SCANS = 10
+"""After this many searches, sockets that did not serve are looked up again, because one may have begun to listen."""
 FOLLOW_S = 3.0
 """Seconds that a wrapper may need to exit after its child."""
 CHILDREN_MAX = 200
@@ -55,6 +58,9 @@ class Children:
         self._scan_at = time.monotonic() + SCAN_S
         self._offsets = (self._output_size(),) * 2
         """The size of the output at the last two scans. A child's last words come after the earlier one."""
+        self._looked_up: dict[linux.Identity, set[str]] = {}
+        """The unwatched children's sockets when we last read the host's socket tables, which takes milliseconds."""
+        self._recheck_at = 0.0
         self._codes: list[int | None] = []
         self._deaths: list[dict[str, Any]] = []
 
@@ -63,7 +69,7 @@ class Children:
 
         Call this several times a second.
         """
-        for process in [process for process in self._watched if not linux.alive(process)]:
+        for process in self._dead_children():
             self._note_death(process)
         if time.monotonic() >= self._scan_at:
             self._scan()
@@ -77,13 +83,25 @@ class Children:
             self._forget(process)
         return self._deaths
 
+    def _dead_children(self) -> list[linux.Identity]:
+        """Returns the watched children that have exited. One poll of their pidfds rules out the living ones."""
+        pidfds = select.poll()
+        for child in self._watched.values():
+            if child.pidfd is not None:
+                pidfds.register(child.pidfd, select.POLLIN)
+        exited = {pidfd for pidfd, _ in pidfds.poll(0)}
+        suspects = [process for process, child in self._watched.items() if child.pidfd is None or child.pidfd in exited]
+        return [process for process in suspects if not linux.alive(process)]
+
     def _scan(self) -> None:
         """Starts to watch each new child that listens on a port or holds an accepted connection."""
         self._scan_at, self._offsets = time.monotonic() + SCAN_S, (self._offsets[1], self._output_size())
-        unwatched = {process.identity for process in self._tree.members()}.difference(self._watched, [self._tree.first])
-        held = {process: sockets.held_by(process.pid) for process in unwatched}
-        if not any(held.values()):
+        members = {process.identity for process in self._tree.observed_members()}
+        unwatched = members.difference(self._watched, [self._tree.first])
+        held = {process: inodes for process in unwatched if (inodes := sockets.held_by(process.pid))}
+        if not held or (held == self._looked_up and time.monotonic() < self._recheck_at):
             return
+        self._looked_up, self._recheck_at = held, time.monotonic() + RECHECK_SCANS * SCAN_S
         listening, accepted = sockets.serving()
         for process, before in held.items():
             # Look again: a fresh fork inherits its parent's listening socket, but closes it at its exec.

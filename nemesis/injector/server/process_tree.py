@@ -47,18 +47,19 @@ Identities = Sequence[linux.Identity]
 
 HELPER_MARK = 0x6F6E6574
 """The same as in `harness.systems.toml_system.commands_on_host`, which cannot import it."""
+_MARKED_LIMIT = re.compile(rb"file locks +%d " % HELPER_MARK)
 PR_SET_CHILD_SUBREAPER = 36
 ROUNDS_MAX = 20
 """Maximum number of times that one signal looks for processes that were forked meanwhile."""
 
 _GUARDIAN = """# onethrone guardian
-import os, signal, sys
-first, parent = map(int, sys.argv[1:])
+import os, sys
+first, parent, SIGKILL, SIGCHLD = map(int, sys.argv[1:])
 while True:
     try:
         pid = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT).si_pid
         if pid == first:
-            os.killpg(pid, signal.SIGKILL)
+            os.killpg(pid, SIGKILL)
     except ChildProcessError:
         break
     except OSError:
@@ -69,11 +70,14 @@ while True:
             first = 0
             os.write(1, b"%d" % code)
         if os.getppid() == parent:
-            os.kill(parent, signal.SIGCHLD)
+            os.kill(parent, SIGCHLD)
     except OSError:
         pass
 """
-"""The guardian's code. As a separate program, it holds none of the injector's files and survives its `pkill -f`."""
+"""The guardian's code. As a separate program, it holds none of the injector's files and survives its `pkill -f`.
+
+It gets the signal numbers as arguments, because importing `signal` would double the CPU time that it takes to start.
+"""
 
 
 class ProcessTree:
@@ -89,6 +93,9 @@ class ProcessTree:
         if first:
             self.known.add(first)
         self._guardians = set(guardians)
+        self._observed: tuple[list[int], list[linux.ProcessInfo]] = ([], [])
+        """The host's pids and our members, as `observed_members` last found them."""
+        self._is_settled = False
 
     def members(self, helpers: bool = False) -> list[linux.ProcessInfo]:
         """Returns the server's living processes, each after its parent. Every process fault must use these.
@@ -106,8 +113,24 @@ class ProcessTree:
         tree = {pid: table[pid] for pid in pids}
         self.known = {process.identity for process in tree.values() if process.lives}
         ancestries = [_ancestry(process, tree) for process in tree.values() if process.lives]
-        members = [ancestry[0] for ancestry in sorted(ancestries, key=len) if helpers or not self._is_spared(ancestry)]
+        if not helpers:
+            marked = set(filter(_is_marked, tree))
+            ancestries = [ancestry for ancestry in ancestries if not self._is_spared(ancestry, marked)]
+        members = [ancestry[0] for ancestry in sorted(ancestries, key=len)]
         return [process for process in members if process.identity not in self._guardians]
+
+    def observed_members(self) -> list[linux.ProcessInfo]:
+        """Returns the members for a periodic measurement, without a search if no process has come or gone.
+
+        The result may be out of date, and may include a zombie. So a fault must use `members` instead.
+        """
+        pids = linux.process_ids()
+        is_unchanged = pids == self._observed[0]
+        # Search twice after each change, because a new process may not have set or cleared its helper mark yet.
+        if not (is_unchanged and self._is_settled):
+            self._observed = (pids, self.members())
+        self._is_settled = is_unchanged
+        return self._observed[1]
 
     def daemons(self) -> list[int]:
         """Returns the pids that faults spare although they are not marked as helpers.
@@ -117,15 +140,15 @@ class ProcessTree:
         spared = {process.pid for process in self.members(helpers=True)} - {process.pid for process in self.members()}
         return sorted(pid for pid in spared if linux.identity(pid) and not _is_marked(pid))
 
-    def _is_spared(self, ancestry: list[linux.ProcessInfo]) -> bool:
+    def _is_spared(self, ancestry: list[linux.ProcessInfo], marked: Collection[int]) -> bool:
         """Returns True if faults spare `ancestry[0]`, because it is a helper or runs below one.
 
-        `ancestry` lists the process, its parent, and so on.
+        `ancestry` lists the process, its parent, and so on. `marked` has the pids that are marked as helpers.
         """
         for process in ancestry:
             if process.identity == self.first:
                 return False
-            if _is_marked(process.pid):
+            if process.pid in marked:
                 return process == ancestry[0] or not container.is_in_container(ancestry[0].pid)
             if self.first is not None and ancestry[0].session == self.first.pid:
                 return False
@@ -255,7 +278,8 @@ def _guard(reports: int, argv: list[str], options: dict[str, Any]) -> NoReturn:
         pids = {"first": first.pid, "guardian": os.getpid()}
         os.write(1, json.dumps({role: linux.read_process(pid).identity for role, pid in pids.items()}).encode() + b"\n")
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
-        os.execv(sys.executable, [sys.executable, "-I", "-S", "-c", _GUARDIAN, str(first.pid), str(injector)])
+        numbers = ["%d" % number for number in (first.pid, injector, signal.SIGKILL, signal.SIGCHLD)]
+        os.execv(sys.executable, [sys.executable, "-I", "-S", "-c", _GUARDIAN, *numbers])
     finally:
         os._exit(1)
 
@@ -270,8 +294,4 @@ def _ancestry(process: linux.ProcessInfo, tree: dict[int, linux.ProcessInfo]) ->
 
 def _is_marked(pid: int) -> bool:
     """Returns True if the process is marked as one of our helpers, by its file lock limit."""
-    try:
-        with open("/proc/%d/limits" % pid, "rb") as limits:
-            return re.search(rb"file locks +%d " % HELPER_MARK, limits.read()) is not None
-    except OSError:
-        return False
+    return _MARKED_LIMIT.search(linux.read_proc_file("/proc/%d/limits" % pid)) is not None

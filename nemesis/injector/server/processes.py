@@ -347,7 +347,7 @@ class ServerProcess:
 
     def open_sockets(self) -> set[str]:
         """Returns the inodes of the sockets that the server's processes, without helpers, have open."""
-        return {inode for process in self.tree.members() for inode in sockets.held_by(process.pid)}
+        return {inode for process in self.tree.observed_members() for inode in sockets.held_by(process.pid)}
 
     def check_children(self) -> None:
         """Reports serving child processes that have died, unless we are stopping the server.
@@ -469,8 +469,21 @@ class ServerProcess:
 
         The wrapper must not be skewed or throttled.
         """
+        return self._without_wrapper(self.tree.members())
+
+    def measured_pids(self) -> list[int]:
+        """Returns the pids whose waits for a CPU delay the server: its own processes, and its sync supervisor."""
+        if self.proc is None:
+            return []
+        pids = [process.pid for process in self._without_wrapper(self.tree.observed_members())]
+        if self.syncs is not None:  # each fsync of the server waits for this supervisor
+            pids.append(self.syncs.pid)
+        return pids
+
+    def _without_wrapper(self, members: list[linux.ProcessInfo]) -> list[linux.ProcessInfo]:
+        """Returns the members without the first process, if that is our own `supervisor` wrapper."""
         ours = self.tree.first if self.definition.get("supervisor") else None
-        return [process for process in self.tree.members() if process.identity != ours]
+        return [process for process in members if process.identity != ours]
 
     def own_processes(self) -> list[linux.Identity]:
         """Returns the identities of the server's processes, without our `supervisor` wrapper."""

@@ -5,9 +5,12 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import os
+import re
 import struct
 from collections.abc import Collection, Iterator
 from typing import Callable, NamedTuple
+
+from onethrone.nemesis.injector import linux
 
 LINES_MAX = 10_000
 PEERS_MAX = 1000
@@ -16,6 +19,9 @@ _LOCAL, _REMOTE, _STATE, _TIMER, _INODE = 1, 2, 3, 5, 9
 _LISTENING = "0A"
 _NO_OWNER = "0"
 """The inode of a connection that its process has closed."""
+_TCP_OPENED = re.compile(rb"\nTcp:(?: -?\d+){4}( \d+ \d+)")
+"""Matches ActiveOpens and PassiveOpens in /proc/net/snmp."""
+_TCP_IN_USE = re.compile(rb"TCP6?: inuse (\d+)")
 
 
 def rows(protocol: str, folder: str = "/proc/net") -> Iterator[list[str]]:
@@ -29,6 +35,16 @@ def rows(protocol: str, folder: str = "/proc/net") -> Iterator[list[str]]:
             for _, line in zip(range(LINES_MAX), lines):
                 if len(fields := line.split()) > _TIMER:
                     yield fields
+
+
+def tcp_activity() -> list[bytes] | None:
+    """Returns counters that change when a TCP socket connects, listens or closes, or None if the kernel has none.
+
+    They are cheap to read. For `rows`, the kernel searches a hash table of the whole machine, which takes milliseconds.
+    """
+    counters = b"".join(linux.read_proc_file("/proc/net/" + name) for name in ("snmp", "sockstat", "sockstat6"))
+    opened = _TCP_OPENED.search(counters)
+    return [opened[1], *_TCP_IN_USE.findall(counters)] if opened else None
 
 
 def address(end: str) -> ipaddress._BaseAddress:
@@ -87,6 +103,8 @@ class Peers:
         self._ports: set[int] = set()
         """The ports on which somebody has ever listened."""
         self._seen: set[SocketPeer] = set()
+        self._tcp_activity: list[bytes] | None = None
+        self._tcp_rows: list[list[str]] = []
         self._earlier = {(row[_LOCAL], row[_REMOTE]) for row in rows("tcp") if row[_INODE] == _NO_OWNER}
 
     def new(self, client_ports: Collection[int], server_sockets: Callable[[], set[str]]) -> list[SocketPeer]:
@@ -97,7 +115,10 @@ class Peers:
                 be ours, unless the server has it open.
             server_sockets: Returns the inodes of the sockets that the server has open.
         """
-        table = [*rows("tcp"), *rows("udp")]
+        activity = tcp_activity()
+        if activity is None or activity != self._tcp_activity:
+            self._tcp_activity, self._tcp_rows = activity, list(rows("tcp"))
+        table = [*self._tcp_rows, *rows("udp")]
         self._ports.update(port(row[_LOCAL]) for row in table if row[_STATE] == _LISTENING)
         self._earlier &= {(row[_LOCAL], row[_REMOTE]) for row in table}
         of_server = server_sockets() if client_ports else set()

@@ -329,7 +329,8 @@ def test_a_hundred_faults_add_no_thread_no_descriptor_and_no_process(one: Ensemb
     daemon = one.sh("n1", f"cat {DIRECTORY}/pid")
 
     def counts() -> list[int]:
-        here = [threading.active_count(), len(os.listdir("/proc/self/fd"))]
+        threads = [thread for thread in threading.enumerate() if thread.name != "SSH deadlines"]  # it comes and goes
+        here = [len(threads), len(os.listdir("/proc/self/fd"))]
         listed = f"ls /proc/{daemon}/fd | wc -l; ls /proc/{daemon}/task | wc -l; pgrep -P {daemon} | wc -l"
         return here + [int(count) for count in one.sh("n1", listed).split()]
 
