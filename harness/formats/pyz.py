@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import importlib.machinery
 import importlib.util
 import io
 import marshal
@@ -44,14 +45,20 @@ def build(package: str, *, compiled: bool = False) -> bytes:
     names |= {f"{above.as_posix()}/__init__.py": b"" for above in folder.relative_to(top).parents if above.name}
     digest = hashlib.blake2b(b"".join(names[name] for name in sorted(names)), digest_size=8).hexdigest()
     if compiled:
-        names |= {f"{name}c": _bytecode(name, source) for name, source in names.items()}
+        names |= {f"{name}c": _bytecode(top / name, source) for name, source in names.items()}
     return pack({**names, "digest": digest.encode(), "__main__.py": _MAIN.format(package=package).encode()})
 
 
 @functools.cache
-def _bytecode(name: str, source: bytes) -> bytes:
-    """Compiles a module into a `.pyc` file that Python loads without comparing it with its source (PEP 552)."""
-    code = compile(source, name, "exec", dont_inherit=True, optimize=0)
+def _bytecode(path: Path, source: bytes) -> bytes:
+    """Returns a module as a `.pyc` file that Python loads without comparing it with its source (PEP 552).
+
+    It uses our own `__pycache__`, because compiling the injector would cost each run a quarter of a second.
+    """
+    if source:
+        code = importlib.machinery.SourceFileLoader(path.stem, str(path)).get_code(path.stem)
+    else:  # a parent package is empty in the archive, whatever its file contains
+        code = compile(source, path.name, "exec")
     return importlib.util.MAGIC_NUMBER + b"\1\0\0\0" + importlib.util.source_hash(source) + marshal.dumps(code)
 
 

@@ -174,6 +174,7 @@ class Injector:
         self._pings: deque[int] = deque()
         self._streams: dict[str, tuple[str, int]] = {}
         """By stream: its path, and the offset up to which it was received."""
+        self._coarse_streams: set[str] = set()
         self._processed: dict[str, int] = {}
         """By stream: the offset up to which it was delivered."""
         self._deliveries = DeliveryQueue(f"injector-{self.host}-deliveries", self._on_failure)
@@ -315,15 +316,19 @@ class Injector:
 
     # ---- streams -----------------------------------------------------------------------------------------------------
 
-    def tail(self, stream: str, path: str, offset: int = 0, deadline_s: float = 10.0) -> None:
+    def tail(self, stream: str, path: str, offset: int = 0, deadline_s: float = 10.0, *, coarse: bool = False) -> None:
         """Follows the host's file at `path` from byte `offset`, and passes its lines to `on_lines` under the name
         `stream`.
+
+        A `coarse` stream is read less often, which saves CPU time, but dates its lines only to a tenth of a second.
         """
         with self._lock:
+            if coarse:
+                self._coarse_streams.add(stream)
             self._streams[stream] = (path, offset)
             self._processed[stream] = offset
             self.received.setdefault(stream, 0)
-        self.request("tail", deadline_s, stream=stream, path=path, offset=offset).expect()
+        self.request("tail", deadline_s, stream=stream, path=path, offset=offset, coarse=coarse).expect()
 
     def catch_up(self, deadline_s: float) -> None:
         """Wait until the lines and events that were received so far have been delivered. Raises HostError."""
@@ -405,7 +410,8 @@ class Injector:
                 waiting = [self._pending[number] for number in sorted(self._pending)]
                 self._process = process
             for stream, (path, offset) in streams.items():
-                self._transmit(process, self.prepare({"do": "tail", "stream": stream, "path": path, "offset": offset}))
+                fields = {"stream": stream, "path": path, "offset": offset, "coarse": stream in self._coarse_streams}
+                self._transmit(process, self.prepare({"do": "tail", **fields}))
             for pending in waiting:
                 self._transmit(process, pending)
         except BaseException as error:  # Ctrl-C, too: the channel is half open

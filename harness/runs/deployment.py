@@ -305,7 +305,7 @@ class Deployment:
                 self._injectors[host].tail(HEARTBEATS, f"{self.installation.directory}/{heartbeat.path}")
         for host in self._cluster.services:
             path = self.installation.specs[host].parser().path
-            self._injectors[host].tail(SERVICE_LOG, f"{self.installation.directory}/{path}")
+            self._injectors[host].tail(SERVICE_LOG, f"{self.installation.directory}/{path}", coarse=True)
 
     def init(self) -> None:
         """Runs the `ServerSpec.init` commands that form the cluster, if the system has any. Raises HarnessError."""

@@ -55,6 +55,8 @@ DISCONNECT_BYTES = 16 << 20
 """Close the connection when more than this waits to be sent."""
 TAIL_PERIOD_S = 0.02
 """Seconds between two reads of the streamed files. A slow host reads less often."""
+COARSE_TAIL_PERIOD_S = 0.1
+"""Replaces TAIL_PERIOD_S while all streams are coarse and no trigger is armed, as on the host of a service."""
 SILENCE_PERIOD_S = 0.1
 """Maximum seconds between two checks of whether the controller has gone silent."""
 DISK_PERIOD_S = 0.5
@@ -142,7 +144,7 @@ class Daemon:
         if self.host.state_files.fd >= 0:
             self.selector.register(self.host.state_files.fd, selectors.EVENT_READ, self.host.state_files.changed)
         self._every(min(SILENCE_PERIOD_S, self.heal_after_s / 10), self._watch_silence)
-        self._every(DEADLINES.scaled(TAIL_PERIOD_S), self._read_tails)
+        self._read_tails()
         self._every(STARVATION_PERIOD_S, self._report_starvation)
         self._every(DEADLINES.scaled(cpu_wait.SAMPLE_PERIOD_S), self._watch_cpu_wait)
         self._every(DISK_PERIOD_S, self.host.state_files.scan)
@@ -172,18 +174,22 @@ class Daemon:
         heapq.heappush(self.timers, (time.monotonic() + delay_s, next(self.numbers), call))
 
     def _every(self, period_s: float, call: Callable[[], None]) -> None:
-        """Schedules `call` to run in the event loop every `period_s` seconds. Calls that were missed are skipped.
-
-        All periods are counted from the daemon's start, so that one wakeup serves several of them. On an idle host,
-        waking up takes more CPU time than the calls do.
-        """
+        """Schedules `call` to run in the event loop every `period_s` seconds. Calls that were missed are skipped."""
 
         def repeat() -> None:
             self._every(period_s, call)
             call()
 
+        self._next_period(period_s, repeat)
+
+    def _next_period(self, period_s: float, call: Callable[[], None]) -> None:
+        """Schedules `call` to run once, in about `period_s` seconds, at a multiple of that period.
+
+        All periods are counted from the daemon's start, so that one wakeup serves several of them. On an idle host,
+        waking up takes more CPU time than the calls do.
+        """
         elapsed_s = time.monotonic() - self._started_at
-        self.later((round(elapsed_s / period_s) + 1) * period_s - elapsed_s, repeat)
+        self.later((round(elapsed_s / period_s) + 1) * period_s - elapsed_s, call)
 
     def _stop(self, *_: object) -> None:
         """Makes the event loop exit. Also serves as the handler for SIGTERM and SIGINT."""
@@ -437,7 +443,7 @@ class Daemon:
         if not isinstance(stream, str) or not isinstance(path, str) or not isinstance(offset, int) or offset < 0:
             raise Refused("a tail request needs a stream, a path and a non-negative offset")
         if self.connection is not None:
-            self.connection.tails[stream] = FileStream(stream, path, offset)
+            self.connection.tails[stream] = FileStream(stream, path, offset, bool(request.get("coarse")))
             self.connection.processed.pop(stream, None)
         return {}
 
@@ -586,6 +592,9 @@ class Daemon:
 
     def _read_tails(self) -> None:
         """Polls the triggers and sends the new lines of all streamed files, periodically."""
+        tails = self.connection.tails.values() if self.connection is not None else ()
+        is_coarse = bool(tails) and all(tail.is_coarse for tail in tails) and not self.host.triggers.faults
+        self._next_period(DEADLINES.scaled(COARSE_TAIL_PERIOD_S if is_coarse else TAIL_PERIOD_S), self._read_tails)
         self.host.triggers.poll()
         self._read_tails_once()
 

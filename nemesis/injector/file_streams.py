@@ -28,9 +28,13 @@ Line = Union[str, dict[str, str]]
 
 
 class FileStream:
-    """Reads the lines that are appended to the file at `path`, from byte `offset` on. `stream` is its name."""
+    """Reads the lines that are appended to the file at `path`, from byte `offset` on. `stream` is its name.
 
-    def __init__(self, stream: str, path: str, offset: int) -> None:
+    A stream that `is_coarse` may be read less often, because nothing depends on exactly when its lines appeared.
+    """
+
+    def __init__(self, stream: str, path: str, offset: int, is_coarse: bool = False) -> None:
+        self.is_coarse = is_coarse
         self.stream = stream
         self.path = path
         self.offset = offset

@@ -21,7 +21,8 @@ def test_a_new_process_is_observed_at_once_and_until_it_is_gone() -> None:
 
 
 def test_a_connection_that_opens_and_closes_between_two_looks_is_found() -> None:
-    peers, address = Peers(), "127.7.%d.%d" % divmod(os.getpid() % 65536, 256)  # an earlier test's socket may linger
+    address = f"127.7.{os.getpid() // 256 % 256}.{os.getpid() % 256}"  # an earlier test's socket may linger
+    peers = Peers()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         peers.new((), set)
         with socket.create_connection(listener.getsockname(), source_address=(address, 0)):
