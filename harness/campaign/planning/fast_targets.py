@@ -8,20 +8,22 @@ The rules:
 1.  A variant is as fast as its system allows, unless the plan gives a speedup. A target with its own speedup gets no
     variant. By default, neither does a target that is expected to fail, nor the built-in server.
 2.  Variants run first, and each gets `FAST_TIMES` as much time as its original target.
-3.  The first runs of the originals may take half of the time that is left after the first runs of the other targets.
-    If they need more, the originals with the longest runs are left out.
+3.  Every system gets the same share of the machine, so a system with cheap labs gets more of them (`lab_cost`).
+4.  A short campaign is mostly for the variants. An original is left out if one run would take more than half of the
+    campaign, or if the first runs of the originals would take more than `ORIGINALS_SHARE_MAX` of the machine.
 
-Example: etcd's runs take 132 s with their labs, and those of `etcd-fast` 52 s. So `etcd-fast` gets a share of 11.
+Example: etcd's runs take 132 s with their labs, and those of `etcd-fast` 72 s. So `etcd-fast` gets a share of 7.
 """
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, count
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from onethrone.harness.campaign.planning import lab_cost
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import NAME_MAX, SHARE_MAX, VIOLATION, CampaignPlan, Target
 from onethrone.harness.formats import durations, toml
@@ -32,6 +34,19 @@ from onethrone.harness.systems import registry
 FAST_TIMES = 4
 WORTHWHILE = 1.5
 """The smallest possible speedup for which a target gets a fast variant by default."""
+ORIGINALS_SHARE_MAX = 1 / 4
+
+
+class _RunCost(NamedTuple):
+    """How long a run takes with its lab, and how many such runs can go on at once."""
+
+    takes_s: float
+    parallel: float
+
+    @property
+    def machine_s(self) -> float:
+        """The seconds of the whole campaign that one run uses up."""
+        return self.takes_s / self.parallel
 
 
 def with_fast_variants(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, list[str]]:
@@ -52,28 +67,22 @@ def with_fast_variants(plan: CampaignPlan, wanted: float | None) -> tuple[Campai
         fast = run.with_key(speedup.KEY, wanted or speedup.fastest(run))
         toml.raise_problems(f"target {target.name}", checks.problems(fast))
         name = _free_name(target, [*plan.targets, *variants.values()])
-        variants[target.name] = replace(
-            target, name=name, limit_s=None, speedup=fast.time.speedup, fast_variant_of=target.name
-        )
+        variant = replace(target, name=name, limit_s=None, speedup=fast.time.speedup, fast_variant_of=target.name)
+        variants[target.name] = plans.with_sufficient_length(plan, variant)
         notices.append(f"{name} runs with {fast.time.speedup:g}x shorter timeouts: {speedup.changes(fast)}")
     if not variants:
         return plan, notices
-    lengths_s = plans.run_lengths_s(replace(plan, targets=(*variants.values(), *plan.targets)))
-    takes_s = {name: length_s + OVERHEAD_S for name, length_s in lengths_s.items()}
-    others_s = sum(run_s for name, run_s in takes_s.items() if name not in variants)
-    left_out = list(_too_long({name: takes_s[name] for name in variants}, plan.length_s - others_s))
+    plan = replace(plan, targets=(*variants.values(), *plan.targets))
+    costs = _costs_of(plan)
+    left_out = list(_too_long(costs, variants.keys(), plan.length_s))
     notices += [
         f"{name} will not be tested with its normal timeouts: the campaign is too short for runs "
-        f"that take about {durations.text(takes_s[name])} each"
+        f"that take about {durations.text(costs[name].takes_s)} each"
         for name in left_out
     ]
-    originals = (
-        _with_fair_share(target, target.name in variants) for target in plan.targets if target.name not in left_out
-    )
-    shared = (
-        _with_share(variant, FAST_TIMES * takes_s[name] / takes_s[variant.name]) for name, variant in variants.items()
-    )
-    return replace(plan, targets=(*shared, *originals)), notices
+    kept = [target for target in plan.targets if target.name not in left_out]
+    kept.sort(key=lambda target: target.name in variants)  # every system gets a run before any gets a second one
+    return replace(plan, targets=_with_fair_shares(kept, costs, variants)), notices
 
 
 def _has_variant_by_default(target: Target) -> bool:
@@ -88,23 +97,41 @@ def _free_name(target: Target, others: list[Target]) -> str:
     return next(name for name in names if all(other.name != name for other in others))
 
 
-def _too_long(takes_s: dict[str, float], length_s: float) -> Iterator[str]:
-    """Yields the targets to leave out, so that one run of each remaining target fits into half of `length_s`.
+def _costs_of(plan: CampaignPlan) -> dict[str, _RunCost]:
+    """Maps each target's name to the cost of one of its runs."""
+    return {
+        name: _RunCost(length_s + OVERHEAD_S, lab_cost.parallel_runs(plan, plan.target(name)))
+        for name, length_s in plans.run_lengths_s(plan).items()
+    }
 
-    `takes_s` has the duration of each target's run. The targets with the shortest runs are kept.
-    """
-    sum_s = 0.0
-    for name in sorted(takes_s, key=takes_s.__getitem__):
-        sum_s += takes_s[name]
-        if sum_s > length_s / 2:
+
+def _too_long(costs: dict[str, _RunCost], originals: Iterable[str], length_s: float) -> Iterator[str]:
+    """Yields the `originals` for which a campaign of `length_s` has no time. Those with the cheapest runs are kept."""
+    left_s = ORIGINALS_SHARE_MAX * length_s
+    for name in sorted(originals, key=lambda name: costs[name].machine_s):
+        if costs[name].machine_s <= left_s and costs[name].takes_s <= length_s / 2:
+            left_s -= costs[name].machine_s
+        else:
             yield name
 
 
-def _with_fair_share(target: Target, has_fast_variant: bool) -> Target:
-    """Returns the target, with a larger share if it has no fast variant, so that every system gets the same time."""
-    return target if has_fast_variant else _with_share(target, FAST_TIMES + 1)
+def _with_fair_shares(
+    targets: list[Target], costs: dict[str, _RunCost], variants: dict[str, Target]
+) -> tuple[Target, ...]:
+    """Returns the targets with shares that divide the machine equally among the systems, times their own shares.
 
-
-def _with_share(target: Target, times: float) -> Target:
-    """Returns the target with its share multiplied by `times`, rounded up and capped at `SHARE_MAX`."""
-    return replace(target, share=min(SHARE_MAX, math.ceil(target.share * times)))
+    `variants` has the fast variants, by the names of their originals.
+    """
+    rates = []
+    for target in targets:
+        parts, machine_s = FAST_TIMES + 1, costs[target.name].machine_s
+        if target in variants.values():
+            parts = FAST_TIMES
+        elif variant := variants.get(target.name):
+            # Its labs are cheaper than the variant's, but that must not give it more than one part of their time.
+            parts, machine_s = 1, costs[target.name].takes_s / costs[variant.name].parallel
+        rates.append(target.share * parts / machine_s)
+    return tuple(
+        replace(target, share=min(SHARE_MAX, round(rate / min(rates))))
+        for target, rate in zip(targets, rates, strict=True)
+    )

@@ -48,8 +48,9 @@ def _rounds(job: Job) -> tuple[str, ...]:
 
 def extra_s(plan: CampaignPlan, job: Job) -> float:
     """Returns the extra seconds that a job's run gets for a long scenario, or 0 if the plan fixes the run length."""
-    is_long = any(map(takes_long, job.scenarios))
-    return LONG_S if is_long and not (plan.time.limit_s or plan.target(job.target).limit_s) else 0.0
+    target = plan.target(job.target)
+    is_fixed = plan.time.limit_s or (target.limit_s and not target.fast_variant_of)  # we chose a variant's length
+    return LONG_S if any(map(takes_long, job.scenarios)) and not is_fixed else 0.0
 
 
 def can_lower_thresholds(plan: CampaignPlan, job: Job) -> bool:

@@ -102,6 +102,11 @@ COMBINATIONS_MAX = 5000
 """Maximum combinations of ensemble, target, size and fault set: each is checked before the campaign starts."""
 RECOVERIES_PER_RUN = 4
 """A run's default length is at least this many recovery phases, so that half of it is left for faults."""
+FAST_RUN_DETECTIONS = 80
+"""The length of a run with shortened timeouts, in failure detection times. Each of its 13 rounds takes about six."""
+FAST_RUN_MIN_S, FAST_RUN_MAX_S = 60.0, 120.0
+"""The limits of that length. A shorter run spends too much of its time on its lab, and a longer one is slow to shrink.
+"""
 FaultSets = dict[str, tuple[str, ...]]
 READY_MADE: FaultSets = {
     "all": (),
@@ -404,9 +409,7 @@ def from_document(document: Document, path: Path | None = None, *, limit_is_opti
     plan = _with_defaults(plan, document)
     toml.raise_problems(path or "", [*unreadable, *independent_problems(unreadable, _problems(plan))])
     toml.raise_problems(path or "", list(_too_slow(plan)))
-    plan = msgspec.structs.replace(
-        plan, targets=tuple(_with_sufficient_length(plan, target) for target in plan.targets)
-    )
+    plan = msgspec.structs.replace(plan, targets=tuple(with_sufficient_length(plan, target) for target in plan.targets))
     toml.raise_problems(
         path or "", [problem for target in plan.targets for problem in _too_short(plan, target, limit_is_option)]
     )
@@ -683,15 +686,21 @@ def _with_useful_fault_sets(plan: CampaignPlan, target: Target, offered: FaultSe
     return target if is_settled else msgspec.structs.replace(target, fault_sets=useful)
 
 
-def _with_sufficient_length(plan: CampaignPlan, target: Target) -> Target:
-    """Returns the target with longer runs, if no length is set and the default is too short for its deadlines."""
+def with_sufficient_length(plan: CampaignPlan, target: Target) -> Target:
+    """Returns the target with longer runs, if no length is set and the default is too short for a campaign.
+
+    With shortened timeouts, a run needs time for all of its rounds. Otherwise it needs time for its deadlines.
+    """
     run = any_run(plan, target)
-    # The default length is already long enough for shortened timeouts and for lease tests.
-    if run is None or run.time.limit_s or target.is_fast or registry.is_lease(target.system):
+    if run is None or run.time.limit_s or registry.is_lease(target.system):  # a lease test's default is long enough
         return target
     system = system_of(run)
-    recovery_s = generated_schedule.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))
     default_s = time_limit_s(run, system)
+    if target.is_fast:
+        rounds_s = 10.0 * math.ceil(FAST_RUN_DETECTIONS * system.profile().timing.detect_s / 10)
+        length_s = min(max(rounds_s, FAST_RUN_MIN_S), FAST_RUN_MAX_S)
+        return msgspec.structs.replace(target, limit_s=length_s) if length_s > default_s else target
+    recovery_s = generated_schedule.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))
     length_s = min(max(default_s, 10.0 * math.ceil(RECOVERIES_PER_RUN * recovery_s / 10)), WEEK_S)
     while length_s < DAY_S and _why_too_short(run.replace(time=TimePlan(limit_s=length_s))):
         length_s *= 2

@@ -1,8 +1,9 @@
 """Which run a worker does next: a function of the plan, the worker, and the number of its earlier runs.
 
 The targets that can run on a worker take turns. In each round every target runs once, and then those with a larger
-share run again. So a target's part of the runs depends on its share alone, and not on how many sizes and fault sets it
-has. Each ensemble of hosts begins with another target.
+share run again, evenly spread over the round. So a target's part of the runs depends on its share alone, even in a
+campaign that ends early in a round, and not on how many sizes and fault sets it has. Each ensemble of hosts begins with
+another target.
 
 In its own turns, a target goes through every combination of its fault sets and sizes before it repeats one, even if the
 campaign is killed and resumed in between. Half of these runs have low thresholds, if the system states any.
@@ -36,9 +37,8 @@ def targets_on(plan: CampaignPlan, worker: str) -> list[Target]:
 
 def turns(plan: CampaignPlan, worker: str) -> list[Target]:
     """Returns the targets in one round of the worker's rotation. Each target appears as often as its share says."""
-    targets = targets_on(plan, worker)
-    most = max((target.share for target in targets), default=0)
-    return [target for turn in range(most) for target in targets if turn < target.share]
+    due = [(turn / target.share, target) for target in targets_on(plan, worker) for turn in range(target.share)]
+    return [target for _, target in sorted(due, key=lambda entry: entry[0])]
 
 
 def nth_combination(plan: CampaignPlan, worker: str, number: int) -> Combination:

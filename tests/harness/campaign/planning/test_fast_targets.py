@@ -8,12 +8,23 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.campaign.planning import fast_targets
+from onethrone.harness.campaign.planning import fast_targets, lab_cost, rotation
 from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.series import machine_load
 from tests.support.outputs import command
 from tests.support.paths import ROOT
 
 Capture = pytest.CaptureFixture[str]
+
+
+@pytest.fixture(autouse=True)
+def _on_two_cores(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine_load, "usable_cores", lambda: 2)
+
+
+def with_variants(length: str, *systems: str, **hosts: int) -> plans.CampaignPlan:
+    document = {"length": length, "hosts": hosts, "targets": [{"system": system} for system in systems]}
+    return fast_targets.with_fast_variants(plans.from_document(document), None)[0]
 
 
 def forecast(capsys: Capture, *words: object) -> dict[str, Any]:
@@ -27,6 +38,25 @@ def test_the_fast_variant_runs_first_and_gets_four_fifths_of_the_time(capsys: Ca
     assert list(targets) == ["zookeeper-fast", "zookeeper"]
     fast_s, own_s = (target["runs"] * target["run_s"] for target in targets.values())
     assert 0.7 < fast_s / (fast_s + own_s) < 0.85  # without the time for labs, of which short runs need more
+
+
+def test_systems_share_the_cpu_equally_from_the_start_so_one_that_waits_gets_more_labs() -> None:
+    plan = with_variants("8h", "etcd", "patroni")
+    assert plans.run_lengths_s(plan)["etcd-fast"] == plans.FAST_RUN_MIN_S
+    turns = rotation.turns(plan, "lab:5")
+    assert [target.name for target in turns[:3]] == ["etcd-fast", "patroni", "etcd"]
+    fast, patroni = plan.targets[:2]
+    assert lab_cost.parallel_runs(plan, patroni) > 2 * lab_cost.parallel_runs(plan, fast)
+    fast_s, patroni_s = (
+        turns.count(target) * plans.run_lengths_s(plan)[target.name] / lab_cost.parallel_runs(plan, target)
+        for target in (fast, patroni)
+    )
+    assert 0.5 < fast_s / patroni_s < 1
+
+
+@pytest.mark.parametrize(("jobs", "names"), [(1, ["etcd-fast"]), (2, ["etcd-fast", "etcd"])])
+def test_parallel_labs_make_room_for_a_run_with_normal_timeouts(jobs: int, names: list[str]) -> None:
+    assert [target.name for target in with_variants("6m", "etcd", jobs=jobs).targets] == names
 
 
 @pytest.mark.parametrize("name", ["run", "campaign"])

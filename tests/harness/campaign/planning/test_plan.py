@@ -214,6 +214,11 @@ def test_targets_take_turns_by_share_however_many_combinations_they_have(tmp_pat
     assert {run.servers for run in combinations(plan, "lab:4")} == {3}
 
 
+def test_turns_are_spread_evenly_over_a_round(tmp_path: Path) -> None:
+    plan = load(write(tmp_path, "targets = [{name = 'a', share = 6}, {name = 'b', share = 2}]"))
+    assert "".join(nth_combination(plan, "lab:5", number).target for number in range(8)) == "abaaabaa"
+
+
 def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
     systems = ("etcd", "etcd/election_ms=5000", "pysyncobj@0.3.14")
     plan = load(write(tmp_path, "".join(f"[[targets]]\nsystem = '{system}'\n" for system in systems)))
