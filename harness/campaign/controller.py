@@ -7,9 +7,9 @@ or outcome in memory after counting it.
 
 With a Dask cluster, each run on one of its machines gets a temporary worker too (`harness.campaign.remote`).
 
-A run takes two child processes: the run itself (a `RunProcess`), and then a check process, which also handles a run
-that hung or was killed. One more worker replays and shrinks failures of the built-in server in the simulator.
-A failure of a real system is shrunk on the ensemble that found it, before that ensemble's next run (`host_shrink`).
+A run is one child process (a `RunProcess`), which also checks the run. Only a run that hung or was killed is followed
+by a check process. One more worker replays and shrinks failures of the built-in server in the simulator. A failure of
+a real system is shrunk on the ensemble that found it, before that ensemble's next run (`host_shrink`).
 
 The rules:
 
@@ -17,13 +17,14 @@ The rules:
 2.  If the harness keeps failing in a worker's runs, the worker backs off, longer each time, up to `BACKOFF_MAX_S`.
 3.  No run starts unless the disk has space for the largest run so far. If the disk fills up anyway, all child processes
     are stopped. The session waits for space until its time is up, unless it had no space to begin with.
-4.  Every target gets its first run before anything is rerun. After that, no run starts that would not finish in
-    time. Reruns and the simulator's follow-up jobs get `OVERTIME_S` extra.
+4.  Every target gets its first run before a discarded run is rerun. The last runs are shortened to finish in time, and
+    whatever is still going soon after that is stopped (`harness.campaign.planning.time_limits`).
 5.  A discarded run (`harness.campaign.jobs.host_run`) is rerun with the same seed. The rerun counts instead.
 6.  A run that the campaign aborted does not count, and is the first run of the next session.
 7.  Some runs that found an unconfirmed violation with shortened timeouts are rerun with normal timeouts
     (`harness.campaign.jobs.fast_findings`).
-8.  Time in which the controller was suspended counts toward no deadline, nor toward the length of the session.
+8.  Time in which the controller was suspended counts toward no child's deadline.
+9.  A new campaign is refused if a first run shows that its target cannot start (`planning.first_runs`).
 """
 
 from __future__ import annotations
@@ -34,7 +35,6 @@ import math
 import os
 import shutil
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -48,20 +48,21 @@ from onethrone.harness.campaign.analysis.totals import TIME_UP, PendingJob, Tota
 from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.host_run import run_folder
-from onethrone.harness.campaign.jobs.launcher import BACKOFF_S, CHECK_OUT, JobLauncher, backoff_s
+from onethrone.harness.campaign.jobs.launcher import BACKOFF_S, CHECK_OUT, JobLauncher, backoff_s, own_outcome
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import OLD_BATCH, SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import Notifier
 from onethrone.harness.campaign.planning import forecast
+from onethrone.harness.campaign.planning.first_runs import CannotStart, FirstRuns, labs_at_start
 from onethrone.harness.campaign.planning.job_plan import LONG_S, extra_s, pairs_by_target, plan_of
 from onethrone.harness.campaign.planning.plan import (
     CampaignPlan,
     local_ensembles,
-    run_lengths_s,
     spec_of,
 )
 from onethrone.harness.campaign.planning.rotation import targets_on
+from onethrone.harness.campaign.planning.time_limits import ABANDON_CHECKS, EXIT, KILL, STOP, RunLength, SessionClock
 from onethrone.harness.campaign.remote.machines import JobLost, Machine, Machines, RemoteJob
 from onethrone.harness.campaign.state import MB, CampaignState
 from onethrone.harness.formats import durations
@@ -70,10 +71,12 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.process.standstill import RunningClock
-from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
+from onethrone.harness.series import lab_grant
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
 from onethrone.harness.series.pool import LabPool
+from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.runner import with_schedule
+from onethrone.harness.systems import registry
 from onethrone.harness.terminal import progress
 
 POLL_S = 0.1
@@ -81,8 +84,6 @@ STATUS_S = 0.5
 HEARTBEAT_S = 30.0
 DISK_CHECK_S = 1.0
 DISK_FULL = "the disk is full"
-OVERTIME_S = 900.0
-"""Extra seconds for reruns and follow-up jobs after the time is up."""
 REPORT_S = 300.0
 """Deadline for writing the report."""
 TRIES = 3
@@ -95,8 +96,10 @@ LOSSES_MAX = 3
 class EnsembleState:
     """The state that all workers of one ensemble share."""
 
-    took_s: dict[str, float] = field(default_factory=dict)
-    """For each target, how many seconds its last run took on this ensemble."""
+    lengths: dict[str, RunLength] = field(default_factory=dict)
+    """For each target, how long its runs take on this ensemble."""
+    prepared: set[str] = field(default_factory=set)
+    """The targets that have had a run here in this session, and so have nothing left to download."""
     shrinking_s: float = 0.0
     """The time that all shrinks on these hosts took in this session."""
     out_of_time: bool = False
@@ -120,8 +123,10 @@ class Worker:
     pending: PendingJob | None = None
     is_checking: bool = False
     started_at: float = 0.0
-    budget_s: float = 0.0
-    """Seconds that the worker's current shrink on hosts may take."""
+    limit_s: float = 0.0
+    """The time limit of the worker's current run, or the seconds that its current shrink on hosts may take."""
+    labs: int = 1
+    """The number of labs that the current job may use. Only a shrink gets more than one."""
     tries: int = 0
 
     @property
@@ -132,6 +137,11 @@ class Worker:
     def takes_runs(self, now: float) -> bool:
         """Returns True if the worker has hosts, and is not backing off at the time `now`."""
         return self.has_hosts and now >= self.shared.backoff_until
+
+    @property
+    def is_shrinking(self) -> bool:
+        """True if the child process shrinks a failure on hosts."""
+        return self.pending is not None and self.pending.job.shrinks_on_hosts
 
     @property
     def runs_on_hosts(self) -> bool:
@@ -146,23 +156,24 @@ class Controller:
         self,
         folder: Path,
         plan: CampaignPlan,
-        length_s: float,
+        session: SessionClock,
         log: Callable[[str], None],
         trust: Trust = NO_TRUST,
         scheduler: str = "",
+        *,
+        is_new: bool = False,
     ) -> None:
-        """Lock the campaign for a session of `length_s` seconds. Raises UsageError if another controller has it."""
+        """Locks the campaign for one session. Raises UsageError if another controller has it."""
         self.folder = folder
         self.plan = plan
         self._log = log
-        self._length_s = length_s
-        self._run_lengths_s = run_lengths_s(plan)
+        self._session = session
+        self._first_runs = FirstRuns(plan, is_new=is_new)
         self._launcher = JobLauncher(folder, plan)
         self._machines = Machines(scheduler, folder, plan, self._on_machine_change)
         self.state = CampaignState(folder, plan, log, trust)
         self._clock = RunningClock()
         self._notifier = Notifier(self.state, _announce)
-        self._started_at = self._clock.now()
         self._stop_reason = ""
         """Why no more runs are started. Empty while the session still starts runs."""
         self._signals = self._signals_seen = 0
@@ -181,7 +192,7 @@ class Controller:
         self.state.append(
             "session",
             pid=os.getpid(),
-            length_s=self._length_s,
+            length_s=self._session.length_s,
             untestable=msgspec.to_builtins(untestable),
             fault_types=forecast.fault_types(self.plan),
             pairs=pairs_by_target(self.plan),
@@ -191,8 +202,12 @@ class Controller:
                 self._log(f"{target}: the campaign cannot test {line}")
 
     def run(self) -> Totals:
-        """Runs the session, and returns the campaign's totals. Raises HarnessError if the journal cannot be written."""
-        self._started_at = self._clock.now()
+        """Runs the session, and returns the campaign's totals.
+
+        Raises:
+            CannotStart: A target of a new campaign does not start.
+            HarnessError: The journal cannot be written.
+        """
         with self._signals_handled():
             try:
                 self._begin_session()
@@ -202,7 +217,9 @@ class Controller:
                 while self._poll():
                     time.sleep(POLL_S)
                 self._give_up_shrinking()
-            except BaseException:  # Ctrl-C, too: no run may outlive us
+            except BaseException as error:  # Ctrl-C, too: no run may outlive us
+                if isinstance(error, CannotStart):
+                    self._stop_reason = error.message.partition("\n")[0]
                 self._stop_all_and_wait()
                 raise
             finally:
@@ -223,6 +240,7 @@ class Controller:
                 self._poll_child(worker)
         # A worker on a remote machine exists only for the duration of its job.
         self.workers = [worker for worker in self.workers if worker.child or not worker.machine]
+        self._take_back_labs()
         self._assign_all()
         self._assign_to_machines()
         self._write_report()
@@ -236,23 +254,9 @@ class Controller:
         now = self._clock.now()
         if now - self._status_at < STATUS_S:
             return
-        self._status_at, elapsed_s = now, now - self._started_at
-        if not self._stop_reason:
-            left = progress.time_left(about_s=max(1.0, *map(self._busy_for_s, self.workers)))
-        elif self._follow_ups_left() or (self._is_overtime() and any(worker.child for worker in self.workers)):
-            left = f"finishing, {progress.time_left(at_most_s=self._length_s + OVERTIME_S - elapsed_s)}"
-        else:
-            left = "finishing"
-        progress.current().update(terminal.status(self.state.totals), round(elapsed_s), left)
-
-    def _busy_for_s(self, worker: Worker) -> float:
-        """Estimates the seconds until the worker is done. A worker with hosts is done when no further run fits."""
-        job = worker.pending.job if worker.pending else None
-        if job is None or not job.is_run:
-            return 0.0 if not worker.has_hosts or worker.shared.out_of_time else self._left_s()
-        run_s = worker.shared.took_s.get(job.target) or self._run_lengths_s.get(job.target, 0.0) + OVERHEAD_S
-        rest_s = max(0.0, worker.started_at + run_s - self._clock.now())
-        return rest_s if self._left_s() - rest_s < run_s else self._left_s()
+        self._status_at, left_s = now, self._session.left_s()
+        left = "finishing" if self._stop_reason or left_s <= 0 else progress.time_left(about_s=left_s)
+        progress.current().update(terminal.status(self.state.totals), round(self._session.elapsed_s()), left)
 
     def _handle_signals(self) -> None:
         """Stops all jobs after the first termination signal, and kills them after a later one. Checks continue."""
@@ -268,21 +272,22 @@ class Controller:
                         worker.child.stop(INTERRUPTED)
 
     def _check_clock(self) -> None:
-        """Writes a heartbeat if one is due, and enforces the session's time limits.
-
-        When the time is up, no more runs start. When the overtime has passed too, follow-up jobs are stopped.
-        """
+        """Writes a heartbeat if one is due, and shuts the session down step by step when its time is up."""
         now = self._clock.now()
         if now - self._heartbeat_at >= HEARTBEAT_S and not self._disk_full:
             self._heartbeat_at = now
             self.state.append("alive", rss_mb=_rss_mb(), free_mb=round(self.state.free() / MB))
-        if not self._stop_reason and now - self._started_at >= self._length_s:
+        if not self._stop_reason and self._session.left_s() <= 0:
             is_stuck = self._disk_full or (self.state.totals.no_room and self.state.waiting)
             self._halt(self.state.totals.no_room if is_stuck else TIME_UP)
-        if self._stop_reason == TIME_UP and now - self._started_at >= self._length_s + OVERTIME_S:
-            for worker in self.workers:
-                if worker.child is not None and worker.pending is not None and not worker.pending.job.is_run:
-                    worker.child.stop("the campaign's time is up")
+        for worker in self.workers:
+            if worker.child is None:
+                continue
+            if not worker.is_checking and self._session.left_s(STOP) <= 0:
+                worker.child.stop(INTERRUPTED)
+            if self._session.left_s(ABANDON_CHECKS if worker.is_checking else KILL) <= 0:
+                worker.child.stop(INTERRUPTED)
+                worker.child.kill()
 
     def _poll_child(self, worker: Worker) -> None:
         """Checks whether the worker's job has exited or was lost by a remote machine, and handles that."""
@@ -293,8 +298,12 @@ class Controller:
             self._on_lost(worker, str(error))
             return
         if code is not None:
-            child, worker.child = worker.child, None
             self._check_disk()
+        if isinstance(worker.child, RunProcess) and worker.pending is not None and not self._disk_full:
+            job = worker.pending.job
+            self._first_runs.check(job, worker.child, self.folder / "runs" / job.id, has_exited=code is not None)
+        if code is not None:
+            child, worker.child = worker.child, None
             is_disk = self._disk_full and (code not in exit_codes.VERDICTS or not worker.runs_on_hosts)
             self._on_exit(worker, code, child.why or (DISK_FULL if code and is_disk else ""))
 
@@ -321,14 +330,49 @@ class Controller:
 
     def _assign_all(self) -> None:
         """Gives a job to each idle worker, as far as its pool allows. Workers that have waited longest go first."""
-        running = Counter(worker.pool for worker in self.workers if worker.child is not None)
         idle = [worker for worker in self.workers if worker.child is None]
         for worker in sorted(idle, key=lambda each: each.started_at):
-            if worker.pool is None or worker.pool.has_room(running[worker.pool]):
+            if worker.pool is None:
                 self._assign(worker)
-                if worker.pool is not None and worker.child is not None:
-                    running[worker.pool] += 1
-                    worker.pool.started()
+            elif worker.pool.has_room(self._labs_in_use()) or self._starts_at_once(worker.name):
+                self._use_free_lab(worker, worker.pool)
+
+    def _labs_in_use(self) -> int:
+        """Returns the number of labs on this machine that runs and shrinks use."""
+        return sum(worker.labs for worker in self.workers if worker.pool is not None and worker.child is not None)
+
+    def _starts_at_once(self, ensemble: str) -> bool:
+        """Returns True if the ensemble's next run checks that a target starts, and so must not wait for the pool."""
+        return self.state.totals.assigned.get(ensemble, 0) < self._first_runs.at_once.get(ensemble, 0)
+
+    def _use_free_lab(self, worker: Worker, pool: LabPool) -> None:
+        """Gives a free lab to a shrink that has less than half of the labs, or else to this worker's next job.
+
+        If the worker has nothing to do, the shrink gets the lab in any case.
+        """
+        shrinks = [each for each in self.workers if each.pool is not None and each.is_shrinking]
+        shrink = min(shrinks, key=lambda each: each.labs, default=None)
+        is_owed = 2 * (sum(each.labs for each in shrinks) + 1) <= self._labs_in_use() + 1
+        if shrink is None or not is_owed or self.state.in_first_round(worker.name):
+            self._assign(worker)
+        if worker.child is not None:
+            pool.started()
+        elif shrink is not None and (is_owed or worker.shared.out_of_time):
+            self._grant_labs(shrink, shrink.labs + 1)
+            pool.started()
+
+    def _grant_labs(self, shrink: Worker, labs: int) -> None:
+        """Tells a worker's shrink how many labs it may use from now on."""
+        assert shrink.pending is not None
+        with contextlib.suppress(OSError):  # the disk is full, so the shrink is about to be stopped
+            lab_grant.write(self._folder_of(shrink.pending.job), labs)
+            shrink.labs = labs
+
+    def _take_back_labs(self) -> None:
+        """Reduces the labs of any shrink that has more than its pool now allows in all."""
+        for worker in self.workers:
+            if worker.pool is not None and worker.is_shrinking and worker.labs > max(1, worker.pool.size):
+                self._grant_labs(worker, worker.labs - 1)
 
     def _assign_to_machines(self) -> None:
         """Gives a run to each remote machine with spare capacity. The ensembles that it can create take turns."""
@@ -338,53 +382,56 @@ class Controller:
         for machine in self._machines:
             for model in sorted(models.values(), key=lambda each: self.state.totals.assigned.get(each.name, 0)):
                 if machine.has_room:
-                    worker = Worker(model.name, EnsembleState(model.shared.took_s), machine=machine)
+                    worker = Worker(model.name, EnsembleState(model.shared.lengths), machine=machine)
                     self._assign(worker)
                     if worker.child:
                         self.workers.append(worker)
 
     def _assign(self, worker: Worker) -> None:
-        """Starts the next job on an idle worker, if there is one: a waiting job, else a shrink, else a new run."""
+        """Starts the next job on an idle worker, if there is one: a check, a shrink, a rerun, or else a new run."""
         now = self._clock.now()
-        waiting = next((pending for pending in self.state.waiting if self._is_ready(pending, worker, now)), None)
-        if waiting is not None:
+        ready = [pending for pending in self.state.waiting if self._is_ready(pending, worker, now)]
+        waiting = min(ready, key=lambda pending: (not pending.exited, not pending.job.confirms), default=None)
+        takes_work = worker.takes_runs(now) and not (self._stop_reason or self.state.totals.no_room)
+        shrinks = self._due_shrinks(worker) if takes_work else []
+        if waiting is not None and (waiting.exited or not shrinks):
             self.state.waiting.remove(waiting)
             self._start(worker, waiting)
-        elif not (self._stop_reason or self.state.totals.no_room) and worker.takes_runs(now):
-            shrinks = [
-                each for each in self._waiting_shrinks() if each.job.worker == worker.name and not worker.machine
-            ]
-            if shrinks and not self.state.in_first_round(worker.name) and not self._is_shrinking(worker.name):
-                self._start_shrinking(worker, shrinks)
-            else:
-                self._start_next_run(worker)
+        elif shrinks:
+            self._start_shrinking(worker, shrinks)
+        elif takes_work:
+            self._start_next_run(worker)
 
     def _waiting_shrinks(self) -> list[PendingJob]:
         """Returns the waiting jobs that shrink a failure on hosts."""
         return [pending for pending in self.state.waiting if pending.job.shrinks_on_hosts]
 
-    def _is_shrinking(self, ensemble: str) -> bool:
-        """Returns True if a worker of this ensemble is shrinking a failure.
+    def _due_shrinks(self, worker: Worker) -> list[PendingJob]:
+        """Returns the waiting shrinks of which this worker may start one now.
 
-        Only one failure is shrunk at a time, since the result may make shrinking the next one unnecessary.
+        An ensemble shrinks one failure at a time, since the result may make shrinking the next one unnecessary.
         """
-        return any(
-            each.name == ensemble and each.pending and each.pending.job.shrinks_on_hosts for each in self.workers
-        )
+        if worker.machine or any(each.name == worker.name and each.is_shrinking for each in self.workers):
+            return []
+        is_first = not any(group.follow_ups for group in self.state.totals.groups.values())
+        if self.state.in_first_round(worker.name) and not is_first and not worker.shared.out_of_time:
+            return []
+        return [pending for pending in self._waiting_shrinks() if pending.job.worker == worker.name]
 
     def _start_shrinking(self, worker: Worker, waiting: list[PendingJob]) -> None:
         """Starts shrinking the most urgent waiting failure on the worker's hosts, or records why it is skipped."""
         totals = self.state.totals
         pending = min(waiting, key=lambda each: host_shrink.urgency(each.job, totals))
         self.state.waiting.remove(pending)
-        share_s = self.plan.shrink.share * self._length_s - worker.shared.shrinking_s
+        share_s = self.plan.shrink.share * self._session.length_s - worker.shared.shrinking_s
         targets = len({each.job.target for each in waiting})
-        budget_s = host_shrink.budget_s(pending.job, totals, self.plan, min(share_s, self._left_s()), targets)
+        left_s = min(share_s, self._session.left_s(STOP))
+        budget_s = host_shrink.budget_s(pending.job, totals, self.plan, left_s, targets)
         if skipped := host_shrink.reason_to_skip(pending.job, totals, self.plan, budget_s):
             self.state.count_host_shrink(pending.job, skipped)
         else:
             self._log(f"{pending.job.id}  reproducing and shrinking the failure, for up to {durations.text(budget_s)}")
-            worker.budget_s = budget_s
+            worker.limit_s = budget_s
             self._start(worker, pending)
 
     def _give_up_shrinking(self) -> None:
@@ -401,62 +448,66 @@ class Controller:
 
         Stops starting runs if the disk budget is used up, or if no ensemble has time for another run.
         """
-        expected_s = {each.name: self._expected_s(worker, each.name) for each in targets_on(self.plan, worker.name)}
-        too_long = {target for target in expected_s if expected_s[target] > self._left_s()}
-        worker.shared.out_of_time = too_long == expected_s.keys()
+        lengths, left_s = worker.shared.lengths, self._session.left_s()
+        too_long = {target for target, length in lengths.items() if not length.fits(left_s)}
+        worker.shared.out_of_time = too_long == lengths.keys()
         if not worker.shared.out_of_time:
             if over_budget := self.state.over_budget():
                 self._halt(over_budget)
             else:
-                hurried = {target for target in expected_s if expected_s[target] + LONG_S > self._left_s()}
+                turns = self._turns_to_share(worker)
+                hurried = {
+                    target
+                    for target, length in lengths.items()
+                    if length.limit_s(left_s, turns, LONG_S) < length.usual_s + LONG_S
+                }
                 self._start(worker, self.state.next_run(worker.name, too_long, hurried))
-        elif all(not other.has_hosts or (other.shared.out_of_time and not other.child) for other in self.workers):
-            needs_s, left_s = round(min(expected_s.values(), default=0)), max(0, round(self._left_s()))
-            needs, left = durations.text(needs_s), durations.text(left_s)
-            self._halt(TIME_UP, f"the next run would take about {needs}, and the campaign has only {left} left")
+        elif not self._waiting_shrinks() and all(
+            not other.has_hosts or (other.shared.out_of_time and not other.child) for other in self.workers
+        ):
+            needs_s = min((length.shortest_s + length.overhead_s for length in lengths.values()), default=0)
+            needs, left = durations.text(round(needs_s)), durations.text(max(0, round(left_s)))
+            self._halt(TIME_UP, f"even the shortest run would take about {needs}, and only {left} are left")
 
-    def _expected_s(self, worker: Worker, target: str) -> float:
-        """Estimates the seconds that a run of the target takes on this worker.
-
-        Returns 0 until every target has had its first run, because first runs start however little time is left.
-        """
-        took_s = worker.shared.took_s.get(target, 0.0)
-        if self.state.in_first_round(worker.name):
-            return 0.0
-        return max(took_s, self._run_lengths_s[target] + (0 if took_s else OVERHEAD_S))
-
-    def _left_s(self) -> float:
-        """Returns the seconds until the session's time is up."""
-        return self._started_at + self._length_s - self._clock.now()
+    def _turns_to_share(self, worker: Worker) -> int:
+        """Returns how many runs have to follow each other from now on, so that every target gets its first run."""
+        unstarted = len(worker.shared.lengths) - self.state.totals.assigned.get(worker.name, 0)
+        if worker.pending is not None:  # its run is planned already, or is the self-test
+            unstarted += 1
+        return max(1, math.ceil(unstarted / max(1, labs_at_start(self.plan, worker.name))))
 
     def _is_ready(self, pending: PendingJob, worker: Worker, now: float) -> bool:
-        """Returns True if this worker may start the waiting job now."""
+        """Returns True if this worker may start the waiting job now. Shrinks on hosts are started elsewhere."""
         job = pending.job
         if self._disk_full or (self.state.totals.no_room and not pending.exited):
             return False
         if worker.machine and (not job.is_run or pending.exited or pending.losses >= LOSSES_MAX):
             return False
-        if job.is_run:
-            here = worker.name == job.worker
-            if self._stop_reason:
-                may_start = bool(job.is_repeat or pending.losses) and self._is_overtime()
-            else:
-                may_start = not (here and job.is_repeat and self.state.in_first_round(worker.name))
-            return here and (pending.exited or (may_start and now >= worker.shared.backoff_until))
-        return not worker.has_hosts and not job.shrinks_on_hosts and self._stop_reason in ("", TIME_UP)
+        if not job.is_run:
+            return not worker.has_hosts and self._stop_reason in ("", TIME_UP) and self._has_time_to_follow_up(pending)
+        if worker.name != job.worker:
+            return False
+        return self._has_time_to_follow_up(pending) if pending.exited else self._may_run(job, worker, now)
+
+    def _may_run(self, job: Job, worker: Worker, now: float) -> bool:
+        """Returns True if the worker may start this waiting run now, and the campaign has time for it."""
+        if self._stop_reason or not worker.takes_runs(now):
+            return False
+        if job.confirms:  # it cannot be shortened, but may well show its violation before it is stopped
+            return self._session.left_s() >= host_shrink.RUN_MIN_S
+        if job.repeats and self.state.in_first_round(worker.name):
+            return False
+        return job.target in worker.shared.lengths and worker.shared.lengths[job.target].fits(self._session.left_s())
+
+    def _has_time_to_follow_up(self, pending: PendingJob) -> bool:
+        """Returns True if this is a check or a simulator job, and the shutdown has not got too far to start it."""
+        if pending.job.is_run:
+            return pending.exited and self._session.left_s(ABANDON_CHECKS) > 0
+        return not pending.job.shrinks_on_hosts and self._session.left_s(STOP) > 0
 
     def _follow_ups_left(self) -> bool:
-        """Returns True if the session is in overtime, and a rerun, a check or a simulator job is still waiting."""
-        return self._is_overtime() and any(
-            pending.job.is_repeat
-            or pending.losses
-            or (pending.exited if pending.job.is_run else not pending.job.shrinks_on_hosts)
-            for pending in self.state.waiting
-        )
-
-    def _is_overtime(self) -> bool:
-        """Returns True if the time is up for new runs, but not yet for reruns and follow-up jobs."""
-        return self._stop_reason == TIME_UP and self._clock.now() - self._started_at < self._length_s + OVERTIME_S
+        """Returns True if the time is up for runs, but a check or a simulator job is waiting and can still start."""
+        return self._stop_reason == TIME_UP and any(map(self._has_time_to_follow_up, self.state.waiting))
 
     # ---- a job -----------------------------------------------------------------------------------------------------
 
@@ -473,8 +524,8 @@ class Controller:
             return
         worker.is_checking = check_only or (pending.exited and job.is_run)
         if not check_only:
-            worker.started_at = self._clock.now()
-        folder = self.folder / "runs" / job.id if job.is_run else self.folder / "failures" / job.group / job.kind
+            worker.started_at, worker.labs = self._clock.now(), 1
+        folder = self._folder_of(job)
         try:
             folder.mkdir(parents=True, exist_ok=True)
             if worker.is_checking:
@@ -488,46 +539,44 @@ class Controller:
             where = {"on": worker.machine.name} if worker.machine else {"pid": worker.child.pid}
             self.state.append("begin", id=job.id, **where)
 
+    def _folder_of(self, job: Job) -> Path:
+        """Returns the folder in which a job's child process keeps its files."""
+        return self.folder / "runs" / job.id if job.is_run else self.folder / "failures" / job.group / job.kind
+
     def _child(self, worker: Worker, job: Job, folder: Path) -> ChildProcess | RemoteJob:
         """Writes the job's input files, and starts and returns its child process or remote job. Raises OSError."""
         if not job.is_run:
             return self._follow_up(worker, job, folder)
-        (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job)))
-        launcher = worker.machine or self._launcher
-        return launcher.run(folder, *self._run_plan(job, folder))
+        run, spec = plan_of(self.plan, job), JobSpec(job)
+        if job.confirms:
+            run, worker.limit_s = self._confirmation_plan(run, job, folder)
+        else:
+            length, more_s = worker.shared.lengths[job.target], extra_s(self.plan, job)
+            worker.limit_s = length.limit_s(self._session.left_s(), self._turns_to_share(worker), more_s)
+            spec.is_shortened = worker.limit_s < length.usual_s
+            run = run.with_key("time.limit_s", worker.limit_s)
+        (folder / SPEC).write_bytes(msgspec.json.encode(spec))
+        if worker.machine:
+            return worker.machine.run(folder, run, worker.limit_s)
+        may_download = job.target not in worker.shared.prepared and not registry.is_simulated(job.system)
+        return self._launcher.run(folder, run, worker.limit_s, may_download=may_download)
 
     def _follow_up(self, worker: Worker, job: Job, folder: Path) -> ChildProcess:
-        """Starts the child process that replays or shrinks a failure, and sets its deadline."""
+        """Starts the child process that replays or shrinks a failure, and sets its deadline. Raises OSError."""
         limits = self.plan.deadlines
         if job.shrinks_on_hosts:
-            budget_s = worker.budget_s - host_shrink.RUN_MIN_S
-            deadline_s, step = worker.budget_s - host_shrink.HEALING_S, "shrinking"
+            lab_grant.write(folder, worker.labs)
+            budget_s = worker.limit_s - host_shrink.RUN_MIN_S
+            deadline_s, step = worker.limit_s - host_shrink.HEALING_S, "shrinking"
         else:
             shutil.rmtree(follow_up.shrunk_folder(self.folder, job), ignore_errors=True)
-            budget_s, step = limits.shrink_s, job.kind
             # After its search, `shrink` still has to save the result.
+            budget_s, step = max(1.0, min(limits.shrink_s, self._session.left_s())), job.kind
             deadline_s = limits.replay_s if job.kind == "replay" else budget_s + 2 * limits.slack_s
-        argv = follow_up.arguments(job, self.folder, budget_s, self._labs_to_shrink(worker))
-        child = ChildProcess(argv, folder, limits.end_s)
+        argv = follow_up.arguments(job, self.folder, budget_s, worker.pool.maximum if worker.pool else 1)
+        child = ChildProcess(argv, folder, limits.end_s, environment=lab_grant.environment(folder))
         child.allow(deadline_s, step)
         return child
-
-    def _labs_to_shrink(self, worker: Worker) -> int:
-        """Returns how many labs a shrink may use in parallel: one, plus half of the labs that are running.
-
-        The pool adapts to the extra load by starting fewer runs. A pool with a fixed size would not, so then the result
-        is 1.
-        """
-        if worker.pool is None or self.plan.hosts.jobs:
-            return 1
-        return 1 + sum(each.pool is worker.pool and each.child is not None for each in self.workers) // 2
-
-    def _run_plan(self, job: Job, folder: Path) -> tuple[Plan, float]:
-        """Returns the plan of the job's run, and the length of its schedule in seconds. Raises OSError."""
-        run = plan_of(self.plan, job)
-        if job.confirms:
-            return self._confirmation_plan(run, job, folder)
-        return run, self._run_lengths_s[job.target] + extra_s(self.plan, job)
 
     def _confirmation_plan(self, run: Plan, job: Job, folder: Path) -> tuple[Plan, float]:
         """Returns the plan and length in seconds of a rerun that confirms a violation with normal timeouts.
@@ -566,8 +615,6 @@ class Controller:
         if why == DISK_FULL and not worker.runs_on_hosts:
             self._postpone(worker)
             return
-        if job.is_run and not job.confirms:
-            worker.shared.took_s[job.target] = self._clock.now() - worker.started_at - extra_s(self.plan, job)
         if worker.is_checking:
             self._on_check_exit(worker, pending, folder, code, why)
         else:
@@ -585,16 +632,27 @@ class Controller:
 
     def _on_run_exit(self, worker: Worker, pending: PendingJob, folder: Path) -> None:
         """Counts a run that has exited if it already has an outcome, and otherwise starts its check process."""
-        if outcome := outcomes.load(folder):  # a remote machine has already checked the run
+        if outcome := own_outcome(folder, pending.why):
+            self._note_duration(worker, pending.job, outcome)
             self._count(worker, outcome)
         else:
             self._start(worker, pending, check_only=True)
+
+    def _note_duration(self, worker: Worker, job: Job, outcome: JobOutcome) -> None:
+        """Remembers how long a run took, unless it ended early or was held up by a failure."""
+        if outcome.seconds:
+            worker.shared.prepared.add(job.target)
+        if (outcome.passed or outcome.unconfirmed) and not job.confirms:
+            took_s = self._clock.now() - worker.started_at
+            worker.shared.lengths[job.target].record(worker.limit_s, outcome.seconds, took_s)
 
     def _on_check_exit(self, worker: Worker, pending: PendingJob, folder: Path, code: int, why: str) -> None:
         """Counts the checked run. If the check left no outcome, retries it, or counts the run as inconclusive."""
         worker.tries += 1
         if outcome := outcomes.load(folder):
             self._count(worker, outcome)
+        elif why == INTERRUPTED:  # the time is up, so the next session has to check it
+            self._postpone(worker)
         elif worker.tries < TRIES and not why:  # retry, since the history may contain a violation
             self._start(worker, pending, check_only=True)
         else:
@@ -617,8 +675,7 @@ class Controller:
         """Stops any runs that a shrink on hosts left behind, and counts the shrink's result."""
         stop_orphans(follow_up.shrunk_folder(self.folder, job), 0.0)  # a killed shrink leaves its run behind
         failed = not why and code not in exit_codes.VERDICTS
-        logs = self.folder / "failures" / job.group / job.kind
-        self._count_shrink(worker, job, exit_reason(code, logs) if failed else "")
+        self._count_shrink(worker, job, exit_reason(code, self._folder_of(job)) if failed else "")
 
     def _count_shrink(self, worker: Worker, job: Job, error: str) -> None:
         """Records the result and duration of a shrink on hosts, and frees the worker. `error` is why it failed."""
@@ -668,7 +725,7 @@ class Controller:
                     worker.child.stop(DISK_FULL)
 
     def _postpone(self, worker: Worker) -> None:
-        """Puts the worker's job back in the queue, to wait for disk space in this session or the next."""
+        """Puts the worker's job back in the queue, to wait for disk space or for the next session."""
         assert worker.pending is not None
         self.state.waiting.append(worker.pending)
         worker.pending = None
@@ -697,9 +754,9 @@ class Controller:
         """
         job = pending.job
         folder = self.folder / "runs" / job.id
-        if job.is_run and (outcome := outcomes.load(folder)) is not None:
+        if job.is_run and (outcome := own_outcome(folder, pending.why if pending.exited else INTERRUPTED)):
             if not pending.exited:
-                self.state.append("end", id=job.id, code=0, why="")
+                self.state.append("end", id=job.id, code=0, why=INTERRUPTED if outcome.aborted else "")
             self.state.count(job, outcome)
             return
         if job.is_run and not pending.exited:
@@ -721,14 +778,14 @@ class Controller:
                 self._report = None
         elif self.state.counted and now >= self._report_at:
             self._report_at, self.state.counted = now + self.plan.report_s, False
-            self._start_report()
+            self._start_report("interim")
 
-    def _start_report(self) -> None:
-        """Starts the child process that writes the campaign report."""
+    def _start_report(self, when: str) -> None:
+        """Starts the child process that writes the campaign report. `when` is "interim" or "final"."""
         with contextlib.suppress(OSError):  # the command warns if the last report is missing
             (self.folder / ".report").mkdir(exist_ok=True)
             self._report = ChildProcess(
-                ["report", str(self.folder)], self.folder / ".report", self.plan.deadlines.end_s
+                ["report", str(self.folder), when], self.folder / ".report", self.plan.deadlines.end_s
             )
             self._report.allow(REPORT_S, "writing the report")
 
@@ -738,11 +795,12 @@ class Controller:
         no_room = self.state.totals.no_room if self._stop_reason == TIME_UP and self.state.waiting else ""
         self.state.end_session(no_room or self._stop_reason or "the controller failed")
         if self._report is not None:
+            self._report.kill()
             self._report.wait()
-        self._start_report()
+        self._start_report("final")
         if self._report is not None:
             self._report.wait()
-        self._notifier.finish()
+        self._notifier.finish(self._session.left_s(EXIT))
         self.state.close()
 
     def _stop_all_and_wait(self) -> None:
@@ -771,7 +829,11 @@ class Controller:
 
 def _workers_on_hosts(plan: CampaignPlan) -> list[Worker]:
     """Creates one worker per ensemble, and for local ensembles as many as the pool could ever run at once."""
-    pool, shared = LabPool(plan.hosts.jobs), {ensemble: EnsembleState() for ensemble in plan.hosts.ensembles}
+    pool = LabPool(plan.hosts.jobs)
+    shared = {
+        ensemble: EnsembleState({target.name: RunLength(plan, target) for target in targets_on(plan, ensemble)})
+        for ensemble in plan.hosts.ensembles
+    }
     local = local_ensembles(plan)
     others = [Worker(name, shared[name]) for name in plan.hosts.ensembles if name not in local]
     return others + [Worker(name, shared[name], pool) for _ in range(pool.maximum) for name in local]

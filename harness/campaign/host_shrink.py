@@ -3,7 +3,7 @@
 The work is done by `onethrone shrink` in a child process (`harness.series.shrink_on_hosts.runner`), on the ensemble
 that found the failure. That takes the ensemble's time away from ordinary runs, so:
 
-1.  Shrinking waits until every target has had its first run on that ensemble.
+1.  The campaign's first failure is shrunk at once. Later ones wait until every target has had its first run there.
 2.  Targets without a shrunk failure go first. Within those, the worst failure goes first, as in the campaign report.
 3.  One bug can violate several guarantees, in varying order. A failure is *covered*, and not shrunk, if another group
     of the same failure (`related_groups`) was shrunk, and that group's run was at least as severe.
@@ -11,6 +11,7 @@ that found the failure. That takes the ensemble's time away from ordinary runs, 
     Nothing continues past the end of the campaign. A resumed campaign continues the unfinished searches.
 5.  A failure that was not reproduced is tried again with the next run that has it, within the same limits.
 6.  Every failure gets a result: what was found, or why nothing was.
+7.  A shrink begins with one lab, and gets more as runs end, up to half of those in use. They count like any other lab.
 """
 
 from __future__ import annotations

@@ -137,6 +137,8 @@ class JobSpec(msgspec.Struct):
     """The content of `job.json`, which tells a child process about its job."""
 
     job: Job
+    is_shortened: bool = False
+    """Whether the run got a shorter time limit than usual, to finish before the campaign ends."""
 
 
 def read_spec(folder: Path) -> JobSpec:

@@ -7,7 +7,9 @@ import json
 import os
 import random
 import shlex
+import shutil
 import sys
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -28,8 +30,9 @@ from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import url_of
-from onethrone.harness.campaign.planning import fast_targets, forecast, hints
+from onethrone.harness.campaign.planning import fast_targets, forecast, hints, time_limits
 from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.first_runs import CannotStart
 from onethrone.harness.campaign.planning.plan import PLAN
 from onethrone.harness.campaign.planning.plan_template import TEMPLATE, short_plan
 from onethrone.harness.campaign.remote import mirror
@@ -68,6 +71,7 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, replica_sizes, usual_
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.process import exit_codes
 from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.options import limits_of
 from onethrone.harness.systems import registry
 from onethrone.harness.terminal.progress import Progress, current
@@ -100,6 +104,8 @@ class _Options:
     results: Path
     as_json: bool
     quiet: bool
+    started_at: float = dataclasses.field(default_factory=time.monotonic)
+    """When the command started. The campaign's length counts from then."""
 
     @property
     def changes(self) -> list[str]:
@@ -131,12 +137,12 @@ class _Options:
         hosts: Document = {"ensembles": list(self.hosts), "ssh_config": str(self.run_options.get("ssh_config", ""))}
         if not self.resume:
             hosts["jobs"] = self.jobs
-        time = {"limit_s": self.run_options.get("time_limit_s"), "speedup": self.run_options.get("speedup")}
-        time["start_timeout_s"] = self.run_options.get("start_timeout_s")
+        times = {"limit_s": self.run_options.get("time_limit_s"), "speedup": self.run_options.get("speedup")}
+        times["start_timeout_s"] = self.run_options.get("start_timeout_s")
         keys = {
             "seed": self.run_options.get("seed"),
             "length": self.length_s and durations.notation(self.length_s),
-            "time": {key: value for key, value in time.items() if value} or None,
+            "time": {key: value for key, value in times.items() if value} or None,
             "hosts": {key: value for key, value in hosts.items() if value} or None,
         }
         return {key: value for key, value in keys.items() if value is not None}
@@ -163,7 +169,7 @@ class _Options:
     "length_s",
     metavar="8h",
     type=Duration(),
-    help="The length of the whole campaign. Default: the plan's length, or 8h.",
+    help="The length of the whole campaign, in wall-clock time. Default: the plan's length, or 8h.",
 )
 @flag(
     "hosts",
@@ -289,8 +295,8 @@ def _start(options: _Options) -> int:
     plan = plans.with_limits(_new_plan(options), limits_of(options.run_options))
     plan = warning_policy.with_options(plan, options.run_options)
     plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options))
+    time_limits.refuse_if_too_short(plan)
     expected = forecast.forecast(plan, plan.length_s)
-    forecast.refuse_if_too_short(expected)
     if options.dry_run:
         return _print_forecast(expected, options.as_json, [*speeds, *hints.for_campaign(plan)])
     if options.own_hosts:
@@ -349,7 +355,7 @@ def _speedup(plan: plans.CampaignPlan, options: _Options) -> float | None:
 
 
 def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]) -> plans.CampaignPlan:
-    """Checks the hosts and tries to start each system, and returns the plan without unsupported fault types.
+    """Checks what the first runs cannot check in time, and returns the plan without unsupported fault types.
 
     Raises UsageError if the campaign cannot run on these hosts.
     """
@@ -427,14 +433,14 @@ def _new_plan(options: _Options) -> plans.CampaignPlan:
     )
 
 
-def _prepared_system(options: _Options, system: str, time: TimePlan) -> str:
+def _prepared_system(options: _Options, system: str, times: TimePlan) -> str:
     """Returns the system to test. A Compose file is booted once to detect its cluster, and becomes a system file.
 
-    `time` is the `[time]` table of the campaign's plan. Raises UsageError.
+    `times` is the `[time]` table of the campaign's plan. Raises UsageError.
     """
     if options.length_s and options.length_s < MIN_DURATION_S and registry.is_compose(system):
         raise UsageError(f"--for {durations.text(options.length_s)} is too short for a single run", remedy="Try 10m.")
-    from_plan = {"start_timeout_s": time.boot_limit_s, "time_limit_s": time.limit_s}
+    from_plan = {"start_timeout_s": times.boot_limit_s, "time_limit_s": times.limit_s}
     run_options = {
         keyword: value for keyword, value in options.run_options.items() if keyword != "speedup"
     }  # only some runs
@@ -528,15 +534,36 @@ def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resume
     progress = Progress(quiet=options.quiet)
     log = progress.log
     run_folder = folders.reopen(folder)
-    session = Controller(
-        folder, plan, length_s, log, trust.Trust("trust" in options.run_options), options.scheduler or ""
-    )
+    clock = time_limits.SessionClock(length_s, options.started_at)
+    trusted = trust.Trust("trust" in options.run_options)
+    session = Controller(folder, plan, clock, log, trusted, options.scheduler or "", is_new=not resumed)
     progress.announce(f"live report: {folders.resolve(folder) / 'report.html'}")
     if resumed and length_s:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)
-    with run_folder.in_progress(), progress.task(round(length_s) or None):
-        session.run()
+    try:
+        with run_folder.in_progress(), progress.task(round(length_s) or None):
+            session.run()
+    except CannotStart as error:
+        if not session.state.totals.overall.completed:
+            _remove_refused(run_folder, error.job_id)
+        raise
     return print_results(folder, options.as_json, _summary(folder))
+
+
+def _remove_refused(campaign: RunFolder, job_id: str) -> None:
+    """Removes a campaign that could not start, except for the logs of the run that showed it, if there are any."""
+    job = campaign.path / "runs" / job_id
+    for link in (campaign.results / "latest", campaign.path.parent / "latest"):
+        if link.is_symlink() and link.resolve() == campaign.path.resolve():
+            link.unlink()
+    if not any(job.glob("*/*/history.jsonl")):
+        campaign.discard()
+        return
+    for path in {*campaign.path.iterdir(), *job.parent.iterdir()} - {job, job.parent}:
+        if path.is_dir():
+            shutil.rmtree(path, ignore_errors=True)
+        else:
+            path.unlink()
 
 
 def print_results(
@@ -605,7 +632,7 @@ def _init(options: _Options) -> int:
         document = _document(options)
         plan = plans.from_document(document, limit_is_option="time_limit_s" in options.run_options)
         plan, _ = fast_targets.with_fast_variants(plan, _speedup(plan, options))
-        forecast.refuse_if_too_short(forecast.forecast(plan, plan.length_s))
+        time_limits.refuse_if_too_short(plan)
         for target in document["targets"]:
             if entries := target.get("applications"):
                 target["applications"] = [application_files.relative_to(path.parent, entry) for entry in entries]

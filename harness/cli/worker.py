@@ -1,9 +1,9 @@
 """The entry point of child processes: `python -m onethrone.harness.cli.worker PARENT TASK ...`.
 
     run FOLDER RESULTS HOW    a run on hosts (`harness.series.process`)
-    check-run CAMPAIGN ID HOW a finished run on hosts: check it, and compact it if it passed
+    check-run CAMPAIGN ID HOW a campaign's run that was killed or hung: check what it recorded
     notify CAMPAIGN EVENT     the webhook
-    report CAMPAIGN           the report
+    report CAMPAIGN WHEN      the report, "interim" or "final"
     runner LEASE_S            a campaign's jobs, on a Dask worker (`harness.campaign.remote`)
     check CAMPAIGN            whether that worker can make the campaign's labs
     command ...               `onethrone ...`
@@ -20,6 +20,10 @@ import os
 import signal
 import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from onethrone.checker.verdict import Verdict
 
 _PR_SET_PDEATHSIG = 1
 GC_THRESHOLD = 50_000
@@ -42,13 +46,14 @@ def main(argv: list[str]) -> int:
 
         os.dup2(2, 1)  # custom guarantees and clients may print, and so may their subprocesses
         with escaped_streams():
-            return process.main(Path(arguments[0]), Path(arguments[1]), arguments[2])
+            return process.main(Path(arguments[0]), Path(arguments[1]), arguments[2], _save_outcome)
     if task in ("runner", "check"):
         from onethrone.harness.campaign.remote import runner
 
         return runner.serve(float(arguments[0])) if task == "runner" else runner.check(Path(arguments[0]))
-    os.nice(10)  # these tasks must not take CPU time from the servers of concurrent runs
     campaign = Path(arguments[0])
+    if arguments[1:] == ["interim"]:
+        os.nice(10)  # nobody waits for it, and it must not take CPU time from the servers of concurrent runs
     if task == "check-run":
         from onethrone.harness.campaign.jobs.host_run import check_run
 
@@ -62,6 +67,13 @@ def main(argv: list[str]) -> int:
 
         write(campaign)
     return 0
+
+
+def _save_outcome(folder: Path, code: int, verdict: Verdict | None) -> None:
+    """Saves the outcome of a campaign's run. Other runs do not call this, and so do not import the campaign."""
+    from onethrone.harness.campaign.jobs.host_run import check_own_run
+
+    check_own_run(folder, code, verdict)
 
 
 def _exit_with_parent(parent: int) -> None:

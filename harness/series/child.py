@@ -22,6 +22,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Mapping
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -43,7 +44,14 @@ class ChildProcess:
     """A process that runs `harness.cli.worker` in its own session, and is stopped when it misses a deadline."""
 
     def __init__(
-        self, argv: list[str], folder: Path, end_s: float, out_name: str = "out", *, shares_stderr: bool = False
+        self,
+        argv: list[str],
+        folder: Path,
+        end_s: float,
+        out_name: str = "out",
+        *,
+        shares_stderr: bool = False,
+        environment: Mapping[str, str] | None = None,
     ) -> None:
         """Starts the worker with the arguments `argv`. Raises OSError.
 
@@ -51,9 +59,12 @@ class ChildProcess:
             folder: Receives the child's standard output in the file `out_name`, and its standard error in `log`.
             end_s: Seconds between SIGTERM and SIGKILL when the child is stopped.
             shares_stderr: Send the child's standard error to this process's standard error instead of `log`.
+            environment: Variables that the child gets in addition to this process's own.
         """
         self.why = ""
         """Why the child is being stopped; empty if it is not."""
+        self.has_timed_out = False
+        """Whether the child is being stopped because it missed a deadline."""
         self._end_s = end_s
         self._clock = RunningClock()
         self._deadline = float("inf")
@@ -67,6 +78,7 @@ class ChildProcess:
                 stdout=out,
                 stderr=None if shares_stderr else log,
                 start_new_session=True,
+                env={**os.environ, **environment} if environment else None,
             )
         self.pid = self._process.pid
 
@@ -90,6 +102,7 @@ class ChildProcess:
         if now >= self._kill_at:
             kill_session(self.pid)
         elif now >= self._deadline and not self.why:
+            self.has_timed_out = True
             self.stop(self._timeout_message)
         return None
 

@@ -46,6 +46,8 @@ class PhaseTimer:
     """
 
     def __init__(self, plan: Plan, deadlines: RunDeadlines, allow: Callable[[float, str], None]) -> None:
+        self.has_booted = False
+        """Whether the history has shown the beginning of the schedule."""
         self._allow = allow
         self._offset = 0
         self._tail = b""
@@ -76,6 +78,7 @@ class PhaseTimer:
             self._deadline = seconds + (_extra_wait_s(history) if step == _SCHEDULE else 0.0), step
             self._allow(*self._deadline)
             self._steps.pop(0)
+            self.has_booted |= step == _SCHEDULE
 
     def _allow_slow_boot(self, history: Path) -> None:
         """Extends the boot deadline, once, if the history records an unusually long start timeout.

@@ -24,11 +24,13 @@ import os
 import pickle
 import signal
 import traceback
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
+from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
 from onethrone.harness.filesystem import files
 from onethrone.harness.plan import trust
@@ -48,8 +50,7 @@ class _Request(msgspec.Struct):
     """The options that the child receives in addition to its plan. See `RunProcess.__init__`."""
 
     raise_setup_errors: bool
-    report: bool = True
-    ends_at_standstill: bool = False
+    in_campaign: bool = False
     has_log: bool = True
     quiet: bool = False
     clock_start: float | None = None
@@ -63,6 +64,8 @@ class Ending(msgspec.Struct, omit_defaults=True):
     error: str = ""
     system_failed: bool = False
     """Whether the error came from the system under test, which did not start."""
+    interrupted: bool = False
+    """Whether a signal ended the run."""
     stood_still_s: float = 0.0
     """For how long the child was stopped, or its machine suspended."""
     raised: bytes = b""
@@ -86,8 +89,7 @@ class RunProcess(ChildProcess):
         *,
         display: Progress | None = None,
         raise_setup_errors: bool = True,
-        report: bool = True,
-        ends_at_standstill: bool = False,
+        in_campaign: bool = False,
     ) -> None:
         """Starts the run. Raises OSError.
 
@@ -97,16 +99,16 @@ class RunProcess(ChildProcess):
             display: If given, the child shows its progress on our standard error, with this display's settings.
                 Otherwise its output goes to the file `log`.
             raise_setup_errors: See `harness.runs.run.execute`.
-            report: See `harness.runs.run.execute`.
-            ends_at_standstill: Interrupt the run if its process or machine was suspended. Otherwise it could wait
-                for minutes for the hosts that it has lost.
+            in_campaign: The run is a campaign's job. It then saves an outcome (`harness.campaign.jobs.host_run`), which
+                also writes its report. And it ends if its process or machine was suspended, because it could otherwise
+                wait for minutes for the hosts that it has lost.
         """
         self._folder = folder = folder.absolute()
         (folder / RUN_PATH).unlink(missing_ok=True)
         if plan.hosts.ssh_config:  # in the file, a relative path would start from `folder`
             plan = plan.replace(hosts=replace(plan.hosts, ssh_config=os.path.abspath(plan.hosts.ssh_config)))
         trust.write(folder / PLAN, plan.to_toml())
-        request = _Request(raise_setup_errors, report, ends_at_standstill)
+        request = _Request(raise_setup_errors, in_campaign)
         if display is not None:
             request = replace(
                 request, has_log=False, quiet=display.quiet, clock_start=display.clock_start, verbose=display.verbose
@@ -115,6 +117,11 @@ class RunProcess(ChildProcess):
         super().__init__(argv, folder, deadlines.end_s, shares_stderr=not request.has_log)
         self._timer = PhaseTimer(plan, deadlines, self.allow)
         self._history: Path | None = None
+
+    @property
+    def has_booted(self) -> bool:
+        """True if the servers have started and the schedule has begun, as far as `poll` has seen."""
+        return self._timer.has_booted
 
     def poll(self) -> int | None:
         """Updates the deadline from the run's history, then returns the exit code, or None while it runs."""
@@ -145,18 +152,26 @@ class RunProcess(ChildProcess):
         raise HarnessError(f"the run did not finish: {exit_reason(code, self._folder)}")
 
 
-def main(folder: Path, results: Path, request_json: str) -> int:
-    """Executes the run in the child process, saves how it ended in `folder`, and returns the exit code."""
+def main(
+    folder: Path,
+    results: Path,
+    request_json: str,
+    save_outcome: Callable[[Path, int, Verdict | None], None] = lambda *_: None,
+) -> int:
+    """Executes the run in the child process, saves how it ended in `folder`, and returns the exit code.
+
+    For a campaign's run, `save_outcome` is called last, with the folder, the exit code and the verdict.
+    """
     request = msgspec.json.decode(request_json, type=_Request)
-    clock = RunningClock()
+    clock, verdict = RunningClock(), None
 
     def on_standstill() -> None:
-        if request.ends_at_standstill:
+        if request.in_campaign:
             os.kill(os.getpid(), signal.SIGTERM)
 
     try:
         with clock.watching(on_standstill):
-            code, ending = _execute(folder, results, request)
+            code, ending, verdict = _execute(folder, results, request)
     except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 - the parent raises it
         code = exit_codes.WRONG_INPUT if isinstance(error, UsageError) else exit_codes.HARNESS_FAILED
         ending = _raised(error)
@@ -169,11 +184,13 @@ def main(folder: Path, results: Path, request_json: str) -> int:
     if request.has_log:
         for problem in filter(None, [ending.error, ending.record.repair if ending.record else ""]):
             notify(problem)
+    if request.in_campaign:
+        save_outcome(folder, code, verdict)
     return code
 
 
-def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Ending]:
-    """Loads the plan from `folder` and runs it. Returns the exit code and the `Ending` for the parent."""
+def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Ending, Verdict]:
+    """Loads the plan from `folder` and runs it. Returns the exit code, the `Ending` for the parent, and the verdict."""
     from onethrone.harness.runs import options, run  # the parent needs neither
 
     progress = Progress(quiet=request.quiet, clock_start=request.clock_start)
@@ -185,7 +202,7 @@ def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Endin
             results,
             progress,
             raise_setup_errors=request.raise_setup_errors,
-            report=request.report,
+            report=not request.in_campaign,
             on_folder=lambda created: files.write_atomically(folder / RUN_PATH, os.fsencode(created.path)),
         )
     known = outcome.error if isinstance(outcome.error, UsageError | HarnessError) else None
@@ -196,7 +213,8 @@ def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Endin
         interrupted=outcome.interrupted,
         repair=outcome.repair,
     )
-    return outcome.exit_code, Ending(record, outcome.failure, _is_startup_failure(outcome.error))
+    ending = Ending(record, outcome.failure, _is_startup_failure(outcome.error), outcome.interrupted)
+    return outcome.exit_code, ending, outcome.verdict
 
 
 def _is_startup_failure(error: BaseException | None) -> bool:
@@ -225,6 +243,7 @@ def _raised(error: BaseException) -> Ending:
     return Ending(
         error=str(error) or "interrupted",
         system_failed=_is_startup_failure(error),
+        interrupted=isinstance(error, KeyboardInterrupt),
         raised=pickle.dumps((kind, error.args, vars(error))),
     )
 

@@ -58,7 +58,7 @@ from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.scheduling.run_schedule import load_schedule
-from onethrone.harness.series import journal
+from onethrone.harness.series import journal, lab_grant
 from onethrone.harness.series.child import INTERRUPTED, POLL_S, stop_orphans
 from onethrone.harness.series.deadlines import RunDeadlines
 from onethrone.harness.series.pool import LabPool
@@ -251,6 +251,8 @@ class Series:
         """
         if not self._started:
             return True
+        if len(self._started) >= lab_grant.granted_labs():
+            return False
         return is_local(host_spec(self._started[0].request.plan.hosts)) and self.pool.has_room(len(self._started))
 
     def _start(self, request: SeriesRequest) -> None:

@@ -165,6 +165,9 @@ def _inconclusive_reasons(
             yield f"{_runs_of(system, count)} {'was' if count == 1 else 'were'} inconclusive{harness}"
     for name in totals.confirmations.open:
         yield f"run {name} found a violation with shortened timeouts, and has not been rerun with normal timeouts yet"
+    for name, pending in totals.pending.items():
+        if totals.stop_reason == TIME_UP and pending.job.is_run and pending.exited:
+            yield f"the time was up before run {name} could be checked; --resume checks it"
     unearned = (system.outcome for system in systems if system.tested_too_little)
     yield from (_lower(outcome).removesuffix(".") for outcome in dict.fromkeys(unearned))
     yield from _canary_reasons(plan, totals, canary_missed)

@@ -21,7 +21,7 @@ _NARRATIVE_MAX = 4000
 
 
 def arguments(job: Job, campaign: Path, shrink_s: float, jobs: int = 1) -> list[str]:
-    """Returns the `harness.cli.worker` arguments for a replay or shrink job. A shrink uses `jobs` labs or processes."""
+    """Returns the `harness.cli.worker` arguments for a replay or shrink job. A shrink uses up to `jobs` labs."""
     run = str(campaign / job.run)
     if job.kind == "replay":
         return ["command", "replay", run, "--json"]

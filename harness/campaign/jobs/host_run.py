@@ -1,4 +1,7 @@
-"""Checks a run on hosts after it has exited, writes its report, and compacts its folder if it passed.
+"""Turns a finished run into its outcome, writes its report, and compacts its folder if it passed.
+
+A run does this in its own process, with the verdict that it already has. Only a run that was killed or hung needs a
+separate check process.
 
 A run is *discarded* (`JobOutcome.lost`) if it has no verdict through no fault of the system: its process was killed or
 hung, the harness or the hosts failed, the disk was full, or the machine was suspended. The rules:
@@ -8,6 +11,7 @@ hung, the harness or the hosts failed, the disk was full, or the machine was sus
 3.  A run that is inconclusive because of the system itself is not discarded, since a successful rerun would hide the
     problem. The exception is a suspended run: a suspension makes boots slow and reports late, and makes hosts stop
     their servers.
+4.  A run that the campaign shortened counts as aborted if it was too short to test anything.
 
 Example: a run is killed in its fault phase. If two servers had led the same epoch by then, the run has failed.
 Otherwise it is discarded.
@@ -17,13 +21,17 @@ from __future__ import annotations
 
 import gzip
 import shutil
+import signal
 from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
 
+from onethrone.checker import failovers
 from onethrone.checker.history import HistoryError
-from onethrone.checker.results import UNCONFIRMED, Reason, format_duration
+from onethrone.checker.insufficient_testing import NO_CHANGE, NO_FAULT
+from onethrone.checker.leases.store_failovers import NO_STORE_FAILOVER
+from onethrone.checker.results import NOT_TESTED, UNCONFIRMED, Reason, format_duration
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage
@@ -34,10 +42,12 @@ from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem, fail
 from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
+from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.series import pool
+from onethrone.harness.series.child import exit_reason
 from onethrone.harness.series.process import Ending, ending_of
 
 COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml", "*.files")
@@ -48,27 +58,47 @@ HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
 """Reason codes that blame an inconclusive run on its hosts."""
 SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "disturbed"})
 """Reason codes that blame an inconclusive run on the system under test. Such a run is not discarded."""
+TOO_SHORT_REASONS = frozenset({*failovers.CODES, NOT_TESTED, NO_CHANGE.code, NO_FAULT.code, NO_STORE_FAILOVER.code})
+"""Reason codes that only say that a run tested too little."""
+ORPHAN_S = 3600
+"""Seconds after which a run that hangs while it saves its outcome ends itself, in case its controller has died."""
 
 
-def check_run(campaign: Path, folder: Path, ending: str, why: str) -> None:
+def check_own_run(folder: Path, code: int, verdict: Verdict | None) -> None:
+    """Saves the outcome of the run that this process has just executed, and that is about to exit with `code`."""
+    reported = ending_of(folder)
+    if reported.interrupted and not reported.stood_still_s:
+        ending, why = "aborted", reported.error
+    elif code in exit_codes.VERDICTS:
+        ending, why = "complete", ""
+    else:
+        ending, why = "failed", exit_reason(code, folder)
+    signal.alarm(ORPHAN_S)
+    # Finishing is quicker than a separate check. If this hangs, the controller's SIGKILL still works.
+    with signals.handled(signals.TERMINATING, lambda *_: None), warn_on_error(f"{folder}: cannot save the outcome"):
+        check_run(folder.parent.parent, folder, ending, why, verdict)
+
+
+def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verdict | None = None) -> None:
     """Checks the run in a job's folder, and saves the outcome there.
 
     Args:
-        ending: "complete"; "failed" if the run could not finish; or "aborted" if the campaign was interrupted.
+        ending: "complete"; "failed" if the run could not finish; or "aborted" if the campaign stopped it.
         why: Why the run did not complete, or empty if it did.
+        verdict: The run's verdict, if it is already known.
     """
-    plan = read_plan(campaign / PLAN)
-    job = read_spec(folder).job
+    plan, spec = read_plan(campaign / PLAN), read_spec(folder)
+    job = spec.job
     run = run_folder(folder)
     log = str((folder / "log").relative_to(campaign))
     problem = JobProblem(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
-    outcome, verdict, reported = JobOutcome(), None, ending_of(folder)
+    outcome, reported = JobOutcome(), ending_of(folder)
     if run is None or not _has_history(run):
         problem.why = why or "the run did not record a history"
     else:
         outcome.folder = problem.folder
         try:
-            verdict = recheck(run)
+            verdict = verdict or recheck(run)
         except (HistoryError, InvalidValue) as error:
             problem.why = why or f"the run's history cannot be checked: {error}"
     reasons = verdict.inconclusive if verdict else []
@@ -79,6 +109,8 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str) -> None:
         outcome.inconclusive, outcome.harness, outcome.lost = 1, [msgspec.structs.replace(problem, why=cause)], True
     elif verdict is None:
         outcome.inconclusive, outcome.harness = 1, [problem]
+    elif spec.is_shortened and ending == "complete" and _tested_too_little(verdict):
+        outcome.aborted = 1
     else:
         _record_verdict(verdict, plan, job, ending, problem, outcome)
     if run is not None and verdict is not None:
@@ -104,11 +136,15 @@ def _why_discarded(failure: str, reported: Ending, reasons: Sequence[Reason]) ->
     return by_hosts or None
 
 
+def _tested_too_little(verdict: Verdict) -> bool:
+    """Returns True if the run would make a campaign inconclusive, but only because too little happened in it."""
+    codes = {reason.code for reason in verdict.inconclusive}
+    return verdict.valid_in_campaign == "unknown" and codes <= TOO_SHORT_REASONS
+
+
 def _has_history(run: Path) -> bool:
-    """Returns True if the run's history file exists and is not empty. It is empty until the servers' programs are
-    known.
-    """
-    return (run / "history.jsonl").exists() and (run / "history.jsonl").stat().st_size > 0
+    """Returns True if the run has a history, plain or compacted. It is empty until the servers' programs are known."""
+    return any(path.exists() and path.stat().st_size > 0 for path in (run / "history.jsonl", run / "history.jsonl.gz"))
 
 
 def _record_verdict(

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 
+from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.process import exit_codes
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason
 from onethrone.harness.series.deadlines import RunDeadlines
-from onethrone.harness.series.process import RunProcess
+from onethrone.harness.series.process import RunProcess, ending_of
+from onethrone.harness.series.runner import DEADLINES
 
 CHECK_OUT = "check.out"
 """The file for the check process's standard output. It is separate because that process reads the run's output."""
@@ -21,6 +25,20 @@ def backoff_s(failures_in_a_row: int) -> float:
     return min(BACKOFF_MAX_S, BACKOFF_S * 2.0 ** min(failures_in_a_row, 10))
 
 
+def own_outcome(folder: Path, why: str) -> JobOutcome | None:
+    """Returns the outcome that a run saved before it exited, or None if the run needs a check process.
+
+    `why` is the reason for which the run was stopped, if it was. A run cannot know that reason, and takes every signal
+    for an abort. If that was wrong, for example because the run hung, its outcome is deleted.
+    """
+    outcome = outcomes.load(folder)
+    if outcome is None or not outcome.aborted or why == INTERRUPTED or not ending_of(folder).interrupted:
+        return outcome
+    with contextlib.suppress(OSError):
+        (folder / outcomes.FILE).unlink()
+    return None
+
+
 class JobLauncher:
     """Starts the child processes of a job. Each method takes a job folder that has a `job.json`, and raises OSError."""
 
@@ -30,16 +48,20 @@ class JobLauncher:
     def __init__(self, campaign: Path, plan: CampaignPlan) -> None:
         self._campaign, self._limits = campaign, plan.deadlines
 
-    def run(self, folder: Path, run: Plan, length_s: float) -> ChildProcess:
-        """Start a run on hosts, whose schedule is planned to take `length_s`."""
+    def run(self, folder: Path, run: Plan, length_s: float, *, may_download: bool = False) -> ChildProcess:
+        """Starts a run on hosts, whose schedule is planned to take `length_s`.
+
+        A run that `may_download` or build its system gets much longer to prepare its hosts.
+        """
         limits = self._limits
-        deadlines = RunDeadlines(length_s, limits.hosts_s, limits.slack_s, limits.check_s, limits.end_s)
-        # The check process writes the report.
-        return RunProcess(run, folder, folder, deadlines, report=False, ends_at_standstill=True)
+        hosts_s = max(limits.hosts_s, DEADLINES.hosts_s) if may_download else limits.hosts_s
+        deadlines = RunDeadlines(length_s, hosts_s, limits.slack_s, limits.check_s, limits.end_s)
+        return RunProcess(run, folder, folder, deadlines, in_campaign=True)
 
     def start_check(self, folder: Path, code: int, why: str) -> ChildProcess:
-        """Starts the process that checks a finished run. `code` is the run's exit code, and `why` the reason it was
-        stopped.
+        """Starts the process that checks a run that was killed or hung.
+
+        `code` is the run's exit code, and `why` the reason it was stopped.
         """
         if why:
             ending = "aborted" if why == INTERRUPTED else "failed"

@@ -144,12 +144,13 @@ class Notifier:
             self._state.append("announce", event=FIRST_FAILURE)
             self._start(FIRST_FAILURE)
 
-    def finish(self) -> None:
-        """Announce the end of the campaign, and wait until the call succeeds or gives up."""
-        self._wait()
+    def finish(self, within_s: float = DEADLINE_S) -> None:
+        """Announces the end of the campaign, and waits until the calls succeed, or for about `within_s` seconds."""
+        deadline_s = min(DEADLINE_S, max(ANSWER_S, within_s / 2))  # the first failure's call may still be going
+        self._wait(deadline_s)
         if END in self._events:
             self._start(END)
-            self._wait()
+            self._wait(deadline_s)
 
     def _is_failure_new(self) -> bool:
         """Returns True if the campaign has an unexpected failure, and no failure has been announced yet."""
@@ -166,10 +167,11 @@ class Notifier:
         except OSError as error:
             self._log(f"the webhook call failed: {error.strerror}")
 
-    def _wait(self) -> None:
+    def _wait(self, deadline_s: float = DEADLINE_S) -> None:
         """Waits for the webhook call in progress, if there is one, and logs an error if it failed."""
         if self._child is None:
             return
         child, self._child = self._child, None
+        child.allow(deadline_s, "calling the webhook")
         if code := child.wait():
             self._log(f"the webhook call failed: {child.why or exit_reason(code, self._state.folder / '.notify')}")

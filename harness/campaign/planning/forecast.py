@@ -21,7 +21,6 @@ from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
 from onethrone.checker.plural import plural
 from onethrone.checker.summary import Untestable
-from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning import rotation
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
@@ -200,22 +199,6 @@ def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
     """Yields one line per distinct reason, with the names that share it, such as "kill, pause: WHY"."""
     for why in dict.fromkeys(reasons.values()):
         yield f"{', '.join(name for name in reasons if reasons[name] == why)}: {why}"
-
-
-def refuse_if_too_short(expected: Forecast) -> None:
-    """Raise UsageError if a target would get no run on its hosts."""
-    late = [target for target in expected.targets if not target.runs]
-    if late:
-        needed_s = 60 * math.ceil(max(target.first_done_s for target in late) / 60)
-        raise UsageError(
-            "\n".join(
-                f"{target.name} would not complete a single run in {durations.text(expected.length_s)}: "
-                f"its first run would finish after about {durations.text(target.first_done_s)}"
-                for target in late
-            ),
-            remedy=f"Use --for {needed_s // 60}m or longer, or shorten the runs with --time-limit"
-            + (", or test fewer systems." if len(expected.targets) > 1 else "."),
-        )
 
 
 def summary(target: TargetForecast) -> str:

@@ -1,9 +1,9 @@
 """Checks a campaign's hosts and systems before it starts, so that problems show up at once instead of hours later.
 
-1.  Each ensemble is created or connected to, and inspected as for a run, once for each set of ports that the plan's
-    targets use. That also shows which fault types its hosts do not support.
-2.  Each system other than the built-in server gets a run without faults. That downloads its release, and shows that
-    its program is installed, that its servers elect a leader, and that we understand their logs.
+1.  The user's own hosts are inspected as for a run, once for each set of ports that the plan's targets use. That also
+    shows which fault types they do not support. All lab hosts are alike, so a single one answers that for all labs.
+2.  A system whose first run has to wait for its turn (`first_runs`) gets a run without faults. That downloads its
+    release, and shows that its program is installed, that its servers elect a leader, and that we can read their logs.
 
 An ensemble that becomes unusable later makes the campaign inconclusive (`harness.campaign.analysis.verdict`).
 """
@@ -14,30 +14,26 @@ import contextlib
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from pathlib import Path
 
-from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
+from onethrone.harness import HarnessError, HostError, UsageError
+from onethrone.harness.campaign.planning import first_runs
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, fault_sets_of, hosts_of, run_plan, runs_on
+from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan.options import NemesisPlan
-from onethrone.harness.plan.schema import host_names, system_of
+from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
 from onethrone.harness.runs.scheduling.run_schedule import Capabilities, usual_fault_types
-from onethrone.harness.series.child import last_line
 from onethrone.harness.series.runner import JOURNAL, RUNS, Series
-from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import ServerPort
-from onethrone.harness.terminal.printing import printable
 from onethrone.harness.terminal.progress import Progress, working
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule
 
 USUALLY_S = 10.0
 """About how long each check takes."""
-LINE_MAX = 200
-"""Maximum number of characters of a log line that an error quotes."""
 
 
 def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
@@ -48,34 +44,38 @@ def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
     consent.check_all(hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
     errors: list[UsageError] = []
     lacking: dict[str, str] = {}
+    inspected: dict[Hashable, Capabilities] = {}
     for ensemble in dict.fromkeys(plan.hosts.ensembles):
         log(f"checking the hosts of {ensemble}")
         try:
             with working(f"checking {ensemble}", usually_s=USUALLY_S):
-                lacking |= _check_ensemble(plan, ensemble)
+                lacking |= _check_ensemble(plan, ensemble, inspected)
         except (UsageError, HostError) as error:
-            errors.append(_with_location(f"[hosts] ensembles: {ensemble}", error))
+            errors.append(first_runs.with_location(f"[hosts] ensembles: {ensemble}", error))
     _raise_combined(errors)
     return lacking
 
 
-def _check_ensemble(plan: CampaignPlan, ensemble: str) -> dict[str, str]:
+def _check_ensemble(plan: CampaignPlan, ensemble: str, inspected: dict[Hashable, Capabilities]) -> dict[str, str]:
     """Inspects one ensemble's hosts, and returns the unsupported fault types, each with the reason.
 
-    Raises UsageError or HostError if the hosts are unusable, or support no fault type of some fault set.
+    `inspected` caches what hosts support. Raises UsageError or HostError if the hosts are unusable, or support no fault
+    type of some fault set.
     """
-    seen: dict[tuple[ServerPort, ...], Capabilities] = {}
     lacking: dict[str, str] = {}
     for target in (target for target in plan.targets if runs_on(plan, target, ensemble)):
         runs = [run_plan(plan, hosts_of(plan, ensemble), target, name, 0, "") for name in fault_sets_of(plan, target)]
         system = system_of(runs[0])
-        ports = tuple(system.profile().ports)
-        if ports not in seen:
-            with open_cluster(runs[0], Progress(quiet=True)) as cluster:
-                seen[ports] = {host: cluster.capabilities[host] for host in cluster.servers}
+        key: Hashable = ensemble, tuple(system.profile().ports)
+        probe = runs[0]
+        if is_lab(plans.spec_of(plan, ensemble)):
+            key, probe = "lab", Plan(hosts=hosts_of(plan, ensemble, servers=1))
+        if key not in inspected:
+            with open_cluster(probe, Progress(quiet=True)) as cluster:
+                inspected[key] = {host: cluster.capabilities[host] for host in cluster.servers}
         for run in runs:
             fault_types = run.nemesis.faults or usual_fault_types(system)
-            reasons = dict(_unsupported_fault_types(fault_types, seen[ports]))
+            reasons = dict(_unsupported_fault_types(fault_types, inspected[key]))
             if len(reasons) == len(set(fault_types)):
                 raise UsageError(
                     "\n".join(reasons.values()), remedy="Remove the fault set that contains only these fault types."
@@ -92,24 +92,21 @@ def _unsupported_fault_types(fault_types: Sequence[str], capabilities: Capabilit
                 yield fault_type, f"{host} does not support {fault_type} faults: {why}"
 
 
-def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None]) -> None:
-    """Checks that each target except the built-in server starts on each of its ensembles, with a run without faults.
+def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None], *, all_targets: bool = False) -> None:
+    """Checks with a run without faults that the targets start whose first runs have to wait, or `all_targets`.
 
     Raises UsageError with every target whose servers do not start.  Only the folders of such runs stay in `results`.
     """
-    errors, with_fast_variant = [], {target.fast_variant_of for target in plan.targets}
+    errors = []
     for ensemble in dict.fromkeys(plan.hosts.ensembles):
-        for target in plan.targets:
-            if target.name in with_fast_variant:  # checking its fast variant is enough
-                continue
-            may_not_start = target.applications or not registry.is_simulated(target.system_name)
-            if runs_on(plan, target, ensemble) and may_not_start:
+        for target in first_runs.in_doubt(plan, ensemble):
+            if all_targets or target not in first_runs.starting_at_once(plan, ensemble):
                 log(f"checking that {target.name} starts on {ensemble}")
                 try:
                     with _scratch_folder(results) as folder, working("checking that the servers start"):
                         _start(plan, target, ensemble, folder)
                 except (UsageError, HarnessError) as error:
-                    errors.append(_with_location(f"{target.name} cannot run on {ensemble}", error))
+                    errors.append(first_runs.with_location(f"{target.name} cannot run on {ensemble}", error))
     _raise_combined(errors)
 
 
@@ -132,17 +129,8 @@ def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> N
     )
     with Series(folder, "check", Progress(quiet=True)) as series:
         record = series.run(run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s)), no_faults)
-    if record.failure:
-        lines = [record.failure, _last_logged_line(folder / record.run)]
-        raise UsageError("\n".join(filter(None, lines)), remedy=record.remedy)
-
-
-def _last_logged_line(run: Path) -> str | None:
-    """Quotes the last line of a server's log, which usually says why it did not start. Returns None without logs."""
-    for log in sorted(path for path in run.glob("*/*") if path.suffix in (".log", ".out")):
-        if line := last_line(log):
-            return f"{log.relative_to(run)} ends with: {printable(line[:LINE_MAX])}"
-    return None
+    if error := first_runs.start_error(record, folder):
+        raise error
 
 
 @contextlib.contextmanager
@@ -167,15 +155,6 @@ def _scratch_folder(results: Path) -> Iterator[Path]:
         if not existed:
             with contextlib.suppress(OSError):  # it may hold this run, or another command's
                 results.rmdir()
-
-
-def _with_location(where: str, error: UsageError | HarnessError) -> UsageError:
-    """Returns a UsageError with the error's message, in which each line is prefixed with `where`."""
-    if isinstance(error, UnusableHosts):
-        problems = error.problems
-    else:
-        problems = (f"{error.host}: {error.message}" if isinstance(error, HostError) else error.message).splitlines()
-    return UsageError("\n".join(f"{where}: {problem}" for problem in problems), remedy=error.remedy)
 
 
 def _raise_combined(errors: Sequence[UsageError]) -> None:

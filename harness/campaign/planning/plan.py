@@ -702,7 +702,7 @@ def with_sufficient_length(plan: CampaignPlan, target: Target) -> Target:
         return msgspec.structs.replace(target, limit_s=length_s) if length_s > default_s else target
     recovery_s = generated_schedule.recovery_phase_s(run_schedule.run_op_value(run, system, ensemble_of(run)))
     length_s = min(max(default_s, 10.0 * math.ceil(RECOVERIES_PER_RUN * recovery_s / 10)), WEEK_S)
-    while length_s < DAY_S and _why_too_short(run.replace(time=TimePlan(limit_s=length_s))):
+    while length_s < DAY_S and why_too_short(run.replace(time=TimePlan(limit_s=length_s))):
         length_s *= 2
     return target if length_s == default_s else msgspec.structs.replace(target, limit_s=length_s)
 
@@ -894,7 +894,7 @@ def _too_slow(plan: CampaignPlan) -> Iterator[Problem]:
             yield Problem("", f"target {target.name}", error.text)
 
 
-def _why_too_short(run: Plan) -> str | None:
+def why_too_short(run: Plan) -> str | None:
     """Returns the error message if no schedule fits into the run's length, or None if the run is long enough."""
     try:
         run_schedule.generate(run.replace(nemesis=NemesisPlan()), system_of(run), set())
@@ -909,7 +909,7 @@ def _too_short(plan: CampaignPlan, target: Target, limit_is_option: bool) -> lis
     The failover deadline determines how long a recovery phase is.
     """
     problems = []
-    if (run := any_run(plan, target)) is not None and (why := _why_too_short(run)):
+    if (run := any_run(plan, target)) is not None and (why := why_too_short(run)):
         table = "" if target.limit_s or limit_is_option else "time"
         key = "--time-limit" if limit_is_option and not target.limit_s else "limit_s"
         problems.append(Problem(table, f"{key}, for target {target.name}", why))

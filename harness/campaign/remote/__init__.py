@@ -5,7 +5,7 @@ them. On each worker, the controller has a *runner*: a process that starts the s
 would, in a scratch folder. Once a second the controller sends new jobs to the runner. The reply has the folders of
 finished jobs, and says whether the machine can take more.
 
-    controller -- machines -- Dask's scheduler -- Dask's worker: relay -- runner -- a run, then its check process
+    controller -- machines -- Dask's scheduler -- Dask's worker: relay -- runner -- a run
 
     machines    the controller's side: tracks every worker, and makes a remote job look like a local child process
     relay       the two functions that run inside a Dask worker

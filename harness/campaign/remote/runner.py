@@ -23,7 +23,7 @@ import msgspec
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.jobs import outcome as outcomes
-from onethrone.harness.campaign.jobs.launcher import JobLauncher, backoff_s
+from onethrone.harness.campaign.jobs.launcher import JobLauncher, backoff_s, own_outcome
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.remote.messages import (
     Finished,
@@ -114,7 +114,7 @@ def _answer(root: Path, replies: BinaryIO, lease_s: float) -> NoReturn:
 
 @dataclass
 class _Job:
-    """A job on this machine, with its current child process: first the run, then the check process."""
+    """A job on this machine, with its current child process: the run, and then a check process if it needs one."""
 
     child: ChildProcess
     ending: tuple[int, str] | None = None
@@ -184,11 +184,12 @@ class JobRunner:
                     self._hand_back(folder, f"the run's files could not be read or written: {error.strerror}")
 
     def _on_exit(self, job: _Job, folder: Path, code: int) -> None:
-        """Starts the check process when a run exits. When the check exits, packs the job's files for the controller."""
+        """Packs a job's files for the controller. If the run has not checked itself, starts a check process first."""
         if job.ending is None:
             job.ending = code, job.child.why
-            job.child = self._launcher.start_check(folder, *job.ending)
-            return
+            if own_outcome(folder, job.child.why) is None:
+                job.child = self._launcher.start_check(folder, *job.ending)
+                return
         if outcome := outcomes.load(folder):  # without an outcome, the controller checks the run
             self._pool.finished(outcome.starved)
             if outcome.harness and not outcome.folder:
@@ -253,7 +254,7 @@ def check(campaign: Path) -> int:
                 raise UsageError(
                     why, remedy="To skip this fault type on all workers, add it to [hosts] unsupported_faults."
                 )
-        host_check.start_systems(plan, campaign / "check", lambda _: None)
+        host_check.start_systems(plan, campaign / "check", lambda _: None, all_targets=True)
     except (UsageError, HarnessError) as error:
         problem = str(error)
     except OSError as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,10 +17,13 @@ from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.planning.plan import CampaignPlan, Shrink, from_document
+from onethrone.harness.campaign.planning.plan import CampaignPlan, Shrink, from_document, with_hosts
+from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
+from onethrone.harness.series import lab_grant
+from onethrone.harness.series.child import ChildProcess
 
 PLAN = from_document({"hosts": {"ensembles": ["lab:3"]}, "targets": [{"system": "etcd"}, {"system": "zookeeper"}]})
 SHRUNK = ShrunkOnHosts("epochs", "etcd", 3, 1, 17, ["kill"], "runs/x/1", 2, 1, 3, 3, 9, 200.0, whole=True)
@@ -130,10 +134,36 @@ def test_a_failure_that_did_not_come_back_gets_the_next_run_that_has_it_until_it
     assert fail(state, "etcd", "lost-write") is None
 
 
+def stand_in(folder: Path) -> ChildProcess:
+    """A child process that lives until it is stopped."""
+    return ChildProcess(["command", "serve", "--port", "0", "--results", str(folder)], folder, end_s=5)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("jobs", "granted"), [(2, 1), (4, 2)])
+def test_the_first_failure_is_shrunk_at_once_and_within_the_limit_of_labs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, jobs: int, granted: int
+) -> None:
+    plan = with_hosts(PLAN, jobs=jobs)
+    controller = Controller(tmp_path, plan, SessionClock(3600), lambda _: None)
+    monkeypatch.setattr(controller, "_child", lambda *_: stand_in(tmp_path))
+    fail(controller.state, "etcd", "lost-write")  # zookeeper has had no run yet
+    try:
+        controller._assign_all()
+        first, *others = [worker for worker in controller.workers if worker.child]
+        assert (first.is_shrinking, first.labs, len(others)) == (True, granted, jobs - granted)
+        if granted > 1:
+            monkeypatch.setattr(os, "environ", lab_grant.environment(tmp_path / "failures/g1/shrink"))
+            assert lab_grant.granted_labs() == granted
+    finally:
+        controller._stop_all_and_wait()
+        controller.state.close()
+
+
 def session(folder: Path, plan: CampaignPlan) -> FollowUp:
     """Resume the campaign with no time at all, and return what it then says of its first failure."""
     (folder / "campaign.toml").write_text(plan.to_toml())
-    totals = Controller(folder, plan, 0.0, lambda _: None).run()
+    totals = Controller(folder, plan, SessionClock(0.0), lambda _: None).run()
     assert (totals.stop_reason, totals.pending) == (TIME_UP, {})
     return host_shrink.last_result(next(iter(totals.groups.values())))
 

@@ -6,6 +6,7 @@ import gzip
 import os
 import re
 import signal
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,7 @@ from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, Target
+from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.series.child import ChildProcess
 from onethrone.harness.terminal.printing import printable
 from tests.checker.history_builder import HistoryBuilder
@@ -236,7 +238,7 @@ def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_righ
     """Whoever killed it: the campaign, the kernel for want of memory, or a person."""
     plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)), heal_after_s=30.0)
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
-    controller = Controller(tmp_path, plan, 60.0, lambda _: None)
+    controller = Controller(tmp_path, plan, SessionClock(60.0), lambda _: None)
     worker = controller.workers[0]
     worker.pending = controller.state.next_run(worker.name)
     worker.started_at = began = controller._clock.now()
@@ -255,7 +257,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     """As when a login session ends."""
     plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)))
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
-    controller = Controller(tmp_path, plan, 60.0, lambda _: None)
+    controller = Controller(tmp_path, plan, SessionClock(60.0), lambda _: None)
     worker = controller.workers[0]
     worker.child = child = ChildProcess(
         ["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=600
@@ -275,6 +277,29 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
             worker.child = None
     finally:
         controller._stop_all_and_wait()
+        controller.state.close()
+
+
+@pytest.mark.parametrize(
+    ("late_s", "why", "is_killed"), [(5, "", False), (15, "interrupted", False), (30, "interrupted", True)]
+)
+def test_a_run_that_outlasts_the_campaign_is_stopped_and_then_killed(
+    late_s: float, why: str, is_killed: bool, tmp_path: Path
+) -> None:
+    plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)))
+    controller = Controller(tmp_path, plan, SessionClock(600, time.monotonic() - 600 - late_s), lambda _: None)
+    argv = ["command", "serve", "--port", "0", "--results", str(tmp_path)]
+    controller.workers[0].child = child = ChildProcess(argv, tmp_path, end_s=600)
+    os.kill(child.pid, signal.SIGSTOP)
+    os.waitpid(child.pid, os.WUNTRACED)  # from now on it outlives SIGTERM
+    try:
+        controller._check_clock()
+        assert child.why == why
+        until(lambda: (child.poll() is not None) == is_killed, "it is killed", 20)
+    finally:
+        if child.poll() is None:
+            child.kill()
+        child.wait()
         controller.state.close()
 
 

@@ -18,6 +18,7 @@ from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.outputs import markdown, report
+from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.campaign.state import CampaignState
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, finish_run, first_run
 from tests.support.paths import HISTORIES
@@ -175,7 +176,7 @@ def test_an_aborted_run_is_the_next_to_run_once_and_takes_no_turn(state: Campaig
 
 
 @pytest.mark.parametrize("killed", ["before it was planned", "before it began", "while it ran"])
-def test_a_resumed_campaign_makes_the_repeat_even_if_its_time_is_up(
+def test_a_resumed_campaign_makes_the_repeat_while_it_has_time(
     tmp_path: Path, killed: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     state = CampaignState(fake_campaign(tmp_path / "nightly"), PLAN_OF_ONE, lambda _: None)
@@ -187,17 +188,36 @@ def test_a_resumed_campaign_makes_the_repeat_even_if_its_time_is_up(
         finish_run(state, state.waiting.pop().job, GOOD, "aborted")
     state.close()
 
-    controller = Controller(state.folder, PLAN_OF_ONE, 0.0, lambda _: None)
+    controller = Controller(state.folder, PLAN_OF_ONE, SessionClock(60.0), lambda _: None)
     try:
         controller._recover()
-        controller._halt(TIME_UP)
         (repeat,) = controller.state.waiting
         assert (repeat.job.repeats, repeat.job.seed) == (first.id, first.seed)
-        assert controller._follow_ups_left()
         assert controller._is_ready(repeat, controller.workers[0], 1.0)
-        assert decide(PLAN_OF_ONE, controller.state.totals).valid == "unknown"
+        controller._halt(TIME_UP)
+        assert not controller._is_ready(repeat, controller.workers[0], 1.0)
     finally:
         controller.state.close()
+
+
+@pytest.mark.parametrize(
+    ("is_shortened", "has_faults", "word"),
+    [(True, False, "aborted"), (False, False, "inconclusive"), (True, True, "passed")],
+)
+def test_a_shortened_run_that_tested_nothing_counts_as_nothing(
+    state: CampaignState, is_shortened: bool, has_faults: bool, word: str
+) -> None:
+    text = GOOD if has_faults else GOOD.replace('"evidence"', '"ignored"')
+    assert finish_run(state, first_run(state), text, is_shortened=is_shortened).word == word
+
+
+def test_a_run_that_the_campaign_had_no_time_to_check_makes_it_inconclusive(state: CampaignState) -> None:
+    finish_run(state, first_run(state), GOOD)
+    job = first_run(state)
+    state.append("over", why=TIME_UP)
+    assert decide(state.plan, state.totals).valid is True
+    state.append("end", id=job.id, code=-9, why="interrupted")
+    assert job.id in decide(state.plan, state.totals).inconclusive[0]
 
 
 def test_coverage_that_cannot_be_counted_does_not_cost_the_verdict(

@@ -19,6 +19,7 @@ import pytest
 
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import TIME_UP
+from onethrone.harness.campaign.jobs.launcher import CHECK_OUT
 from onethrone.harness.campaign.planning.plan import load
 from onethrone.harness.cli.campaign import _create_folder
 from onethrone.harness.cli.commands import main
@@ -133,6 +134,12 @@ def test_a_campaign_that_is_killed_before_its_first_session_can_be_read_and_resu
     assert totals(campaign).sessions == 0
     onethrone("campaign", "--resume", campaign, "--for", "1s")
     assert (totals(campaign).sessions, totals(campaign).stop_reason) == (1, TIME_UP)
+
+
+def test_a_run_that_ends_by_itself_needs_no_check_process(campaign_folder: Path) -> None:
+    ended = [entry["id"] for entry in entries(campaign_folder, "end") if not entry["why"]]
+    assert "h00001" in ended
+    assert not [name for name in ended if (campaign_folder / "runs" / name / CHECK_OUT).exists()]
 
 
 # ---- it is killed --------------------------------------------------------------------------------------------------

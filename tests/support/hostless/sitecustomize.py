@@ -22,7 +22,7 @@ def simulate_plan(folder: Path, results: Path, request: object) -> Any:
     settings, parameters = SimulatorSettings(duration_s=35.0), SimulationParameters(fault_types=plan.nemesis.faults)
     recipe = RunRecipe(plan.seed or 0, 3, None, plan.ensemble.bug, settings, parameters)
     run, _ = recipe.run_and_save(results, folder.name)
-    return exit_codes.for_verdict(run.valid), process.Ending()
+    return exit_codes.for_verdict(run.valid), process.Ending(), None
 
 
 if "run" in sys.orig_argv:

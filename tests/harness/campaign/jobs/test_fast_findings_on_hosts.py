@@ -50,7 +50,7 @@ while True:
     time.sleep(0.2)
 """
 PLAN = """
-length = "70s"
+length = "200s"
 fault_sets = { partitions = ["partition"] }
 shrink = { share = 0 }
 time = { limit_s = 40, speedup = 1.5 }

@@ -16,6 +16,7 @@ from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.outputs.markdown import markdown
 from onethrone.harness.campaign.planning import host_check
 from onethrone.harness.campaign.planning.plan import from_document, load
+from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.campaign.state import CampaignState
 from tests.support.outputs import command
 from tests.support.paths import ROOT
@@ -139,10 +140,10 @@ def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
     plan = from_document({"targets": [{"system": "etcd"}]})
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     lines: list[str] = []
-    controller = Controller(tmp_path, plan, 20.0, lines.append)
+    controller = Controller(tmp_path, plan, SessionClock(20.0), lines.append)
     controller.state.append("count", id=controller.state.next_run("lab:5").job.id, runs={"valid": 1})
     controller.run()
-    assert any("the next run would take about 2 min 12 s" in line for line in lines)
+    assert any("even the shortest run would take about 32 s" in line for line in lines)
 
 
 def test_our_own_server_gets_the_canary_when_it_is_named(capsys: Capture) -> None:
@@ -178,11 +179,11 @@ def test_options_override_a_plan(capsys: Capture) -> None:
 
 def test_a_target_without_time_for_a_run_is_refused_with_a_length_that_suffices(capsys: Capture) -> None:
     systems = ("--system", "onethrone", "--system", "etcd", "--speedup", "1", "--time-limit", "60")
-    code, _, err = command(capsys, "campaign", *systems, "--for", "200s")
+    code, _, err = command(capsys, "campaign", *systems, "--jobs", "1", "--for", "90s")
     assert code == 254
-    assert err.startswith("onethrone: etcd would not complete a single run in 3 min 20 s")
-    assert "--for 4m or longer" in err
-    assert [target["runs"] for target in dry_run(capsys, *systems, "--for", "4m")["targets"]] == [1, 1]
+    assert err.startswith("onethrone: etcd would not complete a single run in 90 s")
+    assert "--for 2m or longer" in err
+    dry_run(capsys, *systems, "--jobs", "1", "--for", "2m")
     assert not list(Path().iterdir())
 
 
@@ -213,7 +214,7 @@ def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Pa
         ("--system thing.toml", "there is no such system file"),
         ("--system etcd --for 6mins", "onethrone: --for '6mins': expected a duration"),
         ("--system nats --time-limit 30", "--time-limit, for target nats: 30 s is too short"),
-        ("--init --system nats --for 1m", "would not complete a single run"),
+        ("--init --system nats --for 30s", "would not complete a single run"),
     ],
 )
 def test_what_cannot_work_is_refused_and_leaves_nothing(words: str, reason: str, capsys: Capture) -> None:

@@ -1,0 +1,156 @@
+"""Fits a campaign into its length: how long each run may be, and when everything is stopped.
+
+Runs are planned to finish by the end of the campaign. The *grace period* after that, a minute or 5 % of the length, is
+for whatever took longer than planned, and for the report. For `--for 10m`:
+
+    10:00   no more runs start
+    10:10   the runs and shrinks that are still going are stopped
+    10:25   those that have not exited are killed, and a check process reads what their runs recorded
+    10:42   those checks are killed too, and the report is written
+
+The rules for the time limit of a run:
+
+1.  A run that would not finish in time gets a shorter limit. It does not start if even the shortest schedule is too
+    long. A campaign is refused if some target would get no run at all.
+2.  Targets that wait for their first run on the same hosts share the time that is left.
+3.  Until a run of the target has shown how long it takes, a run gets at most half of the time that is left. This
+    allows for a slow boot, and leaves a short campaign time to shrink a failure.
+4.  If the time after a run would be too short for another run, the run gets that time too.
+
+The last two rules do not apply if the user has set the time limit.
+"""
+
+from __future__ import annotations
+
+import math
+import statistics
+import time
+from collections import deque
+from functools import cached_property
+
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.first_runs import labs_at_start
+from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
+from onethrone.harness.campaign.planning.rotation import targets_on
+from onethrone.harness.formats import durations
+from onethrone.harness.plan.schema import system_of, time_limit_s
+from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
+from onethrone.harness.systems import registry
+from onethrone.nemesis.generator import MIN_DURATION_S
+
+GRACE_MIN_S, GRACE_SHARE = 60.0, 0.05
+STOP, KILL, ABANDON_CHECKS, EXIT = 1 / 6, 5 / 12, 0.7, 0.9
+"""When each step of the shutdown is due, as a share of the grace period."""
+SETUP_MAX_S = 45.0
+"""If a run spent longer than this outside its history, it downloaded or built something that later runs will reuse."""
+RECENT_RUNS = 5
+"""Number of runs from which the overhead of the next run is estimated."""
+LENGTH_STEP = 1.2
+"""The shortest schedule is searched in steps of this factor."""
+
+
+class SessionClock:
+    """The time that a session has left. Time in which the machine was suspended does not count."""
+
+    def __init__(self, length_s: float, started_at: float | None = None) -> None:
+        """`started_at` is when the command started, on the monotonic clock. The default is now."""
+        self.length_s = length_s
+        self._started_at = time.monotonic() if started_at is None else started_at
+
+    def elapsed_s(self) -> float:
+        """Returns the seconds since the command started."""
+        return time.monotonic() - self._started_at
+
+    def left_s(self, step: float = 0.0) -> float:
+        """Returns the seconds until the time is up, or until a step of the shutdown such as `STOP` is due."""
+        grace_s = max(GRACE_MIN_S, GRACE_SHARE * self.length_s)
+        return self.length_s + step * grace_s - self.elapsed_s()
+
+
+class RunLength:
+    """Chooses the time limits of one target's runs on one ensemble, and learns how much longer than that they take.
+
+    Attributes:
+        usual_s: The time limit of a run that has all the time it needs.
+    """
+
+    def __init__(self, plan: CampaignPlan, target: Target) -> None:
+        run = plans.any_run(plan, target)
+        assert run is not None, "a validated plan has hosts for every target"
+        self._run = run
+        self.usual_s = time_limit_s(run, system_of(run))
+        self._is_set_by_user = bool(plan.time.limit_s)
+        self._overheads_s: deque[float] = deque(maxlen=RECENT_RUNS)
+
+    @cached_property
+    def shortest_s(self) -> float:
+        """About the shortest time limit that has room for a fault and the recovery from it."""
+        limit_s = MIN_DURATION_S
+        while limit_s < self.usual_s and plans.why_too_short(self._run.with_key("time.limit_s", limit_s)):
+            limit_s = float(math.ceil(limit_s * LENGTH_STEP))
+        return min(limit_s, self.usual_s)
+
+    @property
+    def overhead_s(self) -> float:
+        """The seconds by which the next run is expected to outlast its time limit."""
+        return max(OVERHEAD_S / 2, statistics.median_high(self._overheads_s or [OVERHEAD_S]))
+
+    def record(self, limit_s: float, history_s: float, took_s: float) -> None:
+        """Learns from a run that followed its schedule to the end. `history_s` is the length of its history."""
+        self._overheads_s.append(min(took_s, history_s + SETUP_MAX_S) - limit_s)
+
+    def fits(self, left_s: float) -> bool:
+        """Returns True if a run can finish within `left_s` seconds, if necessary with a shorter time limit."""
+        available_s = left_s - self.overhead_s
+        return available_s >= self.usual_s or available_s >= self.shortest_s
+
+    def limit_s(self, left_s: float, turns: int = 1, extra_s: float = 0.0) -> float:
+        """Returns the time limit for a run that starts `left_s` seconds before the time is up.
+
+        Args:
+            turns: The number of runs, including this one, that have to share that time one after the other.
+            extra_s: The seconds by which this run should be longer than usual.
+        """
+        wanted_s = self.usual_s + extra_s
+        if not (self._overheads_s or self._is_set_by_user):
+            turns = max(turns, 2)
+        available_s = float(math.floor(left_s / turns - self.overhead_s))
+        if available_s < wanted_s:
+            return max(self.shortest_s, available_s)
+        if turns == 1 and not self._is_set_by_user and not self.fits(available_s - wanted_s):
+            return available_s
+        return wanted_s
+
+
+def refuse_if_too_short(plan: CampaignPlan) -> None:
+    """Raises UsageError if some target would get no run, even if every run were as short as possible."""
+    lengths = {target.name: RunLength(plan, target) for target in plan.targets}
+    if _first_runs_done_s(plan, {name: length.usual_s for name, length in lengths.items()}) is None:
+        return  # this spares the search for the shortest schedules
+    late = _first_runs_done_s(plan, {name: length.shortest_s for name, length in lengths.items()})
+    if late is None:
+        return
+    problems = [
+        f"{name} would not complete a single run in {durations.text(plan.length_s)}: "
+        f"even the shortest possible run would finish after about {durations.text(done_s)}"
+        for name, done_s in late.items()
+    ]
+    minutes = math.ceil(max(late.values()) / 60)
+    fewer = ", or test fewer systems" if len(plan.targets) > 1 else ""
+    raise UsageError("\n".join(problems), remedy=f"Use --for {minutes}m or longer{fewer}.")
+
+
+def _first_runs_done_s(plan: CampaignPlan, limits_s: dict[str, float]) -> dict[str, float] | None:
+    """Maps each target whose first run would finish too late to that time. Returns None if all would be in time."""
+    done_s: dict[str, float] = {}
+    for ensemble in plan.hosts.ensembles:
+        targets = targets_on(plan, ensemble)
+        self_test = [target for target in targets if registry.is_simulated(target.system_name)][:1]
+        free_at_s = [0.0] * max(1, labs_at_start(plan, ensemble))
+        for position, target in enumerate([*self_test, *targets]):
+            lab = free_at_s.index(min(free_at_s))
+            free_at_s[lab] += limits_s[target.name] + OVERHEAD_S
+            if position >= len(self_test):
+                done_s[target.name] = min(free_at_s[lab], done_s.get(target.name, math.inf))
+    return {name: time_s for name, time_s in done_s.items() if time_s > plan.length_s} or None
