@@ -240,7 +240,6 @@ class Controller:
                 self._poll_child(worker)
         # A worker on a remote machine exists only for the duration of its job.
         self.workers = [worker for worker in self.workers if worker.child or not worker.machine]
-        self._take_back_labs()
         self._assign_all()
         self._assign_to_machines()
         self._write_report()
@@ -368,10 +367,10 @@ class Controller:
             lab_grant.write(self._folder_of(shrink.pending.job), labs)
             shrink.labs = labs
 
-    def _take_back_labs(self) -> None:
-        """Reduces the labs of any shrink that has more than its pool now allows in all."""
+    def _take_back_a_lab(self) -> None:
+        """Takes a lab away from each shrink that has several, because the machine is short of CPU time."""
         for worker in self.workers:
-            if worker.pool is not None and worker.is_shrinking and worker.labs > max(1, worker.pool.size):
+            if worker.is_shrinking and worker.labs > 1:
                 self._grant_labs(worker, worker.labs - 1)
 
     def _assign_to_machines(self) -> None:
@@ -693,6 +692,8 @@ class Controller:
         self.state.count(pending.job, outcome)
         if worker.pool is not None:
             worker.pool.finished(outcome.starved)
+            if outcome.starved and not self.plan.hosts.jobs:
+                self._take_back_a_lab()
         if pending.job.is_run:
             shared = worker.shared
             if not outcome.harness or outcome.failed:

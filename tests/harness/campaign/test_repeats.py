@@ -11,6 +11,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
+from onethrone.checker.history import encode
 from onethrone.harness.campaign.analysis.results import read as read_results
 from onethrone.harness.campaign.analysis.totals import TIME_UP, read_totals
 from onethrone.harness.campaign.analysis.verdict import decide
@@ -20,6 +21,7 @@ from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.outputs import markdown, report
 from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.campaign.state import CampaignState
+from tests.checker.history_builder import HistoryBuilder
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, finish_run, first_run
 from tests.support.paths import HISTORIES
 
@@ -28,6 +30,20 @@ def history(name: str = "good-run", **end: Any) -> str:
     """A recorded history, with these fields in its last op."""
     *ops, last = map(json.loads, (HISTORIES / f"{name}.jsonl").read_text().splitlines())
     return "".join(f"{json.dumps(op)}\n" for op in [*ops, last | {"value": last["value"] | end}])
+
+
+def without_faults() -> str:
+    builder = HistoryBuilder(3)
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.create(1, at=1.0)
+    for at, phase in enumerate(("storm", "majority", "everyone"), 2):
+        builder.phase(phase, at=at)
+    builder.create(2, at=3.5)
+    builder.create(3, at=4.5)
+    for host in ("n1", "n2", "n3"):
+        builder.read_all(host, [[1, 3]], at=5.0)
+    builder.end(at=6.0)
+    return b"".join(map(encode, builder.ops)).decode()
 
 
 GOOD, VIOLATED = history(), history("bad-two-leaders-in-one-epoch", hindered={"n1": "its port is closed"})
@@ -207,7 +223,7 @@ def test_a_resumed_campaign_makes_the_repeat_while_it_has_time(
 def test_a_shortened_run_that_tested_nothing_counts_as_nothing(
     state: CampaignState, is_shortened: bool, has_faults: bool, word: str
 ) -> None:
-    text = GOOD if has_faults else GOOD.replace('"evidence"', '"ignored"')
+    text = GOOD if has_faults else without_faults()
     assert finish_run(state, first_run(state), text, is_shortened=is_shortened).word == word
 
 
