@@ -340,7 +340,8 @@ def test_servers_that_crash_at_each_start_get_one_boot_and_in_the_end_one_deadli
             builder.started(host, at=second + offset_s)
             builder.add(host, "info", "stopped", {"how": "exit", "code": 1}, at=second + offset_s + 0.9)
     outcome, ended_s = ending(builder, 2.0)
-    assert (outcome, ended_s) == (DEADLINE_PASSED, pytest.approx(end_s, abs=0.6))
+    assert outcome == DEADLINE_PASSED
+    assert ended_s == pytest.approx(end_s, abs=0.6)
 
 
 def test_a_second_leader_and_a_crash_are_alarms_but_a_kill_and_an_election_are_not() -> None:

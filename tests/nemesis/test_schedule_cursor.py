@@ -183,7 +183,8 @@ def test_a_wrong_condition_is_named(wrong: Schedule, message: str) -> None:
 @pytest.mark.parametrize("seed", range(12))
 def test_the_remaining_faults_can_be_skipped_from_anywhere_and_leave_a_schedule_that_repeats_the_run(seed: int) -> None:
     rng, cursor = random.Random(seed), ScheduleCursor(generate(seed, 5, 60.0))
-    steps, skip_from, is_skipped, waited_s = [], rng.randrange(3, 40), False, 0.0
+    steps: list[tuple[str, float]] = []
+    skip_from, is_skipped, waited_s = rng.randrange(3, 40), False, 0.0
     while (entry := cursor.next) is not None:
         if len(steps) >= skip_from and cursor.skip_remaining_faults():
             assert not is_skipped
