@@ -826,7 +826,8 @@ def long_partition(script: ScenarioScript) -> None:
 @scenario(Sign.WHOLE_DEADLINE, lasts_long=True, among=Among.SERVERS)
 def gray_failure(script: ScenarioScript) -> None:
     """One server or link is degraded for longer than the failover deadline, while a majority stays healthy."""
-    gray = [template for template in templates.others() if _is_gray(template)]
+    possible = script.suited(templates.others())  # two servers have no bridge, for example
+    gray = [template for template in templates.others() if _is_gray(template) and template in possible]
     if not (template := next(templates.pool(script.rng, gray, script.context.independent_fault_types), None)):
         raise Impossible(("partition",))
     script.add(_pick_fault(script, template))
