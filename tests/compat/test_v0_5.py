@@ -336,6 +336,7 @@ def test_campaign_gets_the_same_summary_again(old: Path, tmp_path: Path) -> None
     onethrone("report", campaign).expect(0)
     new = json.loads((campaign / "summary.json").read_bytes())
     assert key_paths(saved) - key_paths(new) == set()
+    saved["runs"]["runs"] -= saved["runs"]["aborted"]  # since 0.6, no output counts an aborted run as a run
     assert (new["runs"], new["failures"][0]["guarantee"]) == (saved["runs"], "unique-leader")
     search = shrink_file.load(campaign / "failures/g1/small")
     assert search is not None

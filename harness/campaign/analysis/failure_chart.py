@@ -90,6 +90,7 @@ def chart(timeline: Timeline, explanation: Explanation) -> FailureChart | None:
 
 def _roles(timeline: Timeline, host: str, period: _Period) -> list[ChartBar]:
     """Returns a bar for each role that the host had in the period."""
+    changes: list[tuple[int, tuple[str, str]]]
     if host in timeline.candidates:
         changes = [(each.time, (_CANDIDATE_STYLES[each.doing], each.doing)) for each in timeline.candidate_states(host)]
     else:
