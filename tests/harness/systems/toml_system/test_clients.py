@@ -144,9 +144,12 @@ SPIN = "i=0; while test $i -lt 15000; do i=$((i + 1)); done"
     ],
     ids=["cheap driver", "driver that starts processes", "shell command"],
 )
-def test_the_measured_cpu_time_of_operations_limits_their_rate(table: dict[str, str], is_costly: bool) -> None:
+def test_the_measured_cpu_time_of_operations_limits_their_rate(
+    table: dict[str, str], is_costly: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Without the initial guess, only a measurement can make a command look costly.
+    monkeypatch.setattr("onethrone.harness.systems.toml_system.clients._COMMAND_CPU_S", 0.0)
     address, clients = f"{network()}.1", CommandClients(PORT, driver="command" in table)
-    guess_s = clients.operation_cpu_s()
     with (
         sessions(sys.executable, address, **table),
         contextlib.closing(clients.connect(lambda port: socket.create_connection((address, port), 60), 60)) as client,
@@ -155,8 +158,6 @@ def test_the_measured_cpu_time_of_operations_limits_their_rate(table: dict[str, 
             client.write(value + 1)
     assert (default_rates(3, clients.operation_cpu_s()) != default_rates(3)) is is_costly
     assert (clients.burst_limits().rate_per_s < BurstLimits().rate_per_s) is is_costly
-    if is_costly:
-        assert clients.operation_cpu_s() != guess_s
 
 
 def test_a_driver_that_gives_no_definite_answer_is_killed() -> None:
