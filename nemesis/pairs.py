@@ -56,9 +56,12 @@ SECOND_ROLES = {SAME: 1.0, OTHERS: 0.8, LEADER: 0.7, FOLLOWER: 0.4, COORDINATORS
 DURING, AFTER = "with", "then"
 
 LEASE_ROLES = {LEADER: 1.0, COORDINATORS: 0.4, OTHERS: 0.3, FOLLOWER: 0.15}
-LEASE_FIRST_FAMILIES = {"latency": 1.0, "partition": 0.8, "pause": 0.7, "clock": 0.7, "crash": 0.5, "disk": 0.3}
-LEASE_SECOND_FAMILIES = {"partition": 1.0, "pause": 0.5, "latency": 0.4, "crash": 0.4, "clock": 0.4, "disk": 0.2}
-"""The weights in `FaultPair.lease_weight`: of each role, and of each family as the first and as the second fault."""
+LEASE_FIRST_FAMILIES = {"latency": 1.0, "partition": 0.8, "pause": 0.7, "crash": 0.5, "clock": 0.3, "disk": 0.3}
+LEASE_SECOND_FAMILIES = {"partition": 1.0, "pause": 0.5, "latency": 0.4, "crash": 0.4, "clock": 0.2, "disk": 0.2}
+"""The weights in `FaultPair.lease_weight`: of each role, and of each family as the first and as the second fault.
+
+Clock faults weigh little, because no lease is safe against them, and the checker has to allow for the overlaps.
+"""
 
 LATENCY = (0.2, 0.6)
 """The range of a slow link's or disk's delay, in timeouts: long enough to matter, but too short to be a failure."""
