@@ -691,7 +691,7 @@ class Controller:
         worker.tries = 0
         self.state.count(pending.job, outcome)
         if worker.pool is not None:
-            worker.pool.finished(outcome.starved)
+            worker.pool.finished(outcome.starved or outcome.lost)  # an overload also makes requests time out
             if outcome.starved and not self.plan.hosts.jobs:
                 self._take_back_a_lab()
         if pending.job.is_run:

@@ -131,13 +131,6 @@ class LabPool:
         """How many cores the machine may keep busy at present."""
         return BUSY * self._machine.cores * self._overload_factor * self._loss_factor
 
-    @property
-    def size(self) -> int:
-        """How many labs of the present average cost fit into the budget. It is `maximum` until that cost is known."""
-        if self._averages is None or self._averages.lab_cores <= 0:
-            return self.maximum
-        return max(1, min(self.maximum, math.floor(self.budget_cores / self._averages.lab_cores)))
-
     def has_room(self, running: int) -> bool:
         """Returns True if another lab may start while `running` labs are already running."""
         if self._is_fixed:

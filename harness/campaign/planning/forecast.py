@@ -1,19 +1,13 @@
-"""Estimates what a campaign will run, and how often. Nothing here touches a host, a file or the network.
+"""Estimates what a campaign will run, and how often. Nothing here touches a host or the network.
 
-A run takes the length of its schedule plus `OVERHEAD_S`. Each ensemble works through its rotation
-(`harness.campaign.planning.rotation`) until the next run no longer fits. A self-test, if any, takes the first run.
-If the plan gives the number of parallel labs, the runs are multiplied by it. Otherwise the numbers are per lab.
-The forecast assumes that nothing fails, because shrinking a failure on hosts takes time away from later runs.
-
-Example: in 10 minutes, one ensemble makes 8 runs of 60 s, so three targets get 3, 3 and 2.
+The numbers of runs come from `run_count`. They are for this machine when it is idle, and for a campaign in which
+nothing fails, because shrinking a failure on hosts takes time away from later runs.
 """
 
 from __future__ import annotations
 
-import math
-from collections import Counter
 from collections.abc import Iterator
-from itertools import accumulate
+from statistics import fmean
 
 import msgspec
 
@@ -21,15 +15,15 @@ from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
 from onethrone.checker.plural import plural
 from onethrone.checker.summary import Untestable
+from onethrone.harness.campaign.planning import lab_cost
 from onethrone.harness.campaign.planning import plan as plans
-from onethrone.harness.campaign.planning import rotation
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
+from onethrone.harness.campaign.planning.run_count import count_runs
 from onethrone.harness.formats import durations
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
 from onethrone.nemesis.fault_types.backends import RESOLVER
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, default_fault_types
@@ -41,9 +35,7 @@ class TargetForecast(msgspec.Struct, frozen=True):
     name: str
     runs: int
     run_s: float
-    """The length of each run's schedule, in seconds."""
-    first_done_s: float
-    """When its first run on hosts ends, in seconds of the campaign."""
+    """The usual length of a run's schedule, in seconds. The first and last runs of a campaign may be shorter."""
     hosts: list[str]
     servers: list[int]
     fault_sets: dict[str, list[str]]
@@ -57,8 +49,8 @@ class TargetForecast(msgspec.Struct, frozen=True):
     """In a lease test, how many of the servers run the lock service. The others are candidates."""
     uncommon: list[str] = []
     """The fault types in its fault sets that need something that most hosts do not have, such as a power command."""
-    per_lab: bool = False
-    """True if `runs` is per lab, because the number of parallel labs depends on what the machine can handle."""
+    lab_cores: float = 0.0
+    """The estimated number of cores that one of its labs needs. It is 0 if the target only runs on existing hosts."""
     applications: list[str] = []
     """The names of the user's applications that its runs test."""
 
@@ -79,24 +71,12 @@ class Forecast(msgspec.Struct, frozen=True):
 def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
     """Estimates how many runs each target of a validated plan gets in a campaign of `length_s` seconds."""
     lengths_s = plans.run_lengths_s(plan)
-    runs: Counter[str] = Counter()
-    first_done_s: dict[str, float] = {}
-    canary_due = True
-    for ensemble in plan.hosts.ensembles:
-        turns = rotation.turns(plan, ensemble)
-        ours = next((target for target in turns if _is_simulated(target)), None)
-        start_s = lengths_s[ours.name] + OVERHEAD_S if ours and canary_due else 0.0
-        canary_due = canary_due and not ours
-        ends_s = list(accumulate(lengths_s[target.name] + OVERHEAD_S for target in turns))
-        rounds, rest_s = divmod(max(0.0, length_s - start_s), ends_s[-1])
-        for target, end_s in zip(turns, ends_s, strict=True):
-            runs_per_lab = int(rounds)
-            if end_s <= rest_s:  # this turn also fits into the last, partial round
-                runs_per_lab += 1
-            runs[target.name] += runs_per_lab * _labs(plan, ensemble)
-            first_done_s[target.name] = min(start_s + end_s, first_done_s.get(target.name, math.inf))
+    runs = count_runs(plan, length_s)
     targets = [
-        _forecast_target(plan, target, runs[target.name], lengths_s[target.name], first_done_s[target.name])
+        msgspec.structs.replace(
+            _forecast_target(plan, target, runs[target.name], lengths_s[target.name]),
+            lab_cores=round(fmean(lab_cost.cores_by_size(plan, target).values() or [0.0]), 2),
+        )
         for target in plan.targets
     ]
     shrink_s = 0.0 if all(map(_is_simulated, plan.targets)) else plan.shrink.share * length_s
@@ -104,20 +84,12 @@ def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
     return Forecast(length_s, targets, canary, min(shrink_s, plan.shrink.limit_s), shrink_s)
 
 
-def _labs(plan: CampaignPlan, ensemble: str) -> int:
-    """Returns how many copies of this ensemble are certain to run in parallel."""
-    local = plans.local_ensembles(plan)
-    return max(1, (plan.hosts.jobs or 1) // len(local)) if ensemble in local else 1
-
-
 def _is_simulated(target: Target) -> bool:
     """Returns True if the target is the built-in server, which can also run in the simulator."""
     return registry.is_simulated(target.system_name)
 
 
-def _forecast_target(
-    plan: CampaignPlan, target: Target, runs: int, run_s: float, first_done_s: float
-) -> TargetForecast:
+def _forecast_target(plan: CampaignPlan, target: Target, runs: int, run_s: float) -> TargetForecast:
     """Builds a target's forecast from the given run count and times, and adds its hosts, faults and guarantees."""
     sizes = {ensemble: plans.sizes_on(plan, target, ensemble) for ensemble in plan.hosts.ensembles}
     run = plans.any_run(plan, target)
@@ -132,7 +104,6 @@ def _forecast_target(
         target.name,
         runs,
         run_s,
-        first_done_s,
         hosts=[ensemble for ensemble in plan.hosts.ensembles if sizes[ensemble]],
         servers=sorted(set().union(*sizes.values())),
         fault_sets=fault_sets,
@@ -141,7 +112,6 @@ def _forecast_target(
         unchecked=unchecked,
         stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
         uncommon=_uncommon_fault_types(run, set().union(*fault_sets.values())) if run else [],
-        per_lab=not plan.hosts.jobs and any(sizes[ensemble] for ensemble in plans.local_ensembles(plan)),
         applications=[application.title for application in target.applications or ()],
     )
 
@@ -185,7 +155,7 @@ def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[d
 
 def untestable(plan: CampaignPlan) -> dict[str, Untestable]:
     """Maps each target's name to the fault types and guarantees that its runs cannot test, with the reasons."""
-    targets = (_forecast_target(plan, target, 0, 0, 0) for target in plan.targets)
+    targets = (_forecast_target(plan, target, 0, 0) for target in plan.targets)
     return {target.name: Untestable(target.left_out, target.unchecked) for target in targets}
 
 
@@ -204,7 +174,6 @@ def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
 def summary(target: TargetForecast) -> str:
     """Returns a one-line forecast, such as "etcd: about 400 runs of 60 s on lab:5"."""
     on_hosts = f"about {plural(target.runs, 'run')} of {target.run_s:g} s on {' and '.join(target.hosts)}"
-    on_hosts += ", per parallel lab" if target.per_lab else ""
     return f"{target.name}: {on_hosts}"
 
 
@@ -229,7 +198,8 @@ def _describe_target(target: TargetForecast, verbose: bool) -> Iterator[str]:
 
 def describe(expected: Forecast, *, verbose: bool = False) -> Iterator[str]:
     """Yields the lines that `--dry-run` prints."""
-    yield f"Dry run. Estimate for a campaign of {durations.text(expected.length_s)} in which no run fails:"
+    length = durations.text(expected.length_s)
+    yield f"Dry run. Estimate for a campaign of {length}, if this machine is otherwise idle and no run fails:"
     for target in expected.targets:
         yield summary(target)
         yield from (f"  {line}" for line in _describe_target(target, verbose))

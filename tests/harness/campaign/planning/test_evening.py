@@ -41,12 +41,12 @@ def dry_run(capsys: Capture, *words: str) -> Any:
 
 
 def test_a_system_alone_gets_the_whole_campaign_and_a_dry_run_touches_nothing(capsys: Capture) -> None:
-    forecast = dry_run(capsys, "--system", "etcd", "--for", "8h", "--speedup", "1")
+    forecast = dry_run(capsys, "--system", "etcd", "--for", "8h", "--speedup", "1", "--jobs", "1")
     (etcd,) = forecast["targets"]
     assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 218, ["lab:5"], [3, 5])
     assert (forecast["canary"], forecast["shrink_each_s"]) == ("", 1800)
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
-    for words in ("etcd-fast: about 6 runs of 60 s on a,b,c", "  3 servers, ", "5 min in total"):
+    for words in ("etcd-fast: about 7 runs of 60 s on a,b,c", "  3 servers, ", "5 min in total"):
         assert words in out
     assert "are skipped there: dns, new-address\n" in out
     _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run", "-v")
@@ -147,9 +147,9 @@ def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
 
 
 def test_our_own_server_gets_the_canary_when_it_is_named(capsys: Capture) -> None:
-    forecast = dry_run(capsys, "--system", "onethrone", "--for", "10m")
+    forecast = dry_run(capsys, "--system", "onethrone", "--for", "10m", "--jobs", "1")
     assert (forecast["canary"], forecast["shrink_all_s"]) == ("half-quorum", 0)
-    assert forecast["targets"][0]["runs"] == 3
+    assert forecast["targets"][0]["runs"] == 4
 
 
 @pytest.mark.slow
@@ -173,7 +173,8 @@ def test_init_writes_at_most_15_lines_that_do_what_the_options_do(words: str, ca
 
 def test_options_override_a_plan(capsys: Capture) -> None:
     command(capsys, "campaign", "--init", "--system", "etcd", "--speedup", "1")
-    (etcd,) = dry_run(capsys, "--hosts", "lab:3", "--hosts", "a,b,c", "--time-limit", "48", "--for", "1h")["targets"]
+    hosts = ("--hosts", "lab:3", "--hosts", "a,b,c", "--jobs", "1")
+    (etcd,) = dry_run(capsys, *hosts, "--time-limit", "48", "--for", "1h")["targets"]
     assert (etcd["hosts"], etcd["servers"], etcd["runs"]) == (["lab:3", "a,b,c"], [3], 120)
 
 
