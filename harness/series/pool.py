@@ -198,7 +198,7 @@ class LabPool:
 
     def _log(self, event: str) -> None:
         """Logs an event with the budget and the measurements. It is only printed with `--verbose`."""
-        line = f"{event}; the CPU budget is {self.budget_cores:.2f} of {self._machine.cores:g} cores"
+        line = f"{event}; the CPU budget is {self.budget_cores:.2f} cores"
         if averages := self._averages:
             line += (
                 f" ({averages.used_cores:.2f} in use, {averages.lab_cores:.2f} per lab, "
