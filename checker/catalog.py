@@ -174,8 +174,3 @@ def current_names(names: Iterable[str], custom: Iterable[str] = ()) -> tuple[str
     """
     known = [*guarantees(), *custom]
     return tuple(dict.fromkeys(synonyms.resolve(new, known) for name in names for new in RENAMED.get(name, (name,))))
-
-
-def legacy_name(name: str) -> str:
-    """Returns a guarantee's former name if it was renamed, for keys that must match older campaign folders."""
-    return next((old for old, new in RENAMED.items() if name in new), name)

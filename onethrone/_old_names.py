@@ -157,13 +157,6 @@ _RESULT = {
 }
 _SHRUNK_CASE = {"damage": "impact", "kinds": "fault_types", "promise": "guarantee"}
 _FOLLOW_UP = {**_inside("cases", _SHRUNK_CASE), "promise": "guarantee", "story": "explanation"}
-_FAILURE = {"damage": "impact", "signature.promise": "signature.guarantee"}
-_TALLY = {
-    "damage": "impact",
-    "damaged": "fault_impact",
-    "name_outages": "dns_outages",
-    "unclaimed": "unenforced",
-}
 _RUN_COUNTS = {"invalid": "failed", "unknown": "inconclusive", "valid": "passed"}
 _RUN_RECORD = {"broken": "violated", "damage": "impact"}
 
@@ -193,16 +186,6 @@ RESULT_KEYS: dict[str, dict[str, str]] = {
         "broken": "violated",
         "rows.takeover": "rows.lease_failover",
     },
-    "campaign.jsonl": {
-        **_inside("runs", _TALLY),
-        **_inside("runs.new", _FAILURE),
-        **_inside("runs.notable", _FAILURE),
-        **_inside("said", _FOLLOW_UP),
-        **_inside("untestable.*", _UNTESTABLE),
-        "kinds": "fault_types",
-    },
-    "job.json": {},
-    "outcome.json": {**_TALLY, **_inside("failures", _FAILURE)},
     "summary.json": {
         **_inside("by_system", _RUN_COUNTS),
         **_inside("by_system.untestable", _UNTESTABLE),
@@ -366,13 +349,6 @@ PLACES: dict[str, dict[str, dict[str, str]]] = {
         "compared.samples.metric": {"takeover": "lease_failover"},
         "faults": FAULT_TYPES,
     },
-    "campaign.jsonl": {
-        "fault_types.*": FAULT_TYPES,
-        "runs.impact.*.{}": FINDING_CODES,
-        "runs.reached": SCENARIOS,
-        "runs.skipped": SCENARIOS,
-    },
-    "outcome.json": {"impact.*.{}": FINDING_CODES},
     "summary.json": {
         "by_system.verdict": _RUN_COUNTS,
         "not_tested.names": GUARANTEES | FAULT_TYPES | SCENARIOS,

@@ -4,16 +4,13 @@
     controller   assigns jobs to workers, and stops child processes that hang (see `harness.series.child`)
     jobs         starts a job's child processes, checks its run, and measures what the run covered
     remote       runs jobs on the workers of a Dask cluster
-    journal      `campaign.jsonl`: what was planned, started, finished and counted; all that `--resume` needs
+    journal      `campaign.jsonl`: what was planned and started, and one record for each finished run
     state        keeps the journal and its totals in sync, plans new jobs, and limits disk use
     retention    decides which runs are kept on disk
     host_shrink  decides which failures of real systems are reproduced and shrunk on hosts, and for how long
-    analysis     computes the results from the journal: each system's failures, what was not tested, and the verdict
+    analysis     computes every figure from those records: each system's failures, what was not tested, and the verdict
     outputs      the campaign report, the other output formats, and the comparison of two campaigns
 
 The controller stays small. Anything that reads a history or renders a report runs in a child process, which may hang
 or die without harming the campaign.
-
-A campaign's own files (`campaign.jsonl`, `job.json`, `outcome.json`) keep their keys, so that a campaign of version 0.4
-can be resumed. That is why some fields have a different `name` on disk.
 """

@@ -2,8 +2,8 @@
 
 A *worker* runs one job at a time. Each *ensemble* (a group of hosts in `[hosts] ensembles`) is one worker. An ensemble
 that is created on this machine has many workers, and as many of them are active as the machine can handle
-(`harness.series.pool`). The controller polls every worker a few times a second. It never blocks, and keeps no history
-or outcome in memory after counting it.
+(`harness.series.pool`). The controller polls every worker a few times a second. It never blocks, and keeps only a short
+record of each run in memory.
 
 With a Dask cluster, each run on one of its machines gets a temporary worker too (`harness.campaign.remote`).
 
@@ -50,7 +50,7 @@ from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.host_run import run_folder
 from onethrone.harness.campaign.jobs.launcher import BACKOFF_S, CHECK_OUT, JobLauncher, backoff_s, own_outcome
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
-from onethrone.harness.campaign.journal import OLD_BATCH, SIMULATOR, SPEC, Job, JobSpec
+from onethrone.harness.campaign.journal import SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import Notifier
 from onethrone.harness.campaign.planning import forecast
@@ -601,9 +601,11 @@ class Controller:
         pending.why = f"the process could not be started: {error.strerror}"
         if pending.job.shrinks_on_hosts:
             self._count_shrink(worker, pending.job, pending.why)
+        elif not pending.job.is_run:
+            worker.pending = None
+            self.state.count_follow_up(pending.job, pending.code, pending.why)
         else:
-            problem = self._problem(pending.job, pending.why)
-            self._count(worker, JobOutcome(inconclusive=1, harness=[problem], lost=worker.runs_on_hosts))
+            self._count(worker, JobOutcome("discarded" if worker.runs_on_hosts else "inconclusive", error=pending.why))
 
     def _on_exit(self, worker: Worker, code: int, why: str) -> None:
         """Handles the exit of a worker's child process. `why` is the reason it was stopped, or empty if it was not."""
@@ -641,7 +643,7 @@ class Controller:
         """Remembers how long a run took, unless it ended early or was held up by a failure."""
         if outcome.seconds:
             worker.shared.prepared.add(job.target)
-        if (outcome.passed or outcome.unconfirmed) and not job.confirms:
+        if outcome.verdict in ("passed", "unconfirmed") and not job.confirms:
             took_s = self._clock.now() - worker.started_at
             worker.shared.lengths[job.target].record(worker.limit_s, outcome.seconds, took_s)
 
@@ -655,10 +657,8 @@ class Controller:
         elif worker.tries < TRIES and not why:  # retry, since the history may contain a violation
             self._start(worker, pending, check_only=True)
         else:
-            problem = self._problem(
-                pending.job, f"the run could not be checked: {why or exit_reason(code, folder, CHECK_OUT)}"
-            )
-            self._count(worker, JobOutcome(inconclusive=1, harness=[problem]))
+            error = f"the run could not be checked: {why or exit_reason(code, folder, CHECK_OUT)}"
+            self._count(worker, JobOutcome("inconclusive", error=error))
 
     def _wait_for_healing(self, job: Job, silent_s: float = 0.0) -> None:
         """Pauses the ensemble of a killed job until its hosts have cleaned up by themselves.
@@ -694,17 +694,16 @@ class Controller:
             worker.pool.finished(outcome.starved or outcome.lost)  # an overload also makes requests time out
             if outcome.starved and not self.plan.hosts.jobs:
                 self._take_back_a_lab()
-        if pending.job.is_run:
-            shared = worker.shared
-            if not outcome.harness or outcome.failed:
-                shared.failures_in_a_row = 0
-            elif worker.started_at >= shared.backoff_until or not shared.failures_in_a_row:
-                # Parallel runs that fail together count as one failure.
-                shared.failures_in_a_row += 1
-                if shared.failures_in_a_row == 2:
-                    _announce(f"runs on {worker.name} keep ending in errors: {outcome.harness[0].why}")
-                until = self._clock.now() + backoff_s(shared.failures_in_a_row)
-                shared.backoff_until = max(shared.backoff_until, until)
+        shared = worker.shared
+        if not outcome.error or outcome.verdict == "failed":
+            shared.failures_in_a_row = 0
+        elif worker.started_at >= shared.backoff_until or not shared.failures_in_a_row:
+            # Parallel runs that fail together count as one failure.
+            shared.failures_in_a_row += 1
+            if shared.failures_in_a_row == 2:
+                _announce(f"runs on {worker.name} keep ending in errors: {outcome.error}")
+            until = self._clock.now() + backoff_s(shared.failures_in_a_row)
+            shared.backoff_until = max(shared.backoff_until, until)
 
     # ---- the disk --------------------------------------------------------------------------------------------------
 
@@ -740,8 +739,7 @@ class Controller:
         if orphans:
             self._log(f"stopped {quantity(orphans, 'process', 'processes')} left over from the previous session")
         for pending in list(self.state.totals.pending.values()):
-            if pending.job.kind != OLD_BATCH:
-                self._recover_job(pending)
+            self._recover_job(pending)
         for group in self.state.totals.groups.values():
             if group.follow_ups:
                 self.state.continue_shrinking(group)
@@ -757,7 +755,7 @@ class Controller:
         folder = self.folder / "runs" / job.id
         if job.is_run and (outcome := own_outcome(folder, pending.why if pending.exited else INTERRUPTED)):
             if not pending.exited:
-                self.state.append("end", id=job.id, code=0, why=INTERRUPTED if outcome.aborted else "")
+                self.state.append("end", id=job.id, code=0, why=INTERRUPTED if outcome.verdict == "aborted" else "")
             self.state.count(job, outcome)
             return
         if job.is_run and not pending.exited:
@@ -811,11 +809,6 @@ class Controller:
             child.stop(INTERRUPTED)
         for child in children:
             child.wait()
-
-    def _problem(self, job: Job, why: str) -> outcomes.JobProblem:
-        """Returns a `JobProblem` with the reason `why`, and the job's seed, folder and log."""
-        folder = Path("runs") / job.id
-        return outcomes.JobProblem(why, job.seed, str(folder), str(folder / "log"))
 
     @contextlib.contextmanager
     def _signals_handled(self) -> Iterator[None]:

@@ -26,8 +26,9 @@ from onethrone.checker import catalog
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Severity
 from onethrone.harness.campaign.analysis.by_system import badness
+from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp, Status
 from onethrone.harness.campaign.analysis.related_groups import companions
-from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp, Status, Totals
+from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
 from onethrone.harness.campaign.jobs.outcome import size_of
 from onethrone.harness.campaign.journal import Job

@@ -11,8 +11,8 @@ The format
 `begin`        its process started: `id`, and `pid` or the Dask worker that it is `on`
 `lost`         that worker sent no result, so the job will `begin` again: `id`, `why`
 `end`          its process exited: `id`, `code`, and `why` the controller stopped it ("" if it did not)
-`count`        it was counted: `id`, and `runs` (see `totals.RunCounts`) or, for a follow-up, its result in `said`
-`thin`         the folder of a run on hosts was removed: `id`, and the `bytes` that this freed
+`count`        it was counted: `id`, and a run's `outcome` (`JobOutcome`), or the `result` of a replay or shrink
+`thin`         the folder of a run on hosts was removed: `id`
 `alive`        a heartbeat: `rss_mb` of the controller, `free_mb` of the disk
 `disk`         jobs are waiting for disk space, and `why`; an empty `why` means that there is space again
 `machine`      the Dask worker `name` takes runs, or `why` it does not
@@ -43,7 +43,6 @@ from typing import Annotated, Any
 
 import msgspec
 
-from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.series.journal import JournalWriter, lines
@@ -53,8 +52,6 @@ SPEC = "job.json"
 
 SIMULATOR = "simulator"
 """The name of the worker that replays and shrinks failures of the built-in server."""
-OLD_BATCH = "simulate"
-"""The job kind of version 0.4's batches of simulated runs. Such jobs are still read, but never started."""
 
 FILE = "campaign.jsonl"
 REMEDY = (
@@ -80,11 +77,11 @@ class Job(msgspec.Struct, omit_defaults=True):
     id: _Name
     kind: _Name
     """A run is "hosts". The follow-ups of a failure are "replay" or "shrink"."""
-    worker: str = msgspec.field(name="place")
+    worker: str
     """An ensemble of hosts, or "simulator".  A failure of a real system is shrunk on the ensemble that found it."""
-    target: str = msgspec.field(default="", name="setting")
+    target: str = ""
     servers: int = 0
-    fault_set: str = msgspec.field(default="", name="mix")
+    fault_set: str = ""
     seed: int = 0
     system: str = ""
     bug: str = ""
@@ -143,7 +140,7 @@ class JobSpec(msgspec.Struct):
 
 def read_spec(folder: Path) -> JobSpec:
     """Read `job.json` in a job's folder."""
-    return msgspec.json.decode(_old_files.upgrade_saved((folder / SPEC).read_bytes(), SPEC), type=JobSpec)
+    return msgspec.json.decode((folder / SPEC).read_bytes(), type=JobSpec)
 
 
 class CampaignJournal(JournalWriter):
@@ -174,12 +171,24 @@ def read(folder: Path) -> Iterator[dict[str, Any]]:
     try:
         for number, line in enumerate(lines(path), 1):
             try:
-                yield _decoder.decode(_old_files.upgrade_saved(line, FILE))
+                entry = _decoder.decode(line)
             except JSON_ERRORS:
                 message = "invalid journal entry: the line is not a JSON object"
                 raise UsageError(message, where=f"{path}:{number}", remedy=REMEDY) from None
+            _refuse_old_format(entry, folder)
+            yield entry
     except OSError as error:
         raise UsageError(f"{path}: cannot read the campaign's journal: {error.strerror}") from None
+
+
+def _refuse_old_format(entry: dict[str, Any], folder: Path) -> None:
+    """Raises UsageError if the entry was written by release 0.5 or earlier, in which each job had a `place`."""
+    if isinstance(job := entry.get("job"), dict) and "place" in job:
+        raise UsageError(
+            "this campaign was created by Onethrone 0.5 or earlier, and can no longer be opened or resumed",
+            where=str(folder),
+            remedy="Its runs can still be checked: pass a run's folder under runs/ to `onethrone check`.",
+        )
 
 
 def job_of(entry: dict[str, Any]) -> Job:

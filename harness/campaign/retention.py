@@ -1,6 +1,6 @@
 """Decides which runs a campaign deletes, so that a campaign of any length fits on its disk.
 
-Runs are sorted into *shelves* (`totals.shelf_of`), each with its own limit. All passing runs share one shelf, and each
+Runs are sorted into *shelves*, each with its own limit. All passing runs share one shelf, and each
 target has one shelf per failure and per kind of inconclusive run. So a common failure never pushes out a rare one.
 When a shelf has more runs than the plan allows:
 
@@ -10,66 +10,54 @@ When a shelf has more runs than the plan allows:
 2.  Of the other runs, those with logged errors are deleted last.
 3.  Among equals, the run that is closest to its predecessor is deleted, so that the rest are spread over the campaign.
 
-Only the compressed outcome of a deleted run remains (`outcome.archive`).
+A deleted run still counts, because its record is in the journal.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Hashable, Iterator, Mapping
 from pathlib import Path
-from typing import NamedTuple
 
 import msgspec
 
-from onethrone.harness.campaign.analysis.totals import PASSING, Shelf, Totals
+from onethrone.harness.campaign.analysis.run_list import CampaignRun
+from onethrone.harness.campaign.analysis.totals import Totals
+from onethrone.harness.campaign.jobs.coverage import SLOWEST_SHOWN
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.planning.plan import Retention
 
-SLOWEST = 3
-"""Number of a system's slowest elections that the campaign report shows."""
 ERRORS_MAX = 20
 """Maximum number of distinct errors per target whose first run is always kept."""
+PASSING = "passing"
+"""The shelf of all passing runs."""
 
 
-class Highlights(NamedTuple):
-    """The measurements and errors of a run that may make it worth keeping."""
-
-    target: str
-    slowest_ms: list[float]
-    longest_s: tuple[float | None, ...]
-    """The fields of `LongestTimes`, and the longest wait in `Misses`."""
-    errors: list[str]
-    """The signatures of the errors that its servers reported."""
-
-    @classmethod
-    def of(cls, target: str, outcome: JobOutcome) -> Highlights:
-        """Extracts the highlights from the outcome of one run."""
-        slowest_ms = [election.ms for election in outcome.coverage.slowest[:SLOWEST]]
-        errors = [error.signature for error in outcome.reported_errors]
-        return cls(target, slowest_ms, (*msgspec.structs.astuple(outcome.longest), outcome.misses.longest_s), errors)
-
-
-def overfull(totals: Totals, limits: Retention) -> list[Shelf]:
-    """Returns the shelves (categories of kept runs) that have more runs than the plan allows."""
-    sizes = Counter(run.shelf for run in totals.kept.values())
-    return [shelf for shelf, size in sizes.items() if size > (limits.passing if shelf == PASSING else limits.failing)]
-
-
-def next_to_remove(totals: Totals, limits: Retention, runs: Mapping[str, Highlights]) -> str | None:
-    """Returns the job id of the next run to delete, or None if no run can or must be deleted.
-
-    `runs` has the highlights of each run in `totals.kept`, in the same order.
-    """
-    targets = {run.target for run in runs.values()}
-    staying = set(_needed_runs(totals)).union(
-        *(_linked_runs({name: run for name, run in runs.items() if run.target == target}) for target in targets)
-    )
-    for shelf in overfull(totals, limits):
-        gaps = _gaps([name for name in runs if totals.kept[name].shelf == shelf])
-        if free := [name for name in gaps if name not in staying]:
-            return min(free, key=lambda name: (bool(runs[name].errors), gaps[name]))
+def next_to_remove(totals: Totals, limits: Retention) -> str | None:
+    """Returns the job id of the next run to delete, or None if no run can or must be deleted."""
+    shelves: defaultdict[Hashable, list[str]] = defaultdict(list)
+    by_target: defaultdict[str, dict[str, JobOutcome]] = defaultdict(dict)
+    for name, run in totals.kept.items():
+        shelves[_shelf_of(run)].append(name)
+        by_target[run.job.target][name] = run.outcome
+    for shelf, names in shelves.items():
+        if len(names) > (limits.passing if shelf == PASSING else limits.failing):
+            staying = set(_needed_runs(totals)).union(*map(_linked_runs, by_target.values()))
+            gaps = _gaps(names)
+            if free := [name for name in gaps if name not in staying]:
+                return min(free, key=lambda name: (bool(totals.kept[name].outcome.reported_errors), gaps[name]))
     return None
+
+
+def _shelf_of(run: CampaignRun) -> Hashable:
+    """Returns the retention category of a run: one for all passing runs, and otherwise one per target and cause."""
+    job, outcome = run.job, run.outcome
+    if job.canary:
+        return job.target, "canary"
+    if outcome.verdict == "passed":
+        return PASSING
+    signature = outcome.failure.signature if outcome.failure else None
+    return job.target, outcome.verdict, bool(outcome.error), signature
 
 
 def _gaps(names: Collection[str]) -> dict[str, int]:
@@ -94,15 +82,17 @@ def _needed_runs(totals: Totals) -> Iterator[str]:
     yield from (pending.job.repeats for pending in totals.pending.values())
 
 
-def _linked_runs(runs: Mapping[str, Highlights]) -> set[str]:
+def _linked_runs(runs: Mapping[str, JobOutcome]) -> set[str]:
     """Returns the ids of one target's runs that the report links to for their record times or logged errors."""
-    elections = sorted(((ms, name) for name, run in runs.items() for ms in run.slowest_ms), key=lambda each: -each[0])
+    elections = [(election.ms, name) for name, run in runs.items() for election in run.coverage.slowest]
+    elections.sort(key=lambda each: -each[0])
     first_with_error: dict[str, str] = {}
     for name, run in runs.items():
-        for error in run.errors:
-            first_with_error.setdefault(error, name)
-    linked = {*(name for _, name in elections[:SLOWEST]), *list(first_with_error.values())[:ERRORS_MAX]}
-    for times_s in zip(*(run.longest_s for run in runs.values()), strict=True):
+        for error in run.reported_errors:
+            first_with_error.setdefault(error.signature, name)
+    linked = {*(name for _, name in elections[:SLOWEST_SHOWN]), *list(first_with_error.values())[:ERRORS_MAX]}
+    longest = [(*msgspec.structs.astuple(run.longest), run.misses.longest_s) for run in runs.values()]
+    for times_s in zip(*longest, strict=True):
         if longest_s := max(time_s or 0 for time_s in times_s):
             linked.add(list(runs)[times_s.index(longest_s)])
     return linked

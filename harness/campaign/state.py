@@ -9,6 +9,7 @@ import contextlib
 import errno
 import itertools
 import os
+import shutil
 import tempfile
 from collections.abc import Callable, Collection
 from pathlib import Path
@@ -18,17 +19,11 @@ import msgspec
 
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import host_shrink, journal, retention
+from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp
 from onethrone.harness.campaign.analysis.related_groups import companions
-from onethrone.harness.campaign.analysis.totals import (
-    FailureGroup,
-    FollowUp,
-    PendingJob,
-    Totals,
-    read_totals,
-    shown_verdict,
-)
+from onethrone.harness.campaign.analysis.reruns import shown_verdict
+from onethrone.harness.campaign.analysis.totals import PendingJob, Totals, read_totals
 from onethrone.harness.campaign.jobs import follow_up
-from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.planning.job_plan import can_lower_thresholds, possible_pairs, possible_scenarios
@@ -61,19 +56,18 @@ class CampaignState:
         """
         self.folder = folder
         self.plan = plan
-        self.totals: Totals
         self.waiting: list[PendingJob] = []
         """Jobs that are planned and not started, or that the previous controller left."""
         self.counted = False
         """Whether a job was counted since the last report."""
-        self._highlights: dict[str, retention.Highlights] = {}
-        """A cache for the runs on disk, so that each outcome is read only once."""
         self._possible: dict[tuple[str, Combination], dict[str, bool]] = {}
         """A cache of `possible_scenarios` by worker and combination, because they are slow to compute."""
         self._possible_pairs: dict[tuple[str, Combination], dict[str, float]] = {}
         self._log = log
         self._lock = lock(folder / ".lock", "campaign", trust)
-        self.totals = read_totals(folder) if (folder / journal.FILE).exists() else Totals()
+        self.totals = Totals(keeps_coverage=False)
+        if (folder / journal.FILE).exists():
+            self.totals = read_totals(folder, keeps_coverage=False)
         if not self.totals.last_at:
             _refuse_to_overwrite(folder)
         self._journal = CampaignJournal(folder)
@@ -229,17 +223,15 @@ class CampaignState:
 
     def count(self, job: Job, outcome: JobOutcome) -> None:
         """Records a run's outcome, plans the follow-up jobs and reruns that it needs, and deletes surplus runs."""
-        groups, runs = self.totals.groups, self.totals.record_of(job, outcome)
-        self.append("count", id=job.id, runs=msgspec.to_builtins(runs))
+        self.append("count", id=job.id, outcome=msgspec.to_builtins(outcome, str_keys=True))
         self.counted = True
         self._log_outcome(job, outcome)
-        for failure in runs.new:
-            group = groups.get(failure.signature.key)
-            if group is not None:
+        failure = None if job.canary else outcome.failure
+        if failure and (group := self.totals.groups.get(failure.signature)):
+            if group.runs == 1:
                 self.follow_up(group)
-        for key, folders in runs.saved.items():
-            if key in groups and host_shrink.wants_other_run(groups[key], job, self.plan):
-                self._plan_host_shrink(groups[key], folders[0])
+            elif failure.folder and host_shrink.wants_other_run(group, job, self.plan):
+                self._plan_host_shrink(group, failure.folder)
         self.plan_repeats()
         self.apply_retention()
 
@@ -268,11 +260,11 @@ class CampaignState:
             label = f"self-test with the planted bug {job.bug}"
         elif job.bug:
             label += f", bug {job.bug}"
-        problem = f"  ({outcome.harness[0].why.splitlines()[0]})" if outcome.harness else ""
+        problem = f"  ({outcome.error.splitlines()[0]})" if outcome.error else ""
         label += f", rerun of {job.repeats}" if job.repeats else ""
         label += f", rerun of {job.confirms} with your normal timeouts" if job.confirms else ""
         label += f", replaces the aborted run {job.replaces}" if job.replaces else ""
-        verdict = "discarded" if outcome.lost else shown_verdict(outcome.word)
+        verdict = shown_verdict(outcome.word)
         verdict += ", will be rerun" if job.id in self.totals.repeats else ""
         self._log(f"{job.id}  {job.worker}  seed {job.seed}  {label}: {verdict}{problem}")
 
@@ -310,7 +302,7 @@ class CampaignState:
 
     def count_host_shrink(self, job: Job, result: FollowUp) -> None:
         """Records the result of a shrink on hosts in the journal, and logs it."""
-        self.append("count", id=job.id, said=msgspec.to_builtins(result))
+        self.append("count", id=job.id, result=msgspec.to_builtins(result))
         self.counted = True
         self._log(f"{job.id}  {result.message}")
 
@@ -318,9 +310,9 @@ class CampaignState:
         """Records the result of a replay or a simulated shrink. Retries a failed shrink once, with another run."""
         folder = self.folder / "failures" / job.group / job.kind
         result = follow_up.result_of(job, self.folder, code, why, folder)
-        self.append("count", id=job.id, said=result)
+        self.append("count", id=job.id, result=result)
         self.counted = True
-        self._log(f"{job.id}  {result.get('explanation') or result.get('words')}")
+        self._log(f"{job.id}  {result.get('narrative') or result.get('message')}")
         group = self.totals.group(job.group)
         retry_id = f"{job.group}-shrink-again"
         if job.kind == "shrink" and not result["ok"] and group is not None and job.id != retry_id:
@@ -332,23 +324,11 @@ class CampaignState:
     # ---- retention -------------------------------------------------------------------------------------------------
 
     def apply_retention(self) -> None:
-        """Deletes the runs that exceed the plan's retention limits, and keeps only their compressed outcomes."""
-        while retention.overfull(self.totals, self.plan.retention):
-            self._highlights = {name: self._highlights_of(name) for name in self.totals.kept}
-            name = retention.next_to_remove(self.totals, self.plan.retention, self._highlights)
-            if not name:
-                return
-            try:
-                remaining_bytes = outcomes.archive(self.folder / "runs" / name)
-            except OSError:  # the next run that is counted tries again
-                return
-            self.append("thin", id=name, bytes=self.totals.kept[name].bytes - remaining_bytes)
-
-    def _highlights_of(self, name: str) -> retention.Highlights:
-        """Returns the highlights of the kept run with this id, from the cache or from its outcome file."""
-        return self._highlights.get(name) or retention.Highlights.of(
-            self.totals.kept[name].target, outcomes.load(self.folder / "runs" / name) or JobOutcome()
-        )
+        """Deletes the runs that exceed the plan's retention limits. Their records stay in the journal."""
+        while name := retention.next_to_remove(self.totals, self.plan.retention):
+            if not (self.folder / "runs").is_symlink():  # the campaign's folder may be untrusted
+                shutil.rmtree(self.folder / "runs" / name, ignore_errors=True)
+            self.append("thin", id=name)
 
 
 def _refuse_to_overwrite(folder: Path) -> None:

@@ -25,6 +25,7 @@ import click
 
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.jobs.outcome import size_of
+from onethrone.harness.series.journal import lines
 from tests.support.paths import ROOT
 from tests.support.processes import ONETHRONE
 
@@ -62,11 +63,9 @@ class CampaignStats(NamedTuple):
 def read(folder: Path, started: float, ended: float) -> CampaignStats:
     """The figures of a campaign of any version, whose command ran between these Unix times."""
     summary = json.loads((folder / "summary.json").read_bytes())
-    counts = [(entry["at"], entry["runs"]) for entry in journal.read(folder) if "runs" in entry]
-    inconclusive, failed, passed = (
-        sum(runs.get(word, 0) for _, runs in counts) for word in ("unknown", "invalid", "valid")
-    )
-    found_s = next((at - started for at, runs in counts if runs.get("new")), None)
+    passed, failed, inconclusive = (summary["runs"][word] for word in ("passed", "failed", "inconclusive"))
+    inconclusive += summary["repeated"]
+    found_s = next((at - started for at in _failure_times(folder)), None)
     leaderships = sum(system["epochs"] for system in summary["by_system"])
     runs, disk_mb = passed + inconclusive + failed, size_of(folder) / 1e6
     return CampaignStats(ended - started, leaderships, runs, inconclusive, failed, found_s, summary["rss_mb"], disk_mb)
@@ -93,7 +92,13 @@ def measure(
 
 def _has_failed(results: Path) -> bool:
     folders = (file.parent for file in results.glob(f"*/2*/{journal.FILE}"))
-    return any(entry.get("runs", {}).get("new") for folder in folders for entry in journal.read(folder))
+    return any(_failure_times(folder) for folder in folders)
+
+
+def _failure_times(folder: Path) -> list[float]:
+    """When a campaign of any version counted its failures, as Unix times. Release 0.5 lists them under `runs`."""
+    entries = map(json.loads, lines(folder / journal.FILE))
+    return [each["at"] for each in entries if "failure" in each.get("outcome", {}) or each.get("runs", {}).get("new")]
 
 
 @contextlib.contextmanager

@@ -76,8 +76,6 @@ def test_an_old_name_means_each_guarantee_that_it_became() -> None:
         "leader-history",
         "durability",
     )
-    assert {catalog.legacy_name(name) for name in catalog.RENAMED["best-history"]} == {"best-history"}
-    assert catalog.legacy_name("epochs") == "epochs"
 
 
 def strings(file: Path) -> set[str]:

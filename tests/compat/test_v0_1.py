@@ -134,7 +134,7 @@ def test_the_plan_of_a_run_is_refused_and_a_copy_of_its_schedule_is_not(results:
 
 
 def test_the_journal_of_a_campaign_is_refused_whatever_its_plan(results: Path) -> None:
-    with pytest.raises(UsageError, match=r"older than 0\.4"):
+    with pytest.raises(UsageError, match=r"0\.5 or earlier"):
         read_totals(one(results, "night/2*"))
 
 

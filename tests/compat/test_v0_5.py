@@ -330,14 +330,11 @@ def test_history_has_the_current_names(old: Path, tmp_path: Path) -> None:
     ]
 
 
-def test_campaign_gets_the_same_summary_again(old: Path, tmp_path: Path) -> None:
+def test_campaign_is_refused_but_its_runs_and_shrinks_can_be_read(old: Path, tmp_path: Path) -> None:
     campaign = shutil.copytree(old / "campaign", tmp_path / "campaign", symlinks=True)
-    saved = json.loads(_old_files.upgrade_saved((campaign / "summary.json").read_bytes(), "summary.json"))
-    onethrone("report", campaign).expect(0)
-    new = json.loads((campaign / "summary.json").read_bytes())
-    assert key_paths(saved) - key_paths(new) == set()
-    saved["runs"]["runs"] -= saved["runs"]["aborted"]  # since 0.6, no output counts an aborted run as a run
-    assert (new["runs"], new["failures"][0]["guarantee"]) == (saved["runs"], "unique-leader")
+    for words in (("report",), ("check",), ("campaign", "--trust", "--resume")):
+        assert "Its runs can still be checked" in onethrone(*words, campaign).expect(254).stderr
+    onethrone("check", next(campaign.glob("runs/h00001/*/2*"))).expect(1)
     search = shrink_file.load(campaign / "failures/g1/small")
     assert search is not None
     assert (search.guarantee, search.fault_types) == ("unique-leader", ["kill"])

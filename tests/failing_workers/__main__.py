@@ -34,7 +34,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.analysis.totals import RunCounts
+from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.host_run import run_folder
 from onethrone.harness.process import signals
@@ -233,6 +233,8 @@ class Trial:
         """Where the outputs of the campaign do not say the same, or not what they should."""
         problems = []
         repeated = {run.repeats for run in self.runs if run.word not in ("", "aborted")}
+        # The time may have been up before a discarded run could be rerun.
+        repeated |= {name for name, each in read_totals(folder).repeats.items() if each.job.attempt == 1}
         counted = [run for run in self.runs if run.word and run.id not in repeated]
         summary = json.loads((folder / "summary.json").read_bytes())
         valid = not any(mode.breaks for mode in self.modes) or all(run.word != "inconclusive" for run in counted)
@@ -300,7 +302,7 @@ def read_runs(folder: Path) -> list[ObservedRun]:
         if entry["what"] == "plan" and entry["job"]["kind"] == "hosts":
             job = entry["job"]
             runs[job["id"]] = ObservedRun(
-                job["id"], job["place"], job.get("canary", False), repeats=job.get("repeats", "")
+                job["id"], job["worker"], job.get("canary", False), repeats=job.get("repeats", "")
             )
         run = runs.get(entry.get("id", ""))
         if run is None:
@@ -310,15 +312,8 @@ def read_runs(folder: Path) -> list[ObservedRun]:
         elif entry["what"] == "end":
             run.ended, run.code = entry["at"], entry["code"]
         elif entry["what"] == "count":
-            runs_of = msgspec.convert(entry["runs"], RunCounts)
-            run.word = runs_of.word
-            run.harness = bool(runs_of.harness)
-            outcome = outcomes.load(folder / "runs" / run.id)
-            if outcome is not None:
-                run.why = (
-                    "; ".join(problem.why for problem in (*outcome.harness, *outcome.inconclusive_runs))
-                    or outcome.summary
-                )
+            outcome = msgspec.convert(entry["outcome"], outcomes.JobOutcome, str_keys=True)
+            run.word, run.harness, run.why = outcome.counted_as, bool(outcome.error), outcome.error or outcome.summary
     return list(runs.values())
 
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness.campaign.analysis import outcome_sum, results
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.series.bisect.bisection import BisectedRelease, Bisection, ReleaseRun
@@ -20,8 +19,6 @@ from onethrone.harness.terminal.progress import Progress
 RELEASES = ("0.3.11", "0.3.12", "0.3.13")
 MEASURED = "runs/1-onethrone/20260101T000000Z"
 """The only run of the measurement."""
-OUTCOME = "runs/h00002/outcome.json"
-SUM = outcome_sum.CACHE
 
 _PLAN = Plan(name="1-onethrone", hosts=HostsPlan(make="lab:3"))
 
@@ -30,10 +27,9 @@ def prepare(folder: Path, run: Path, campaign: Path) -> None:
     """Makes them in `folder`, from the folders of a run and of a campaign."""
     _measurement(folder / "failover")
     _bisection(folder / "bisect", run)
-    for name in ("campaign.jsonl", "campaign.toml", OUTCOME):
+    for name in ("campaign.jsonl", "campaign.toml"):
         (folder / "nightly" / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(campaign / name, folder / "nightly" / name)
-    results.read(folder / "nightly")  # it saves SUM
 
 
 def _measurement(folder: Path) -> None:

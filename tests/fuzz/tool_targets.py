@@ -11,7 +11,7 @@ from pathlib import Path
 from onethrone.harness.systems import registry
 from tests.fuzz.box import SSH_CONFIG, Box
 from tests.fuzz.mutations import by_bytes
-from tests.fuzz.saved import MEASURED, OUTCOME, SUM
+from tests.fuzz.saved import MEASURED
 from tests.fuzz.targets import GRAMMARS, Target, onethrone, run_folder, schedule, toml_changed
 from tests.support.paths import ROOT
 
@@ -84,10 +84,8 @@ def _bisect(box: Box) -> list[str]:
 
 
 def _compare(box: Box) -> list[str]:
-    name = box.rng.choice(("campaign.jsonl", "campaign.jsonl", "campaign.toml", SUM, OUTCOME))
+    name = box.rng.choice(("campaign.jsonl", "campaign.jsonl", "campaign.toml"))
     campaigns = [_saved(box, "nightly", name), str(box.corpus.saved / "nightly")]
-    if name != SUM:
-        Path(campaigns[0], SUM).unlink()  # or the outcomes are not read
     box.rng.shuffle(campaigns)
     return ["compare", *campaigns, *box.options({"--json": None}, 1)]
 

@@ -13,15 +13,17 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.vocabulary import RAFT, ZAB
-from onethrone.harness.campaign.analysis.totals import TIME_UP, FollowUp, ShrunkCase
+from onethrone.harness.campaign.analysis.failure_groups import FollowUp
+from onethrone.harness.campaign.analysis.totals import TIME_UP
 from onethrone.harness.campaign.jobs import host_run
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.coverage import Coverage
-from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature, save
+from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
 from onethrone.harness.campaign.journal import SPEC, CampaignJournal, Job, JobSpec
 from onethrone.harness.campaign.planning import forecast
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan, HostsSection, Target
 from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.results.shrink_file import ShrunkCase
 from onethrone.nemesis.faults import default_fault_types
 from tests.support.paths import RECORDED
 
@@ -39,30 +41,24 @@ def fake_campaign(folder: Path, *runs: Failure | Coverage | None, plan: Campaign
     (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
     journal = CampaignJournal(folder)
     journal.write("session", pid=1, length_s=9, fault_types={})
-    _count(journal, make_job(1, canary=True, bug="half-quorum"), invalid=1)
-    groups: set[str] = set()
+    write_run(journal, make_job(1, canary=True, bug="half-quorum"), JobOutcome("failed"))
     for number, run in enumerate(runs, 2):
         job = make_job(number)
         if isinstance(run, Failure) and run.signature.bug:
             job.target, job.bug = "planted", run.signature.bug
-        coverage = run if isinstance(run, Coverage) else Coverage()
         (folder / "runs" / job.id).mkdir(parents=True)
-        save(JobOutcome(passed=1, coverage=coverage), folder / "runs" / job.id)
         if isinstance(run, Failure):
-            key = run.signature.key
-            new = [] if key in groups else [msgspec.to_builtins(run)]
-            _count(journal, job, invalid=1, new=new, notable=new, groups={key: 1})
-            groups.add(key)
+            write_run(journal, job, JobOutcome("failed", failure=run))
         else:
-            _count(journal, job, valid=1)
+            write_run(journal, job, JobOutcome("passed", coverage=run or Coverage()))
     journal.write("over", why=TIME_UP)
     journal.close()
     return folder
 
 
-def _count(journal: CampaignJournal, job: Job, **runs: Any) -> None:
+def write_run(journal: CampaignJournal, job: Job, outcome: JobOutcome) -> None:
     journal.write("plan", job=msgspec.to_builtins(job))
-    journal.write("count", id=job.id, runs=runs)
+    journal.write("count", id=job.id, outcome=msgspec.to_builtins(outcome))
 
 
 def make_job(number: int, **fields: Any) -> Job:
@@ -73,11 +69,16 @@ def failing(*codes: str, system: str = "onethrone", seed: int = 7) -> JobOutcome
     """A run whose first violation has the first code.  Its impact is the titles of the codes, worst first."""
     worst_first = [code for code in catalog.violation_types() if code in codes]
     impact = [f"{catalog.title_of(code).capitalize()}." for code in worst_first]
-    outcome = JobOutcome(failed=1)
     signature = Signature(str(catalog.guarantee_of(codes[0])), codes[0], system)
     words = ZAB if system == "onethrone" else RAFT
-    outcome.add_failure(Failure(signature, "it broke", seed, 1.5, impact=impact, codes=worst_first, words=words))
-    return outcome
+    failure = Failure(signature, "it broke", seed, 1.5, impact=impact, codes=worst_first, words=words)
+    return JobOutcome("failed", failure=failure)
+
+
+def saved_in(folder: str, outcome: JobOutcome) -> None:
+    """Makes a failed run's failure point to this folder."""
+    assert outcome.failure is not None
+    outcome.failure.folder = folder
 
 
 def counted_campaign(folder: Path, targets: tuple[Target, ...], *runs: tuple[str, JobOutcome], **session: Any) -> Path:
@@ -90,7 +91,6 @@ def counted_campaign(folder: Path, targets: tuple[Target, ...], *runs: tuple[str
     for number, (target, outcome) in enumerate(runs, 1):
         job = Job(f"h{number:05}", "hosts", "lab:3", target, 3, "all", number, system=plan.target(target).system)
         (folder / "runs" / job.id).mkdir(parents=True)
-        save(outcome, folder / "runs" / job.id)
         state.append("plan", job=msgspec.to_builtins(job))
         state.count(job, outcome)
     state.append("over", why=TIME_UP)
@@ -110,13 +110,13 @@ LOSES = (*FORGETS, "double-vote", "epoch-reused", "two-leaders", "lost-write")
 def run_of_target(target: str, *codes: str) -> tuple[str, JobOutcome]:
     """A run of one of `WITH_FAST_VARIANTS` with 12 elections, 9 failovers, and most fault types."""
     system = target.removesuffix("-fast")
-    outcome = failing(*codes, system=system) if codes else JobOutcome(passed=1)
+    outcome = failing(*codes, system=system) if codes else JobOutcome("passed")
     outcome.system = {"pysyncobj": "pysyncobj 0.3.14", "etcd": "etcd 3.4.23"}[system]
     effective = [fault_type for fault_type in default_fault_types() if fault_type not in ("disk-slow", "cpu-throttle")]
     outcome.coverage = Coverage({fault_type: {"leader": 1} for fault_type in effective}, {"disk-slow": 1}, epochs=12)
     outcome.coverage.failovers = 9
-    outcome.checked = dict.fromkeys(("unique-leader", "durability", "convergence", "availability", "no-crash"), 1)
-    outcome.untried = {"epochs": 1, "stepping-down": 1}
+    outcome.checked = ["unique-leader", "durability", "convergence", "availability", "no-crash"]
+    outcome.untried = ["epochs", "stepping-down"]
     outcome.longest = LongestTimes(3.2, 1.0, 3.4, 1.1)
     return target, outcome
 
@@ -125,7 +125,7 @@ def campaign_with_fast_variants(folder: Path) -> Path:
     """pysyncobj 0.3.14 fails in 1 of 2 runs and 3 of 4 fast ones, with two smallest cases.  etcd holds."""
     runs = [run_of_target("pysyncobj-fast", *codes) for codes in (FORGETS, LOSES, (), FORGETS)]
     runs += [run_of_target("pysyncobj", *FORGETS), *map(run_of_target, ("pysyncobj", "etcd", "etcd-fast"))]
-    runs[0][1].failures[0].folder = "runs/h00001"
+    saved_in("runs/h00001", runs[0][1])
     plan = msgspec.structs.replace(PLAN_OF_ONE, targets=WITH_FAST_VARIANTS)
     untestable = msgspec.to_builtins(forecast.untestable(plan))
     counted_campaign(folder, WITH_FAST_VARIANTS, *runs, untestable=untestable, fault_types=forecast.fault_types(plan))
@@ -133,7 +133,7 @@ def campaign_with_fast_variants(folder: Path) -> Path:
     cases = [_case(folder, "durability", 4 * [kill], 1), _case(folder, "epochs", [kill], 3)]
     with contextlib.closing(CampaignJournal(folder)) as journal:
         result = FollowUp(ok=True, message="Shrunk.", status="shrunk", complete=True, cases=cases)
-        journal.write("count", id="g1-shrink", said=msgspec.to_builtins(result))
+        journal.write("count", id="g1-shrink", result=msgspec.to_builtins(result))
     return folder
 
 

@@ -23,8 +23,10 @@ from onethrone.checker.insufficient_testing import NO_CHANGE
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
+from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, Occurrences
 from onethrone.harness.campaign.analysis.related_groups import failures_among, origin, split
-from onethrone.harness.campaign.analysis.totals import FailureGroup, Occurrences, RunCounts, Totals, quantity
+from onethrone.harness.campaign.analysis.run_list import RunList
+from onethrone.harness.campaign.analysis.totals import Totals, quantity
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.jobs.warning_counts import LOST_WRITE, WarningCount
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
@@ -177,7 +179,7 @@ class SystemResult(NamedTuple):
     name: str
     """Such as "etcd 3.4.23".  It includes the planted bug, and the target if that tells two systems apart."""
     bug: str
-    counts: RunCounts
+    counts: RunList
     word: str
     """"passed", "failed", "inconclusive", or "expected": it failed, as the plan expects."""
     outcome: str
@@ -308,7 +310,7 @@ def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
     bugs = {target.name: target.ensemble.bug for target in plan.all_targets} | totals.planted
     labels = {}
     for same in variant_groups(plan, totals):
-        versions = [totals.systems[target] for target in same if target in totals.systems]
+        versions = [totals.of(target).system for target in same if totals.of(target).system]
         system, bug = max(versions, key=len, default=planned.get(same[0], same[0])), bugs.get(same[0])
         labels[same] = f"{system} with the planted bug {bug}" if bug else system
     uses = Counter(labels.values())
@@ -446,7 +448,7 @@ def targets_expecting_violation(plan: CampaignPlan) -> frozenset[str]:
     return frozenset(target.name for target in plan.all_targets if target.expect == VIOLATION)
 
 
-def counts(plan: CampaignPlan, totals: Totals) -> dict[str, RunCounts]:
+def counts(plan: CampaignPlan, totals: Totals) -> dict[str, RunList]:
     """Maps each target's name to the summed counts of its runs, including targets without any run."""
     targets = [*(name for name, _ in totals.by_target), *(target.name for target in plan.targets)]
     return {name: totals.of(name) for name in dict.fromkeys(targets)}
@@ -482,20 +484,20 @@ def describe_failures(failures: list[SystemFailure], completed: int, speedup: fl
     return f"{title}{often}.{others}"
 
 
-def describe_passed(runs: RunCounts) -> str:
+def describe_passed(runs: RunList) -> str:
     """Says that these runs had no violations, and how many of them had warnings."""
     if runs.warnings:
         return f"No violations were found, but {quantity(runs.with_warnings, 'run')} had warnings."
     return "No violations were found."
 
 
-def describe_inconclusive(runs: RunCounts) -> str:
+def describe_inconclusive(runs: RunList) -> str:
     """Says how many of these runs were inconclusive, and in how many the harness was at fault."""
     harness = f" Onethrone or its hosts failed in {quantity(runs.harness, 'run')}." if runs.harness else ""
     return f"{quantity(runs.inconclusive, 'run was', 'runs were')} inconclusive.{harness}"
 
 
-def _why_inconclusive(runs: RunCounts, should_fail: bool, canary_missed: bool) -> str | None:
+def _why_inconclusive(runs: RunList, should_fail: bool, canary_missed: bool) -> str | None:
     """Returns why a system without a violation is inconclusive, or None if it passed."""
     if not runs.completed:
         return "No run completed."
@@ -509,7 +511,7 @@ def _why_inconclusive(runs: RunCounts, should_fail: bool, canary_missed: bool) -
 
 
 def _notable(group: FailureGroup, targets: Collection[str]) -> list[Failure]:
-    """Returns the group's example failures (`RunCounts.notable`) for these targets."""
+    """Returns the group's example failures (`Occurrences.notable`) for these targets."""
     return [failure for name, seen in group.occurrences.items() if name in targets for failure in seen.notable]
 
 

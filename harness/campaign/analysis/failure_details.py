@@ -22,7 +22,8 @@ from onethrone.checker.schema import InvalidValue
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import ImpactRate, Rate, SystemFailure
 from onethrone.harness.campaign.analysis.failure_chart import FailureChart, chart
-from onethrone.harness.campaign.analysis.totals import FailureGroup, FollowUp, ShrunkCase, Totals
+from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp
+from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.filesystem import files
 from onethrone.harness.report import next_steps as steps
@@ -30,6 +31,7 @@ from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, ex
 from onethrone.harness.report.next_steps import KnownFinding, NextStep
 from onethrone.harness.results.folder import FAILURES, resolve
 from onethrone.harness.results.rerun import rerun_command
+from onethrone.harness.results.shrink_file import ShrunkCase
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.series import symptoms
 from onethrone.harness.series.shrink_on_hosts.pytest_file import runs_needed
@@ -359,7 +361,7 @@ def _describe_replay(groups: list[FailureGroup]) -> str:
     replay = next((group.follow_ups["replay"] for group in groups if "replay" in group.follow_ups), None)
     if replay is None:
         return ""
-    return "Replaying the run gave the same result." if replay["ok"] else _sentence(replay.get("words", ""))
+    return "Replaying the run gave the same result." if replay["ok"] else _sentence(replay.get("message", ""))
 
 
 def _describe_pending(groups: list[FailureGroup], totals: Totals) -> str:
@@ -388,7 +390,7 @@ def _describe_shrink(shrink: dict[str, Any]) -> str:
     if not shrink:
         return "The campaign did not shrink this failure."
     if shrink.get("status"):  # on hosts
-        return _sentence(shrink.get("words", ""))
+        return _sentence(shrink.get("message", ""))
     if not shrink["ok"]:
         return _sentence(f"Shrinking failed: {shrink.get('words', 'the reason was not recorded')}")
     before, after = plural(shrink.get("faults_before", 0), "fault"), shrink.get("faults", 0)

@@ -20,7 +20,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.by_system import SystemFailure
-from onethrone.harness.campaign.analysis.totals import FollowUp
+from onethrone.harness.campaign.analysis.failure_groups import FollowUp
 from onethrone.harness.filesystem import files
 from onethrone.harness.results.folder import FAILURES, is_campaign
 

@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult
-from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
-from onethrone.harness.campaign.analysis.totals import RunCounts, Totals, quantity
+from onethrone.harness.campaign.analysis.run_list import RunList
+from onethrone.harness.campaign.analysis.totals import Totals, quantity
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.nemesis.pairs import PAIRS
@@ -99,10 +99,10 @@ class SystemOverview(NamedTuple):
     possible_pairs: frozenset[str]
 
 
-def systems(totals: Totals, outcomes: OutcomeSum, verdict: CampaignVerdict) -> list[SystemOverview]:
+def systems(totals: Totals, verdict: CampaignVerdict) -> list[SystemOverview]:
     """Returns a row for each system, the failed ones first."""
     return [
-        _row(variants, totals, outcomes, [failure for failure in verdict.failures if failure.name == name])
+        _row(variants, totals, [failure for failure in verdict.failures if failure.name == name])
         for name, variants in by_system.variants_by_name(verdict.systems).items()
     ]
 
@@ -116,14 +116,11 @@ def total(rows: Iterable[SystemOverview]) -> OverviewCounts:
     return sums
 
 
-def _row(
-    variants: list[SystemResult], totals: Totals, outcomes: OutcomeSum, failures: list[SystemFailure]
-) -> SystemOverview:
+def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFailure]) -> SystemOverview:
     """Adds up the variants of one system."""
-    runs, covered, possible = RunCounts(), Coverage(), set[str]()
+    runs, possible = totals.of(*(variant.target for variant in variants)), set[str]()
+    covered = runs.coverage
     for variant in variants:
-        runs.add(variant.counts)
-        covered.add(outcomes.of(variant.target).coverage)
         if not variant.bug:  # the faults of a run with a planted bug are not counted
             possible.update(totals.pairs.get(variant.target, ()))
     possible = (possible | covered.pairs.keys()) & PAIRS.keys()  # another release may have had other pairs
@@ -144,7 +141,7 @@ def _row(
     return SystemOverview(worst.name, variants, worst.status, outcome, counts, covered, frozenset(possible))
 
 
-def _combined_outcome(worst: SystemResult, runs: RunCounts, failures: list[SystemFailure]) -> str:
+def _combined_outcome(worst: SystemResult, runs: RunList, failures: list[SystemFailure]) -> str:
     """Says what happened in the `runs` of all variants together, of which `worst` has the worst verdict."""
     if worst.word in ("failed", "expected") and failures:
         return by_system.describe_failures(failures, runs.completed)

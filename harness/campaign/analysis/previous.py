@@ -12,7 +12,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 from collections import Counter
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
@@ -21,12 +20,10 @@ from typing import NamedTuple
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.analysis import by_system, outcome_sum
+from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import SystemFailure
-from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
 from onethrone.harness.campaign.analysis.retest import Exposure, Retest, cause_of, retest
 from onethrone.harness.campaign.analysis.totals import Totals, quantity, read_totals
-from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
 
 _STAMP = "[0-9]" * 8 + "T" + "[0-9]" * 6 + "Z*"
@@ -137,7 +134,7 @@ def _ended_campaigns(folders: list[Path], programs: Collection[Program] = ()) ->
             yield campaign
 
 
-def changes(campaign: SavedCampaign, outcomes: OutcomeSum) -> Changes | None:
+def changes(campaign: SavedCampaign) -> Changes | None:
     """Compares the failures with those of the previous campaign. Returns None if no earlier campaign is comparable."""
     if (earlier := predecessor(campaign)) is None:
         return None
@@ -145,7 +142,6 @@ def changes(campaign: SavedCampaign, outcomes: OutcomeSum) -> Changes | None:
     ambiguous = {program for counts in uses for program, count in counts.items() if count > 1}
     before, now = _by_system(earlier, ambiguous), _by_system(campaign, ambiguous)
     shared, result = [system for system in now if system in before], Changes(earlier, [], [], [], [])
-    earlier_outcomes = functools.cache(lambda: outcome_sum.read(earlier.folder, update_cache=False)[1])
     for system in shared:
         (old_targets, old), (targets, current) = before[system], now[system]
         old_codes, current_codes = ({impact.code for each in side for impact in each.impact} for side in (old, current))
@@ -158,8 +154,8 @@ def changes(campaign: SavedCampaign, outcomes: OutcomeSum) -> Changes | None:
             tested = retest(
                 cause_of(earlier.folder, failure.groups, failure.worst),
                 failure.runs,
-                _exposure(failure, old_targets, earlier.totals, earlier_outcomes()),
-                _exposure(failure, targets, campaign.totals, outcomes),
+                _exposure(failure, old_targets, earlier.totals),
+                _exposure(failure, targets, campaign.totals),
             )
             if tested.is_enough:
                 result.gone.append(failure)
@@ -168,16 +164,11 @@ def changes(campaign: SavedCampaign, outcomes: OutcomeSum) -> Changes | None:
     return result if shared else None
 
 
-def _exposure(failure: SystemFailure, targets: list[plans.Target], totals: Totals, outcomes: OutcomeSum) -> Exposure:
+def _exposure(failure: SystemFailure, targets: list[plans.Target], totals: Totals) -> Exposure:
     """Adds up the runs of those `targets` that have the kind of timeouts with which the failure occurred."""
     failed_when_fast = {rate.speedup > 1 for rate in failure.rates if rate.failed}
-    runs, covered = 0, Coverage()
-    for target in targets:
-        if target.is_fast in failed_when_fast:
-            counts = totals.of(target.name)
-            runs += counts.passed + counts.failed
-            covered.add(outcomes.of(target.name).coverage)
-    return Exposure(runs, covered)
+    runs = totals.of(*(target.name for target in targets if target.is_fast in failed_when_fast))
+    return Exposure(runs.passed + runs.failed, runs.coverage)
 
 
 def _by_system(

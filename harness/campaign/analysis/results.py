@@ -1,7 +1,7 @@
 """A campaign's results, computed in one pass over its journal. Every output is a view of them.
 
     campaign.jsonl --> totals --> verdict --> failures      terminal, markdown, webhook, junit,
-                   `-> outcomes --> untested                summary_file, report, compare
+                              `-> tables, untested          summary_file, report, compare
 
     results = read(folder)
     print(results.verdict.sentence)
@@ -20,12 +20,12 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.checker.levels import NO_POLICY
-from onethrone.harness.campaign.analysis import by_system, failure_details, outcome_sum, overview, previous, untested
+from onethrone.harness.campaign.analysis import by_system, failure_details, overview, previous, untested
 from onethrone.harness.campaign.analysis.by_system import SystemWarning
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
-from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
 from onethrone.harness.campaign.analysis.overview import OverviewCounts, SystemOverview
-from onethrone.harness.campaign.analysis.totals import Totals
+from onethrone.harness.campaign.analysis.run_tables import RunTables
+from onethrone.harness.campaign.analysis.totals import Totals, read_totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
@@ -41,7 +41,11 @@ class CampaignResults:
     folder: Path
     plan: plans.CampaignPlan
     totals: Totals
-    outcomes: OutcomeSum
+
+    @cached_property
+    def tables(self) -> RunTables:
+        """The lists of single runs: a row for each, the problems, and the logged errors."""
+        return RunTables(self.folder, self.totals)
 
     @cached_property
     def verdict(self) -> CampaignVerdict:
@@ -51,17 +55,17 @@ class CampaignResults:
     @cached_property
     def gaps(self) -> list[untested.CoverageGap]:
         """What no run tested, and why."""
-        return untested.gaps(self.plan, self.totals, self.outcomes, self.verdict)
+        return untested.gaps(self.plan, self.totals, self.verdict)
 
     @cached_property
     def changes(self) -> previous.Changes | None:
         """What changed since the last campaign on the same system, if there is one."""
-        return previous.changes(previous.SavedCampaign(self.folder, self.plan, self.totals), self.outcomes)
+        return previous.changes(previous.SavedCampaign(self.folder, self.plan, self.totals))
 
     @cached_property
     def overview(self) -> list[SystemOverview]:
         """A row for each system, in which its fast variants are included."""
-        return overview.systems(self.totals, self.outcomes, self.verdict)
+        return overview.systems(self.totals, self.verdict)
 
     @cached_property
     def total(self) -> OverviewCounts:
@@ -92,7 +96,7 @@ class CampaignResults:
     def known_errors(self) -> dict[str, KnownFinding]:
         """For each target without failed runs, the known bug that its servers' logged errors resemble, if any."""
         targets = {each.target for each in self.verdict.systems if each.counts.with_errors and not each.counts.failed}
-        errors = self.outcomes.reported_errors.values() if targets else ()
+        errors = self.tables.reported_errors.values() if targets else ()
         runs = {error.run: error.target for error in errors if error.target in targets}
         return failure_details.known_findings(self.folder, runs)
 
@@ -109,7 +113,4 @@ def read(folder: Path, options: Mapping[str, Any] | None = None) -> CampaignResu
     again, so its failures stay failures.
     """
     plan, policy = plans.read(folder / plans.PLAN), warning_policy.overridden(NO_POLICY, options or {})
-    totals, outcomes = outcome_sum.read(folder)
-    for counts in totals.by_target.values():
-        counts.apply_policy(policy)
-    return CampaignResults(folder, plan, totals, outcomes)
+    return CampaignResults(folder, plan, read_totals(folder, policy))

@@ -24,7 +24,8 @@ from typing import NamedTuple
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.schema import InvalidValue
 from onethrone.harness.campaign.analysis.failure_details import kept, smallest_cases
-from onethrone.harness.campaign.analysis.totals import FailureGroup, quantity
+from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
+from onethrone.harness.campaign.analysis.totals import quantity
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.results.verdict_file import recheck

@@ -20,7 +20,6 @@ from typing import Literal, NamedTuple
 from onethrone.checker import scenarios
 from onethrone.checker.plural import join_with_and
 from onethrone.harness.campaign.analysis.by_system import SystemResult
-from onethrone.harness.campaign.analysis.outcome_sum import OutcomeSum
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
@@ -78,7 +77,7 @@ class CoverageGap(NamedTuple):
         return f"{self.what}: {self.why}"
 
 
-def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: CampaignVerdict) -> list[CoverageGap]:
+def gaps(plan: CampaignPlan, totals: Totals, verdict: CampaignVerdict) -> list[CoverageGap]:
     """Returns everything that the campaign did not test, the most important gap first."""
     targets = {target.name: target for target in plan.targets}
     variants: dict[str, list[SystemResult]] = {}
@@ -86,7 +85,7 @@ def gaps(plan: CampaignPlan, totals: Totals, outcomes: OutcomeSum, verdict: Camp
         if row.target in targets and not row.bug:  # the faults of a run with a planted bug are not counted
             variants.setdefault(row.name, []).append(row)
     untested = {
-        system: list(_untested_items(plan, targets[rows[0].target], rows, totals, outcomes, verdict))
+        system: list(_untested_items(plan, targets[rows[0].target], rows, totals, verdict))
         for system, rows in variants.items()
     }
     first = next(iter(untested.values()), [])
@@ -112,13 +111,12 @@ def _untested_items(
     target: Target,
     rows: Sequence[SystemResult],
     totals: Totals,
-    outcomes: OutcomeSum,
     verdict: CampaignVerdict,
 ) -> Iterator[_Item]:
     """Yields everything that was not tested for one system. `rows` has the results of all its variants."""
     untestable, covered = rows[0].untestable, Coverage()
     for row in rows:
-        covered.add(outcomes.of(row.target).coverage)
+        covered.add(row.counts.coverage)
     has_runs = any(row.counts.completed for row in rows)
     if has_runs:
         yield from _untested_setups(plan, target, rows, totals)
@@ -145,7 +143,7 @@ def _untested_setups(
     )
     if all(row.speedup > 1 for row in rows):
         yield "timeouts", "your normal", TOO_SHORT if target.fast_variant_of else "not in the plan"
-    ran = {size for row in rows for size in totals.sizes.get(row.target, ())}
+    ran = {size for row in rows for size in row.counts.sizes}
     fitting = {size for ensemble in plan.hosts.ensembles for size in plans.sizes_on(plan, target, ensemble)}
     for size in sorted(set(target.servers) - ran):
         yield "size", str(size), _NO_RUN if size in fitting else "not enough hosts"

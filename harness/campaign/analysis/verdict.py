@@ -15,7 +15,7 @@ A target with `expect = "violation"` is meant to fail (a planted bug, a release 
 fail the campaign, and their absence makes the campaign inconclusive.
 
 Aborted runs do not affect the verdict, unless they violated a guarantee. A discarded run counts as inconclusive until
-its rerun replaces it.
+its rerun replaces it (`reruns`).
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ from onethrone.checker.summary import Summary, append_sentences
 from onethrone.checker.verdict import Outcome
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult, SystemWarning
-from onethrone.harness.campaign.analysis.totals import TIME_UP, FailureGroup, Totals, WorkerStats, quantity
+from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
+from onethrone.harness.campaign.analysis.run_list import RunList
+from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.process import exit_codes
 
@@ -178,26 +180,24 @@ def _inconclusive_reasons(
 def _discarded_run_reasons(totals: Totals) -> Iterator[str]:
     """Yields at most one reason: too many runs were discarded, a seed was given up, or a rerun is outstanding."""
     lost, repeats = totals.lost, totals.repeats.values()
-    count, started = lost.causes.total(), totals.overall.completed + sum(bool(each.by) for each in repeats)
+    count, started = lost.causes.total(), totals.overall.completed + len(totals.superseded)
     if lost.occasions > LOST_OCCASIONS_MAX and count > LOST_SHARE_MAX * started:
         cause, times = lost.causes.most_common(1)[0]
         how_many = "all" if times == count else f"{times:,}"
         yield f"{count:,} of {started:,} runs were discarded, {how_many} of them because {cause}"
     elif lost.given_up:
-        job, cause = lost.given_up[0]
+        job, cause = lost.given_up[0].job, lost.given_up[0].outcome.error
         yield f"the run with seed {job.seed} was discarded {job.attempt} times, the last time because {cause}"
-    elif waiting := next((each for each in repeats if not each.by), None):
+    elif waiting := next((each for each in repeats if each.job.id not in totals.superseded), None):
         yield str(waiting)
 
 
 def _worker_reasons(plan: CampaignPlan, totals: Totals) -> Iterator[str]:
     """Yields a reason for each ensemble on which no run completed."""
     for worker in plan.hosts.ensembles:
-        stats = totals.workers.get(worker, WorkerStats())
-        if not stats.runs_with_verdict:
-            failed = (
-                f" (Onethrone or its hosts failed in {quantity(stats.harness, 'attempt')})" if stats.harness else ""
-            )
+        runs = RunList(run for run in totals.runs if run.job.worker == worker)
+        if not any(run.outcome.is_undisturbed and not run.job.canary for run in runs.records):
+            failed = f" (Onethrone or its hosts failed in {quantity(runs.harness, 'attempt')})" if runs.harness else ""
             yield f"no run completed on {worker}{failed}"
 
 
@@ -205,7 +205,7 @@ def _target_reasons(plan: CampaignPlan, totals: Totals, expected: frozenset[str]
     """Yields a reason for each target that completed no run, or did not show its planted bug or expected violation."""
     any_runs = totals.overall.runs
     for target in plan.targets:
-        counts = totals.of(target=target.name)
+        counts = totals.of(target.name)
         if counts.failed or counts.suspected.came_back:
             continue
         runs, bug = counts.completed, totals.planted.get(target.name)

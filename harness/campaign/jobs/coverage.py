@@ -49,7 +49,8 @@ from onethrone.nemesis.pairs import PAIRS
 from onethrone.nemesis.targets import TARGETS
 
 BINS_PER_DECADE = 20
-SLOWEST = 10
+SLOWEST, SLOWEST_SHOWN = 10, 3
+"""Number of the slowest elections that are kept, and of those that the campaign report links to."""
 
 LINKS, SUBSTITUTE = "links", "a substitute"
 """Placeholders for a fault's target: the fault aims at no server; or no server matched, so another one was hit."""

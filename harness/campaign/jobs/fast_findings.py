@@ -115,6 +115,8 @@ class Confirmations:
     def __init__(self) -> None:
         self.open: dict[str, Suspect] = {}
         """The runs whose confirmation has not been counted yet, by job id."""
+        self.results: dict[str, Suspected] = {}
+        """What the confirmations that passed or failed showed, by the id of the run that they reran."""
         self._seen: Counter[tuple[str, str]] = Counter()
         self._repeated: Counter[tuple[str, str]] = Counter()
         self._confirmed: set[tuple[str, str]] = set()
@@ -129,12 +131,10 @@ class Confirmations:
             self._repeated.update(keys)
             self.open[job.id] = Suspect(job, suspected)
 
-    def settle(self, name: str, codes: Collection[str]) -> Suspect:
-        """Closes the confirmation of the `open` run `name`, given the violation `codes` that its rerun found.
-
-        Returns the original job, and the rerun counts to add to that job's totals.
-        """
+    def settle(self, name: str, codes: Collection[str], *, is_conclusive: bool = True) -> None:
+        """Closes the confirmation of the `open` run `name`, given the violation `codes` that its rerun found."""
         job, suspected = self.open.pop(name)
         came_back = {(job.target, code) for code in suspected.codes if code in codes}
         self._confirmed |= came_back
-        return Suspect(job, Suspected(repeated=1, came_back=int(bool(came_back))))
+        if is_conclusive:
+            self.results[name] = Suspected(repeated=1, came_back=int(bool(came_back)))

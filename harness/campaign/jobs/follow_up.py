@@ -42,12 +42,12 @@ def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> di
     """
     output = json_output(folder)
     if why or not output or "error" in output:
-        return {"ok": False, "words": why or exit_reason(code, folder).replace(f"{campaign}/", "")}
+        return {"ok": False, "message": why or exit_reason(code, folder).replace(f"{campaign}/", "")}
     if job.kind == "replay":
         same = bool(output.get("same")) and output.get("verdict_same") is True
         if same:
-            return {"ok": True, "words": "replaying the journals gave the same state transitions and the same verdict"}
-        return {"ok": False, "words": "the replay differs from the recorded run"}
+            return {"ok": True, "message": "replaying the journals gave the same state transitions and verdict"}
+        return {"ok": False, "message": "the replay differs from the recorded run"}
     keys = ("guarantee", "seed", "servers", "faults", "faults_before", "runs", "took_s", "interrupted")
     details: dict[str, Any] = {name: output[name] for name in keys if name in output}
     for name in ("folder", "test"):
@@ -56,7 +56,7 @@ def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> di
             details[name] = str(path.relative_to(campaign)) if path.is_relative_to(campaign) else str(path)
     if case := _case(shrunk_folder(campaign, job), output):
         details["cases"] = [msgspec.to_builtins(case.below(shrunk_folder(Path(), job)))]
-    return {"ok": True, "explanation": str(output.get("explanation", ""))[:_NARRATIVE_MAX], **details}
+    return {"ok": True, "narrative": str(output.get("explanation", ""))[:_NARRATIVE_MAX], **details}
 
 
 def _case(folder: Path, output: dict[str, Any]) -> ShrunkCase | None:

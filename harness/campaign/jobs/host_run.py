@@ -3,10 +3,10 @@
 A run does this in its own process, with the verdict that it already has. Only a run that was killed or hung needs a
 separate check process.
 
-A run is *discarded* (`JobOutcome.lost`) if it has no verdict through no fault of the system: its process was killed or
+A run is *discarded* if it has no verdict through no fault of the system: its process was killed or
 hung, the harness or the hosts failed, the disk was full, or the machine was suspended. The rules:
 
-1.  A discarded run adds to no statistic, and its seed runs again (`harness.campaign.analysis.totals`).
+1.  A discarded run adds to no statistic, and its seed runs again (`harness.campaign.analysis.reruns`).
 2.  A violation counts, however its run ended. The timings of a disturbed run do not count.
 3.  A run that is inconclusive because of the system itself is not discarded, since a successful rerun would hide the
     problem. The exception is a suspended run: a suspension makes boots slow and reports late, and makes hosts stop
@@ -25,8 +25,6 @@ import signal
 from collections.abc import Sequence
 from pathlib import Path
 
-import msgspec
-
 from onethrone.checker import failovers
 from onethrone.checker.history import HistoryError
 from onethrone.checker.insufficient_testing import NO_CHANGE, NO_FAULT
@@ -38,7 +36,7 @@ from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
-from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem, failure_of
+from onethrone.harness.campaign.jobs.outcome import JobOutcome, failure_of
 from onethrone.harness.campaign.journal import Job, read_spec
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
@@ -88,34 +86,31 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
         verdict: The run's verdict, if it is already known.
     """
     plan, spec = read_plan(campaign / PLAN), read_spec(folder)
-    job = spec.job
-    run = run_folder(folder)
-    log = str((folder / "log").relative_to(campaign))
-    problem = JobProblem(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
-    outcome, reported = JobOutcome(), ending_of(folder)
+    run, reported, outcome = run_folder(folder), ending_of(folder), JobOutcome("inconclusive")
     if run is None or not _has_history(run):
-        problem.why = why or "the run did not record a history"
+        why = why or "the run did not record a history"
     else:
-        outcome.folder = problem.folder
+        outcome.folder = str(run.relative_to(campaign))
         try:
             verdict = verdict or recheck(run)
         except (HistoryError, InvalidValue) as error:
-            problem.why = why or f"the run's history cannot be checked: {error}"
+            why = why or f"the run's history cannot be checked: {error}"
     reasons = verdict.inconclusive if verdict else []
     is_violated = verdict is not None and verdict.valid is False
     if ending == "aborted" and not is_violated:
-        outcome.aborted = 1
-    elif not is_violated and (cause := _why_discarded(problem.why, reported, reasons)):
-        outcome.inconclusive, outcome.harness, outcome.lost = 1, [msgspec.structs.replace(problem, why=cause)], True
+        outcome.verdict = "aborted"
+    elif not is_violated and (cause := _why_discarded(why, reported, reasons)):
+        outcome.verdict, outcome.error = "discarded", cause
     elif verdict is None:
-        outcome.inconclusive, outcome.harness = 1, [problem]
+        outcome.error = why
     elif spec.is_shortened and ending == "complete" and _tested_too_little(verdict):
-        outcome.aborted = 1
+        outcome.verdict = "aborted"
     else:
-        _record_verdict(verdict, plan, job, ending, problem, outcome)
+        _record_verdict(verdict, plan, spec.job, outcome, is_complete=ending == "complete")
+        outcome.error = why if ending == "failed" else ""
     if run is not None and verdict is not None:
-        is_disturbed = outcome.aborted or outcome.lost or outcome.harness or reported.stood_still_s
-        _add_extras(run, verdict, job, outcome, has_statistics=not (is_disturbed or job.bug))
+        has_statistics = outcome.is_undisturbed and not (reported.stood_still_s or spec.job.bug)
+        _add_extras(run, verdict, spec.job, outcome, has_statistics=has_statistics)
     outcome.starved = pool.starved([reason.code for reason in reasons]) and not reported.stood_still_s
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
@@ -147,27 +142,19 @@ def _has_history(run: Path) -> bool:
     return any(path.exists() and path.stat().st_size > 0 for path in (run / "history.jsonl", run / "history.jsonl.gz"))
 
 
-def _record_verdict(
-    verdict: Verdict, plan: CampaignPlan, job: Job, ending: str, problem: JobProblem, outcome: JobOutcome
-) -> None:
-    """Fills in `outcome` from the run's verdict. A run that did not complete is inconclusive, unless it failed."""
-    complete = ending == "complete"
-    valid = verdict.valid_in_campaign
-    outcome.count_verdict(valid if complete or valid is False else "unknown")
+def _record_verdict(verdict: Verdict, plan: CampaignPlan, job: Job, outcome: JobOutcome, *, is_complete: bool) -> None:
+    """Fills in `outcome` from the run's verdict. A run that did not complete stays inconclusive, unless it failed."""
+    if verdict.valid is False:
+        outcome.verdict = "failed"
+        outcome.failure = failure_of(verdict, plan.target(job.target), job.bug, job.seed)
+        outcome.failure.folder = outcome.folder
+    elif is_complete and verdict.valid_in_campaign is True:
+        outcome.verdict = "passed"
+    elif is_complete and {reason.code for reason in verdict.inconclusive} == {UNCONFIRMED}:
+        outcome.verdict = "unconfirmed"
     outcome.note_checked(verdict)
     outcome.misses, outcome.suspected = Misses.of(verdict, outcome.folder), Suspected.of(verdict, outcome.folder)
-    outcome.reported_errors = verdict.reported_errors
-    outcome.seconds, outcome.ops = verdict.run["length_s"], verdict.run["ops"]
-    if verdict.valid is False:
-        failure = failure_of(verdict, plan.target(job.target), job.bug, job.seed)
-        failure.folder = outcome.folder
-        outcome.add_failure(failure)
-    elif complete and {reason.code for reason in verdict.inconclusive} == {UNCONFIRMED}:
-        outcome.inconclusive, outcome.unconfirmed = 0, 1
-    elif complete and valid == "unknown":
-        outcome.inconclusive_runs.append(msgspec.structs.replace(problem, why=verdict.summary))
-    if ending == "failed":
-        outcome.harness.append(problem)
+    outcome.reported_errors, outcome.seconds = verdict.reported_errors, verdict.run["length_s"]
 
 
 def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, has_statistics: bool) -> None:
@@ -194,7 +181,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
         with warn_on_error(f"{run}: cannot write results.json"):
             verdict_file.write(verdict, run / "results.json")
     # A run with warnings keeps its logs, because somebody may want to investigate or pack it.
-    passed = bool(outcome.passed) and not (job.bug or outcome.reported_errors or outcome.warnings)
+    passed = outcome.word == "passed" and not (job.bug or outcome.reported_errors)
     if passed or not (run / "report.html").exists():
         report_run(run, verdict, INCIDENTS, link_logs=not passed)
     if passed:

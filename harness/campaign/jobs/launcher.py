@@ -32,7 +32,7 @@ def own_outcome(folder: Path, why: str) -> JobOutcome | None:
     for an abort. If that was wrong, for example because the run hung, its outcome is deleted.
     """
     outcome = outcomes.load(folder)
-    if outcome is None or not outcome.aborted or why == INTERRUPTED or not ending_of(folder).interrupted:
+    if outcome is None or outcome.verdict != "aborted" or why == INTERRUPTED or not ending_of(folder).interrupted:
         return outcome
     with contextlib.suppress(OSError):
         (folder / outcomes.FILE).unlink()

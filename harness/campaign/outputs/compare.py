@@ -36,9 +36,10 @@ from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.by_system import Rate, SystemResult, impact, label
+from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
 from onethrone.harness.campaign.analysis.related_groups import split
 from onethrone.harness.campaign.analysis.retest import Exposure, cause_of, retest
-from onethrone.harness.campaign.analysis.totals import FailureGroup, quantity
+from onethrone.harness.campaign.analysis.totals import quantity
 from onethrone.harness.campaign.jobs.coverage import BINS_PER_DECADE, Coverage, Histogram
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.outputs.figures import describe_after
@@ -202,7 +203,7 @@ class _Campaign:
                 target.is_fast,
             )
             for target in self.plan.all_targets
-            if target in self.plan.targets or totals.of(target=target.name).runs
+            if target in self.plan.targets or totals.of(target.name).runs
         }
         for target, _ in totals.by_target:
             if target not in self.programs:
@@ -224,7 +225,7 @@ class _Campaign:
     def _side(self, system: SystemResult) -> _Side:
         """Collects one system's run counts, coverage and failures in this campaign."""
         counts, expected = system.counts, system.target in self.verdict.expected
-        covered = self._results.outcomes.of(system.target).coverage
+        covered = self._results.totals.of(system.target).coverage
         side = _Side(
             label(system.name, system.speedup),
             counts.passed + counts.failed,

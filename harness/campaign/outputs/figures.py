@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.campaign.analysis.by_system import SystemResult
+from onethrone.harness.campaign.analysis.reruns import shown_verdict
 from onethrone.harness.campaign.analysis.results import CampaignResults
-from onethrone.harness.campaign.analysis.totals import shown_verdict
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outputs.summary_file import time_of_day
@@ -71,10 +71,9 @@ def slots(results: CampaignResults, system: SystemResult) -> list[Slot]:
     first, span_s = _span(results)
     number = max(1, min(SLOTS, int(span_s / SLOT_S)))
     verdicts: dict[int, Counter[str]] = {}
-    total = results.outcomes.of(system.target)
-    for period, runs in total.periods.items():
-        index = int(number * (period * total.period_s - first) / span_s)
-        verdicts.setdefault(min(number - 1, max(0, index)), Counter()).update(runs)
+    for run in system.counts.records:
+        index = int(number * (run.at - first) / span_s)
+        verdicts.setdefault(min(number - 1, max(0, index)), Counter())[run.outcome.counted_as] += 1
     marks = []
     for index, counted in sorted(verdicts.items()):
         worst = next((word for word in ("failed", "inconclusive", "warnings", "passed") if counted[word]), "aborted")

@@ -82,7 +82,7 @@ def _failures(results: CampaignResults, name: str) -> str:
 def _add_runs_suite(suites: ET.Element, results: CampaignResults) -> None:
     """Adds a test suite with one test case per listed run, except for self-test runs."""
     suite, verdict = ET.SubElement(suites, "testsuite", name="hosts"), results.verdict
-    for row in results.outcomes.rows:
+    for row in results.tables.rows:
         job = row.job
         if job.canary:
             continue

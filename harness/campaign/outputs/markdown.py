@@ -6,8 +6,8 @@ from pathlib import Path
 
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
+from onethrone.harness.campaign.analysis.reruns import shown_verdict
 from onethrone.harness.campaign.analysis.results import CampaignResults
-from onethrone.harness.campaign.analysis.totals import shown_verdict
 from onethrone.harness.campaign.outputs.summary_file import date, latest_repeats
 from onethrone.harness.report.formatting import timestamp
 from onethrone.harness.report.next_steps import where_to_run

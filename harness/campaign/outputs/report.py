@@ -17,12 +17,12 @@ import msgspec
 from onethrone.harness.campaign.analysis import failure_details, untested
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.overview import SystemOverview
+from onethrone.harness.campaign.analysis.reruns import shown_verdict
 from onethrone.harness.campaign.analysis.results import CampaignResults, read
-from onethrone.harness.campaign.analysis.totals import TIME_UP, shown_verdict
-from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.analysis.totals import TIME_UP
+from onethrone.harness.campaign.jobs.coverage import SLOWEST_SHOWN, Coverage
 from onethrone.harness.campaign.outputs import figures, junit, summary_file
 from onethrone.harness.campaign.outputs.pair_grid import PairGrid, pair_grid
-from onethrone.harness.campaign.retention import SLOWEST
 from onethrone.harness.filesystem import files
 from onethrone.harness.report.formatting import duration, thousands, timestamp, visible
 from onethrone.harness.report.next_steps import where_to_run
@@ -94,7 +94,7 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
         "time_up": TIME_UP,
         "time_axis": figures.time_axis(results),
         "charted": results.totals.overall.runs > CHARTED_MIN,
-        "rows": results.outcomes.rows[::-1],
+        "rows": results.tables.rows[::-1],
         "resume": shlex.join(["onethrone", "campaign", "--resume", str(resolve(campaign))]),
         "where_to_run": where_to_run(campaign),
         "gaps": results.gaps,
@@ -105,8 +105,7 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
 
 def _overview(results: CampaignResults, system: SystemOverview) -> OverviewView:
     """Collects what the report shows of a system as a whole."""
-    sums = [results.outcomes.of(variant.target) for variant in system.variants]
-    total = max(sums, key=lambda each: len(each.system))  # a variant without runs knows no version
+    total = results.totals.of(*(variant.target for variant in system.variants))
     cards = (f"f{n}" for n, failure in enumerate(results.verdict.failures, 1) if failure.name == system.name)
     return OverviewView(system, total.system.partition(" ")[2], next(cards, ""), pair_grid(system, total.words))
 
@@ -114,7 +113,7 @@ def _overview(results: CampaignResults, system: SystemOverview) -> OverviewView:
 def _system(results: CampaignResults, system: SystemResult, summary: dict[str, Any]) -> SystemView:
     """Collects the tables, charts and links that the report shows for one system."""
     campaign = results.folder
-    total = results.outcomes.of(system.target)
+    total = results.totals.of(system.target)
     covered, words = total.coverage, total.words
     slowest = [
         slow | {"after": figures.describe_after(slow["after"]), "folder": failure_details.kept(campaign, slow["run"])}
@@ -127,9 +126,9 @@ def _system(results: CampaignResults, system: SystemResult, summary: dict[str, A
         figures.slots(results, system),
         figures.times(covered.without_leader()),
         figures.elections(covered),
-        slowest[:SLOWEST],
+        slowest[:SLOWEST_SHOWN],
         figures.by_target(covered, words),
-        {name: failure_details.kept(campaign, folder) for name, (_, folder) in total.longest.items()},
+        {name: failure_details.kept(campaign, folder) for name, folder in total.longest_runs.items()},
     )
 
 

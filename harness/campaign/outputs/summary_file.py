@@ -14,11 +14,14 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.harness.campaign.analysis.by_system import SystemResult, SystemWarning, impact
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails, SmallestCase
-from onethrone.harness.campaign.analysis.outcome_sum import PROBLEMS_MAX, OutcomeSum, RunProblem
+from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
 from onethrone.harness.campaign.analysis.overview import SystemOverview
 from onethrone.harness.campaign.analysis.previous import Changes
+from onethrone.harness.campaign.analysis.reruns import RepeatedRun
 from onethrone.harness.campaign.analysis.results import CampaignResults
-from onethrone.harness.campaign.analysis.totals import FailureGroup, RepeatedRun, RunCounts, Totals
+from onethrone.harness.campaign.analysis.run_list import RunList
+from onethrone.harness.campaign.analysis.run_tables import PROBLEMS_MAX, RunProblem, RunTables
+from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Histogram
 from onethrone.harness.campaign.planning.plan import CampaignPlan
@@ -29,7 +32,8 @@ from onethrone.harness.results import version
 def summary(results: CampaignResults) -> dict[str, Any]:
     """Returns the content of `summary.json`."""
     campaign, plan, verdict = results.folder, results.plan, results.verdict
-    totals, aggregate = results.totals, results.outcomes
+    totals, tables = results.totals, results.tables
+    by_target = {target: totals.of(target) for target, _ in totals.by_target}
     return {
         "valid": verdict.valid,
         "outcome": verdict.word,
@@ -37,7 +41,7 @@ def summary(results: CampaignResults) -> dict[str, Any]:
         "inconclusive": list(verdict.inconclusive),
         "overview": [_overview_row(each) for each in results.overview],
         "total": results.total._asdict(),
-        "by_system": [system_fields(results, each) | _measured(aggregate, each) for each in verdict.systems],
+        "by_system": [system_fields(results, each) | _measured(each) for each in verdict.systems],
         "failures": [failure_fields(each) | _advice(each) for each in results.failures],
         "warnings": [warning_fields(results, warning) for warning in verdict.warnings],
         "changes": results.changes and _changes(results.changes),
@@ -45,7 +49,7 @@ def summary(results: CampaignResults) -> dict[str, Any]:
         "name": plan.name,
         "campaign": str(campaign),
         "program": version.full(),
-        "systems": sorted({total.system for total in aggregate.by_system} - {""}),
+        "systems": sorted({runs.system for runs in by_target.values()} - {""}),
         "running": totals.stop_reason is None,
         "stop_reason": totals.stop_reason or "",
         "started": date(totals.started_at),
@@ -57,13 +61,13 @@ def summary(results: CampaignResults) -> dict[str, Any]:
         "rss_mb": totals.rss_mb,
         "harness_failed": verdict.harness_failed,
         "groups": [_group(group, plan, verdict) for group in verdict.groups],
-        "reported_errors": _reported_errors(aggregate),
-        **_runs(plan, totals, aggregate),
-        **_covered(aggregate),
+        "reported_errors": _reported_errors(tables),
+        **_runs(plan, totals, tables),
+        **_covered(totals),
         "slowest": [
-            {"ms": slow.ms, "after": slow.after, "at_s": slow.at_s, "run": slow.run, "target": total.target}
-            for total in aggregate.by_system
-            for slow in total.coverage.slowest
+            {"ms": slow.ms, "after": slow.after, "at_s": slow.at_s, "run": slow.run, "target": target}
+            for target, runs in by_target.items()
+            for slow in runs.coverage.slowest
         ],
     }
 
@@ -93,7 +97,7 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "verdict": system.status,
         "outcome": system.outcome,
         **_counts(counts),
-        "epochs": results.outcomes.of(system.target).coverage.epochs,
+        "epochs": results.totals.of(system.target).coverage.epochs,
         "passed_without_failover": counts.without_failover,
         "checked": counts.checked,
         "longest": msgspec.to_builtins(counts.longest),
@@ -177,9 +181,9 @@ def _advice(details: FailureDetails) -> dict[str, Any]:
     }
 
 
-def _measured(aggregate: OutcomeSum, system: SystemResult) -> dict[str, Any]:
+def _measured(system: SystemResult) -> dict[str, Any]:
     """Returns the JSON fields for a system's coverage: its faults, scenarios, snapshots and election times."""
-    covered = aggregate.of(system.target).coverage
+    covered = system.counts.coverage
     return {
         "failovers": covered.failovers,
         "faults": covered.verified(),
@@ -200,7 +204,7 @@ def _distribution(times: Histogram | None) -> dict[str, Any] | None:
     return {"count": times.count, **{name: round(ms, 1) for name, ms in lengths.items()}}
 
 
-def _runs(plan: CampaignPlan, totals: Totals, aggregate: OutcomeSum) -> dict[str, Any]:
+def _runs(plan: CampaignPlan, totals: Totals, tables: RunTables) -> dict[str, Any]:
     """Returns the JSON fields about the campaign's runs: counts overall and per target, problems, and reruns."""
     return {
         "runs": _counts(totals.overall),
@@ -214,15 +218,15 @@ def _runs(plan: CampaignPlan, totals: Totals, aggregate: OutcomeSum) -> dict[str
             }
             for (target, fault_set), counts in sorted(totals.by_target.items())
         ],
-        "rows_left_out": aggregate.rows_left_out,
-        "inconclusive_runs": [_problem(problem) for problem in aggregate.inconclusive_runs],
-        "harness": [_problem(problem) for problem in aggregate.harness],
+        "rows_left_out": tables.rows_left_out,
+        "inconclusive_runs": [_problem(problem) for problem in tables.inconclusive_runs],
+        "harness": [_problem(problem) for problem in tables.harness],
         "repeated": len(totals.repeats),
         "repeats": [
             {
                 "id": name,
                 "seed": repeat.job.seed,
-                "why": visible(repeat.first.repeat),
+                "why": visible(repeat.why),
                 "by": repeat.by,
                 "result": repeat.word,
             }
@@ -236,7 +240,7 @@ def latest_repeats(totals: Totals) -> dict[str, RepeatedRun]:
     return dict(list(totals.repeats.items())[-PROBLEMS_MAX:])
 
 
-def _reported_errors(aggregate: OutcomeSum) -> list[dict[str, Any]]:
+def _reported_errors(tables: RunTables) -> list[dict[str, Any]]:
     """Returns the JSON for each distinct error that servers logged, the error with the most runs first."""
     return [
         {
@@ -250,13 +254,13 @@ def _reported_errors(aggregate: OutcomeSum) -> list[dict[str, Any]]:
             "hosts": error.first.hosts,
             "line": visible(error.first.line),
         }
-        for error in sorted(aggregate.reported_errors.values(), key=lambda error: -error.runs)
+        for error in sorted(tables.reported_errors.values(), key=lambda error: -error.runs)
     ]
 
 
-def _covered(aggregate: OutcomeSum) -> dict[str, Any]:
+def _covered(totals: Totals) -> dict[str, Any]:
     """Returns the JSON fields for the whole campaign's fault, failover and epoch counts."""
-    covered = aggregate.coverage()
+    covered = totals.overall.coverage
     return {
         "faults": covered.verified(),
         "failovers": covered.failovers,
@@ -294,15 +298,14 @@ def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) ->
 
 
 def _follow_up(result: dict[str, Any] | None) -> dict[str, Any] | None:
-    """Converts the journal's result of a replay or shrink to the keys of `summary.json`. Returns None for None."""
+    """Returns the result of a replay or shrink, with the keys that scripts rely on. Returns None for None."""
     if result is None:
         return None
-    names = {"words": "message", "explanation": "narrative"}
     defaults = {"message": "", "narrative": "", "folder": "", "test": ""}
-    return defaults | {names.get(key, key): value for key, value in result.items()}
+    return defaults | result
 
 
-def _counts(counts: RunCounts) -> dict[str, Any]:
+def _counts(counts: RunList) -> dict[str, Any]:
     """Returns the JSON fields with the number of runs per verdict, and their total duration.
 
     As in every other output, `runs` does not include the aborted runs.

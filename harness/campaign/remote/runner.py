@@ -192,11 +192,11 @@ class JobRunner:
                 return
         if outcome := outcomes.load(folder):  # without an outcome, the controller checks the run
             self._pool.finished(outcome.starved)
-            if outcome.harness and not outcome.folder:
-                self._hand_back(folder, outcome.harness[0].why)
+            if outcome.error and not outcome.folder:
+                self._hand_back(folder, outcome.error)
                 return
-            if outcome.harness and not outcome.failed:
-                self._back_off(outcome.harness[0].why)
+            if outcome.error and outcome.verdict != "failed":
+                self._back_off(outcome.error)
             else:
                 self._failures_in_a_row = 0
         self._finish(folder, Finished(folder.name, *job.ending, self._mirror.pack(folder)))

@@ -12,7 +12,8 @@ import pytest
 
 from onethrone.checker import catalog
 from onethrone.harness.campaign import host_shrink
-from onethrone.harness.campaign.analysis.totals import TIME_UP, FollowUp, read_totals
+from onethrone.harness.campaign.analysis.failure_groups import FollowUp
+from onethrone.harness.campaign.analysis.totals import TIME_UP, read_totals
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
@@ -39,14 +40,11 @@ def state(tmp_path: Path) -> Iterator[CampaignState]:
 def fail(state: CampaignState, target: str, code: str, *also: str) -> Job | None:
     """Count runs until one of this target has failed.  Returns the last job that waits."""
     while (job := state.next_run("lab:3").job).target != target:
-        state.count(job, JobOutcome(passed=1))
-    outcome = JobOutcome(failed=1)
+        state.count(job, JobOutcome("passed"))
     signature = Signature(str(catalog.guarantee_of(code)), code, target)
     guarantees = [str(catalog.guarantee_of(other)) for other in also]
-    outcome.add_failure(
-        Failure(signature, "it broke", job.seed, 1.0, guarantees, f"runs/{job.id}/x", codes=[code, *also])
-    )
-    state.count(job, outcome)
+    failure = Failure(signature, "it broke", job.seed, 1.0, guarantees, f"runs/{job.id}/x", codes=[code, *also])
+    state.count(job, JobOutcome("failed", failure=failure))
     return state.waiting[-1].job if state.waiting else None
 
 

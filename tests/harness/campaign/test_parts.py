@@ -19,20 +19,19 @@ from hypothesis import strategies as st
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.analysis import outcome_sum, results, totals
+from onethrone.harness.campaign.analysis import results, totals
 from onethrone.harness.campaign.analysis.totals import Totals, read_totals
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs import coverage, host_run, outcome
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
-from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, Target
 from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.series.child import ChildProcess
 from onethrone.harness.terminal.printing import printable
 from tests.checker.history_builder import HistoryBuilder
-from tests.support.campaign_folders import make_job
+from tests.support.campaign_folders import fake_campaign, make_job
 from tests.support.campaigns import until
 from tests.support.paths import HISTORIES
 
@@ -117,36 +116,42 @@ def test_a_quantile_of_the_histogram_is_near_the_true_one_and_histograms_add_up(
 
 
 def test_failures_are_the_same_if_their_codes_are_whatever_their_words() -> None:
-    def key(history: str, target: Target) -> str:
+    def key(history: str, target: Target) -> outcome.Signature:
         verdict = check(HISTORIES / f"{history}.jsonl")
         assert verdict.violations
-        return outcomes.failure_of(verdict, target, "", 1).signature.key
+        return outcomes.failure_of(verdict, target, "", 1).signature
 
     plain = Target()
-    assert key("bad-two-leaders-in-one-epoch", plain) == "unique-leader|two-leaders|onethrone|"
+    assert key("bad-two-leaders-in-one-epoch", plain) == outcome.Signature("unique-leader", "two-leaders", "onethrone")
     others = [Target(system="etcd"), Target(expect="violation")]
     assert len({key("bad-acknowledged-value-lost", target) for target in (plain, *others)}) == 3
 
 
-def test_a_planted_bug_is_never_taken_for_a_failure_of_the_correct_server() -> None:
-    real = outcome.Signature("epochs", "x", "onethrone")
-    assert real.key != outcome.Signature("epochs", "x", "onethrone", "forgets-epoch").key
+@pytest.mark.parametrize(("applications", "failures"), [(("shop", "shop"), 1), (("shop", "billing"), 2)])
+def test_the_failures_of_different_applications_are_different_failures(
+    applications: tuple[str, str], failures: int, tmp_path: Path
+) -> None:
+    verdict, runs = check(HISTORIES / "bad-acknowledged-value-lost.jsonl"), []
+    for name in applications:
+        verdict.violations[0].application = name
+        runs.append(outcomes.failure_of(verdict, Target(), "", 1))
+    assert len(results.read(fake_campaign(tmp_path / "nightly", *runs)).verdict.failures) == failures
 
 
 # ---- the journal -----------------------------------------------------------------------------------------------------
 
 
-def write_run(state: CampaignJournal, job: Job, **runs: Any) -> None:
+def write_run(state: CampaignJournal, job: Job) -> None:
     state.write("plan", job=msgspec.to_builtins(job))
     state.write("begin", id=job.id, pid=1)
     state.write("end", id=job.id, code=0, why="")
-    state.write("count", id=job.id, runs=runs)
+    state.write("count", id=job.id, outcome={"verdict": "passed"})
 
 
 def test_a_journal_cut_at_any_byte_is_read_up_to_its_last_whole_line_and_continues(tmp_path: Path) -> None:
     state = CampaignJournal(tmp_path)
     for number in range(3):
-        write_run(state, make_job(number), valid=1)
+        write_run(state, make_job(number))
     state.close()
     whole = (tmp_path / journal.FILE).read_bytes()
     for at in range(len(whole) - 400, len(whole) + 1, 7):
@@ -163,8 +168,8 @@ def test_a_journal_cut_at_any_byte_is_read_up_to_its_last_whole_line_and_continu
 
 def test_a_run_that_is_counted_twice_is_an_error_that_names_the_line(tmp_path: Path) -> None:
     state = CampaignJournal(tmp_path)
-    write_run(state, make_job(1), valid=1)
-    state.write("count", id="h00001", runs={"valid": 1})
+    write_run(state, make_job(1))
+    state.write("count", id="h00001", outcome={"verdict": "passed"})
     with pytest.raises(UsageError, match=r"campaign\.jsonl:5"):
         read_totals(tmp_path)
 
@@ -172,11 +177,11 @@ def test_a_run_that_is_counted_twice_is_an_error_that_names_the_line(tmp_path: P
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ('{"at":4,"what":"count","id":"h00009","runs":{}}', "h00009 was never planned"),
+        ('{"at":4,"what":"count","id":"h00009","outcome":{}}', "h00009 was never planned"),
         ('{"at":4,"what":"end","id":"h00009","code":0,"why":""}', "h00009 was never planned"),
         ('{"at":4,"what":"thin","id":"h00009","bytes":1}', "it removes run h00009"),
         ('{"at":4,"what":"end","id":"h00001","why":""}', "'code' is missing"),
-        ('{"at":4,"what":"count","id":"h00001","runs":{"valid":"many"}}', "one of its fields has the wrong type"),
+        ('{"at":4,"what":"count","id":"h00001","outcome":{"verdict":"many"}}', "one of its fields has the wrong type"),
         ('{"at":4,"what":"begin","id":["h00001"]}', "one of its fields has the wrong type"),
         ('{"at":"x","what":"over","why":""}', "one of its fields has the wrong type"),
         ("garbage", "not a JSON object"),
@@ -301,23 +306,3 @@ def test_a_run_that_outlasts_the_campaign_is_stopped_and_then_killed(
             child.kill()
         child.wait()
         controller.state.close()
-
-
-# ---- the sum ---------------------------------------------------------------------------------------------------------
-
-
-def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_is_lost(tmp_path: Path) -> None:
-    (tmp_path / "campaign.toml").write_text(CampaignPlan().to_toml())
-    state = CampaignJournal(tmp_path)
-    state.write("session", pid=1, length_s=9, fault_types={})
-    for number in (1, 2):
-        job = make_job(number)
-        folder = tmp_path / "runs" / job.id
-        folder.mkdir(parents=True)
-        outcomes.save(JobOutcome(passed=1, coverage=Coverage(faults={"kill": {"leader": 2}})), folder)
-        write_run(state, job, valid=1)
-        once = results.read(tmp_path).outcomes
-        assert once.of("plain").coverage.faults == {"kill": {"leader": 2 * number}}
-    assert results.read(tmp_path).outcomes == once
-    (tmp_path / outcome_sum.CACHE).write_text("{")
-    assert results.read(tmp_path).outcomes == once

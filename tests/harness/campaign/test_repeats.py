@@ -57,6 +57,7 @@ SERVER_EXITED = f"{TRUNCATED}{json.dumps(json.loads(GOOD.splitlines()[-1]) | _EX
 def state(tmp_path: Path) -> Iterator[CampaignState]:
     """Of a campaign whose canary was found."""
     opened = CampaignState(fake_campaign(tmp_path / "nightly"), PLAN_OF_ONE, lambda _: None)
+    opened.append("session")
     yield opened
     opened.close()
 
@@ -66,7 +67,7 @@ def test_an_aborted_run_adds_to_no_sum_unless_it_violated_a_guarantee(
     state: CampaignState, text: str, counts: bool
 ) -> None:
     finish_run(state, first_run(state), text, "aborted")
-    total, covered = state.totals.overall, read_results(state.folder).outcomes.of("plain").coverage
+    total, covered = state.totals.overall, read_results(state.folder).totals.of("plain").coverage
     figures = (total.longest.leaderless_s, total.longest.boot_s, total.seconds, covered.verified(), covered.epochs)
     assert list(map(bool, figures)) == [counts] * len(figures)
 
@@ -157,7 +158,7 @@ def test_the_violation_of_a_disturbed_run_counts_and_its_figures_do_not(
     state: CampaignState, how: str, printed: dict[str, Any], text: str, valid: object
 ) -> None:
     finish_run(state, first_run(state), text, how, **printed)
-    total, covered = state.totals.overall, read_results(state.folder).outcomes.of("plain").coverage
+    total, covered = state.totals.overall, read_results(state.folder).totals.of("plain").coverage
     assert not any((total.longest.leaderless_s, total.longest.boot_s, covered.verified(), covered.epochs))
     assert decide(state.plan, state.totals).valid == valid
 
@@ -176,9 +177,22 @@ def test_many_lost_runs_make_the_campaign_inconclusive_unless_one_accident_lost_
         for job in jobs:
             finish_run(state, job, "", "failed")
     for job in [*(repeat.job for repeat in state.waiting), *(first_run(state) for _ in range(others))]:
-        state.count(job, JobOutcome(passed=1))
+        state.count(job, JobOutcome("passed"))
     verdict = decide(state.plan, read_totals(state.folder))
     assert (verdict.valid, "it ended early" in verdict.summary.headline) == (valid, valid is not True)
+
+
+@pytest.mark.parametrize(("attempts", "why", "inconclusive"), [(1, TIME_UP, 0), (2, TIME_UP, 1), (1, "interrupted", 1)])
+def test_a_discarded_run_counts_as_nothing_only_if_the_time_was_up_before_its_first_rerun(
+    state: CampaignState, attempts: int, why: str, inconclusive: int
+) -> None:
+    finish_run(state, first_run(state), GOOD)
+    finish_run(state, first_run(state), BLOCKED)
+    if attempts == 2:
+        finish_run(state, state.waiting.pop().job, BLOCKED)
+    state.append("over", why=why)
+    assert (state.totals.overall.inconclusive, state.totals.lost.causes.total()) == (inconclusive, attempts)
+    assert (decide(state.plan, state.totals).valid is True) == (inconclusive == 0)
 
 
 def test_an_aborted_run_is_the_next_to_run_once_and_takes_no_turn(state: CampaignState) -> None:
@@ -241,7 +255,7 @@ def test_coverage_that_cannot_be_counted_does_not_cost_the_verdict(
 ) -> None:
     monkeypatch.setattr(coverage, "read_history", lambda _: 1 / 0)
     result = finish_run(state, first_run(state), VIOLATED)
-    assert (result.failed, result.runs) == (1, 1)
+    assert result.verdict == "failed"
 
 
 def test_the_campaign_report_says_that_a_power_cut_kept_unsynced_data(state: CampaignState) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -13,11 +12,10 @@ import pytest
 
 from onethrone.checker.reported_errors import LoggedError
 from onethrone.checker.summary import LongestTimes
-from onethrone.harness.campaign.analysis import outcome_sum, results
-from onethrone.harness.campaign.analysis.totals import RunCounts, read_totals
-from onethrone.harness.campaign.jobs import outcome as outcomes
+from onethrone.harness.campaign.analysis import results, run_tables
+from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.jobs.coverage import Coverage, SlowElection
-from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outputs import report
@@ -38,35 +36,31 @@ def kept_runs(folder: Path, runs: Iterable[JobOutcome], *waiting: Job) -> list[i
         for number, outcome in enumerate(runs, 1):
             job = make_job(number)
             outcome.folder, outcome.bytes, outcome.coverage.epochs = f"runs/{job.id}/{job.id}/1Z", RUN_BYTES, 10
-            for failure in outcome.failures:
-                failure.folder = outcome.folder
-            for problem in outcome.inconclusive_runs:
-                problem.folder = outcome.folder
+            if outcome.failure:
+                outcome.failure.folder = outcome.folder
             (folder / outcome.folder).mkdir(parents=True)
-            outcomes.save(outcome, folder / "runs" / job.id)
             state.append("plan", job=msgspec.to_builtins(job))
             state.count(job, outcome)
     return sorted(int(path.name[1:]) for path in folder.glob("runs/h*"))
 
 
 def unknown() -> JobOutcome:
-    return JobOutcome(inconclusive=1, inconclusive_runs=[JobProblem("too little", 7)])
+    return JobOutcome("inconclusive", summary="too little")
 
 
 def test_the_runs_that_stay_are_spread_and_a_common_failure_does_not_push_out_a_rare_one(tmp_path: Path) -> None:
-    runs = [run for _ in range(10) for run in (failing("epoch-decreased"), JobOutcome(passed=1), unknown())]
+    runs = [run for _ in range(10) for run in (failing("epoch-decreased"), JobOutcome("passed"), unknown())]
     runs[15] = failing("no-leader")
     kept = kept_runs(tmp_path, runs)
     failed, passed, unclear = ([n for n in kept if n % 3 == rest] for rest in (1, 2, 0))
     assert (len(failed), len(passed), len(unclear)) == (3 + 1, 4, 3)
     assert {1, 16} <= set(failed)
     assert passed[0] < 15 < passed[-1]
-    archived_bytes = sum(path.stat().st_size for path in tmp_path.glob("runs/removed/*"))
-    assert read_totals(tmp_path).kept_bytes == len(kept) * RUN_BYTES + archived_bytes
+    assert read_totals(tmp_path).kept_bytes == len(kept) * RUN_BYTES
 
 
 def test_the_worst_run_of_a_warning_stays(tmp_path: Path) -> None:
-    runs = [JobOutcome(passed=1, with_warnings=1) for _ in range(20)]
+    runs = [JobOutcome("passed") for _ in range(20)]
     for number, run in enumerate(runs, 1):
         lost = 50 if number == 2 else 1
         run.warnings = {"lost-write": WarningCount(1, "Lost writes.", f"runs/{make_job(number).id}/x/1Z", (lost,))}
@@ -85,7 +79,6 @@ def test_a_run_stays_if_the_page_points_to_it_or_a_shrink_needs_it(tmp_path: Pat
 
 def test_a_removed_run_still_counts_and_no_output_links_to_it(tmp_path: Path) -> None:
     kept = kept_runs(tmp_path, [run for _ in range(6) for run in (failing("two-leaders"), unknown())])
-    shutil.rmtree(tmp_path / ".report", ignore_errors=True)
     report.write(tmp_path)
     assert json.loads((tmp_path / "summary.json").read_bytes())["by_system"][0]["epochs"] == 120
     for name in ("report.html", "summary.json", "junit.xml"):
@@ -94,15 +87,7 @@ def test_a_removed_run_still_counts_and_no_output_links_to_it(tmp_path: Path) ->
 
 
 def test_the_rows_of_a_long_campaign_keep_its_rare_verdicts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outcome_sum, "ROWS_MAX", 5)
-    kept_runs(tmp_path, [unknown(), JobOutcome(passed=1), *(failing("two-leaders") for _ in range(8))])
-    rows = results.read(tmp_path).outcomes.rows
+    monkeypatch.setattr(run_tables, "ROWS_MAX", 5)
+    kept_runs(tmp_path, [unknown(), JobOutcome("passed"), *(failing("two-leaders") for _ in range(8))])
+    rows = results.read(tmp_path).tables.rows
     assert [int(row.job.id[1:]) for row in rows] == [1, 2, 8, 9, 10]
-
-
-def test_the_chart_over_time_has_every_run_in_a_bounded_number_of_periods() -> None:
-    total = outcome_sum.SystemSum("hosts", "etcd")
-    for second in range(5000):
-        total.add_verdicts(second, RunCounts(passed=1))
-    assert len(total.periods) <= outcome_sum.PERIODS_MAX
-    assert sum(runs["passed"] for runs in total.periods.values()) == 5000

@@ -155,8 +155,7 @@ def counted_seeds(campaign: Path) -> Counter[int]:
         if entry["what"] != "count":
             continue
         job = jobs[entry["id"]]
-        runs = entry.get("runs", {})
-        if (runs.get("valid") or runs.get("invalid")) and not job.get("canary"):
+        if entry.get("outcome", {}).get("verdict") in ("passed", "failed") and not job.get("canary"):
             seeds[job["seed"]] += 1
     return seeds
 

@@ -56,8 +56,8 @@ def exit_code(command: str) -> object:
     [
         (COMPARE, (JOURNAL, '"what"', '"odd"'), "campaign.jsonl:1: "),
         (COMPARE, (JOURNAL, r'"at":[\d.]+', '"at":1e18'), "campaign.jsonl:1: "),
-        (COMPARE, (JOURNAL, '"valid":', '"valid":-'), "campaign.jsonl:"),
-        (COMPARE, (JOURNAL, '"ok":true', '"ok":true,"explanation":1'), "campaign.jsonl:"),
+        (COMPARE, (JOURNAL, '"bytes":', '"bytes":-'), "campaign.jsonl:"),
+        (COMPARE, (JOURNAL, '"ok":true', '"ok":true,"faults":[]'), "campaign.jsonl:"),
         (COMPARE, ("nightly/campaign.toml", r'(\[\[targets]]\s+name = ")', r"\1x"), "missing from this plan"),
         (FAILOVER, ("failover/failover.json", r'"systems": [^]]+', '"systems": ['), "damaged"),
         (FAILOVER, ("failover/failover.json", r'(leader_ms": )[\d.]+', r"\g<1>1e308"), "damaged"),

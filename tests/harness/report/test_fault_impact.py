@@ -9,13 +9,14 @@ import pytest
 
 import onethrone
 from onethrone.checker.verdict import check
-from onethrone.harness.campaign.analysis.totals import RunCounts
+from onethrone.harness.campaign.analysis.run_list import CampaignRun, RunList
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.cli.check import render
 from onethrone.harness.report.build import build
 from onethrone.harness.report.outputs.junit import run_junit
 from onethrone.harness.report.outputs.markdown import run_markdown
 from onethrone.harness.report.outputs.page import render as render_page
+from tests.support.campaign_folders import make_job
 from tests.support.paths import HISTORIES
 
 PASSED = HISTORIES / "good-wiped-follower-forgets-its-epochs.jsonl"
@@ -42,11 +43,10 @@ def test_the_api_has_the_impact_with_its_ops() -> None:
 
 
 def test_a_campaign_counts_the_runs_with_fault_impact() -> None:
-    counts = RunCounts()
-    assert not counts.remarks
-    for path in (PASSED, INCONCLUSIVE, WITHOUT_IMPACT):
-        outcome = JobOutcome()
+    assert not RunList().remarks
+    outcomes = [JobOutcome("passed") for _ in range(3)]
+    for outcome, path in zip(outcomes, (PASSED, INCONCLUSIVE, WITHOUT_IMPACT), strict=True):
         outcome.note_checked(check(path))
-        counts.add(RunCounts(fault_impact=outcome.fault_impact))
+    counts = RunList(CampaignRun(make_job(1), outcome) for outcome in outcomes)
     assert counts.remarks.startswith("In 2 runs, ")
     assert "In 1 of" in counts.remarks

@@ -13,9 +13,10 @@ from onethrone.checker.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis.results import read as read_results
-from onethrone.harness.campaign.analysis.totals import RunCounts, read_totals
+from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.jobs import coverage, warning_counts
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.outputs import report as campaign_report
@@ -345,11 +346,11 @@ def test_overlap_warnings_are_in_every_output_of_a_campaign_and_fail_none(tmp_pa
     )
     (tmp_path / plans.PLAN).write_text(plan.to_toml())
     overlap = WarningCount(1, "In one run, two candidates worked as leader at once for up to 2.5 s.", "runs/h00001")
-    runs = RunCounts(passed=1, checked={"mutual-exclusion": 1}, warnings={"overlap": overlap}, with_warnings=1)
+    outcome = JobOutcome("passed", checked=["mutual-exclusion"], warnings={"overlap": overlap})
     journal = CampaignJournal(tmp_path)
     journal.write("session", pid=1, length_s=60, fault_types={})
     journal.write("plan", job=msgspec.to_builtins(Job("h00001", "hosts", "lab:4", "job", 4, "all", 7, "etcd")))
-    journal.write("count", id="h00001", runs=msgspec.to_builtins(runs))
+    journal.write("count", id="h00001", outcome=msgspec.to_builtins(outcome))
     campaign_report.write(tmp_path)
     totals = read_totals(tmp_path)
     page, junit = ((tmp_path / name).read_text() for name in ("report.html", "junit.xml"))

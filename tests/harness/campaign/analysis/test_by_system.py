@@ -25,7 +25,7 @@ from onethrone.harness.campaign.journal import CampaignJournal
 from onethrone.harness.campaign.outputs import markdown, report, terminal, webhook
 from onethrone.harness.campaign.planning.plan import Target
 from tests.checker.history_builder import HistoryBuilder
-from tests.support.campaign_folders import counted_campaign, failing
+from tests.support.campaign_folders import counted_campaign, failing, saved_in
 from tests.support.outputs import command, texts
 from tests.support.paths import HISTORIES
 
@@ -40,7 +40,7 @@ def held(system: str, *election_ms: float) -> JobOutcome:
     for ms in election_ms:
         times.record(ms)
     covered = Coverage({"kill": {"leader": 1}}, elections={"kill": times})
-    return JobOutcome(passed=1, system=system, words=RAFT, coverage=covered)
+    return JobOutcome("passed", system=system, words=RAFT, coverage=covered)
 
 
 def violating(*codes: str, version: str = "0.3.14", seed: int = 7) -> JobOutcome:
@@ -140,7 +140,7 @@ def test_violations_whose_smallest_cases_need_other_faults_are_two_failures(
     tmp_path: Path, fault_types: list[str], complete: bool, failures: int
 ) -> None:
     runs = [violating("epoch-decreased", "two-leaders"), violating("two-leaders")]
-    runs[0].failures[0].folder = "runs/h00001"
+    saved_in("runs/h00001", runs[0])
     campaign = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))
     cases = [
         {"guarantee": "epochs", "fault_types": ["kill"]},
@@ -148,7 +148,7 @@ def test_violations_whose_smallest_cases_need_other_faults_are_two_failures(
     ]
     with contextlib.closing(CampaignJournal(campaign)) as journal:
         journal.write(
-            "count", id="g1-shrink", said={"ok": True, "status": "shrunk", "complete": complete, "cases": cases}
+            "count", id="g1-shrink", result={"ok": True, "status": "shrunk", "complete": complete, "cases": cases}
         )
     assert len(summary_of(campaign)["failures"]) == failures
 
@@ -164,14 +164,16 @@ def test_a_bug_that_never_comes_first_in_a_run_gets_its_own_card(
     tmp_path: Path, fault_type: str, cards: dict[str, tuple[list[str], int]]
 ) -> None:
     runs = [violating("epoch-decreased", "stale-read"), violating("epoch-decreased")]
-    runs[0].failures[0].folder = "runs/h00001"
+    saved_in("runs/h00001", runs[0])
     campaign = counted_campaign(tmp_path / "n", TARGETS[1:2], *(("old", run) for run in runs))
     cases = [
         {"guarantee": "epochs", "fault_types": ["kill"]},
         {"guarantee": "linearizable-reads", "fault_types": [fault_type]},
     ]
     with contextlib.closing(CampaignJournal(campaign)) as journal:
-        journal.write("count", id="g1-shrink", said={"ok": True, "status": "shrunk", "complete": True, "cases": cases})
+        journal.write(
+            "count", id="g1-shrink", result={"ok": True, "status": "shrunk", "complete": True, "cases": cases}
+        )
     assert cards == {
         card.failure.id: (sorted(each.case.guarantee for each in card.cases), card.failure.runs)
         for card in read_results(campaign).failures
@@ -216,7 +218,7 @@ def test_one_failure_of_two_releases_has_a_rate_for_each(tmp_path: Path) -> None
 @pytest.mark.parametrize("complete", [True, False])
 def test_a_shrunk_failure_has_its_case_and_a_command_to_finish_the_search(tmp_path: Path, complete: bool) -> None:
     outcome, small = violating("two-leaders"), "failures/g1/small"
-    outcome.failures[0].folder = "runs/h00001"
+    saved_in("runs/h00001", outcome)
     campaign = counted_campaign(tmp_path / "n", TARGETS[1:2], ("old", outcome))
     attempt = campaign / small / "runs" / "a" / "1"
     attempt.mkdir(parents=True)
@@ -225,9 +227,9 @@ def test_a_shrunk_failure_has_its_case_and_a_command_to_finish_the_search(tmp_pa
         file.touch()
     assert "Use --resume to shrink" in summary_of(campaign)["failures"][0]["follow_up"]
     case = {"guarantee": "unique-leader", "folder": small, "run": f"{small}/runs/a/1"}
-    result = {"ok": True, "status": "shrunk", "words": "Shrunk.", "cases": [case]}
+    result = {"ok": True, "status": "shrunk", "message": "Shrunk.", "cases": [case]}
     with contextlib.closing(CampaignJournal(campaign)) as journal:
-        journal.write("count", id="g1-shrink", said=result | {"complete": complete})
+        journal.write("count", id="g1-shrink", result=result | {"complete": complete})
     (failure,) = summary_of(campaign)["failures"]
     commands = [step["command"] for step in failure["next_steps"]]
     assert (failure["follow_up"], failure["smallest"]) == ("Shrunk.", f"{small}/runs/a/1")
@@ -254,7 +256,7 @@ def test_a_passing_campaign_says_what_held_and_what_was_not_checked(
 
 
 def test_a_longest_time_links_to_the_run_that_had_it(tmp_path: Path) -> None:
-    runs = [JobOutcome(passed=1, longest=LongestTimes(*times_s)) for times_s in ((3.0, None, 1.0), (2.0, None, 4.0))]
+    runs = [JobOutcome("passed", longest=LongestTimes(*times_s)) for times_s in ((3.0, None, 1.0), (2.0, None, 4.0))]
     runs[0].folder, runs[1].folder = "runs/h00001/h00001/1Z", "runs/h00002/h00002/1Z"
     campaign = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
     for name in ("h00001", "h00002"):

@@ -13,12 +13,14 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis import failure_names
-from onethrone.harness.campaign.analysis.totals import FollowUp, ShrunkCase, read_totals
+from onethrone.harness.campaign.analysis.failure_groups import FollowUp
+from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
 from onethrone.harness.campaign.planning.plan import PLAN, read
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.results import shrink_file
+from onethrone.harness.results.shrink_file import ShrunkCase
 from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
 
@@ -72,8 +74,7 @@ def test_it_stands_for_its_smallest_confirmed_case_or_else_for_its_first_run(cam
 
 def test_a_campaign_with_several_failures_lists_their_names(campaign: Path) -> None:
     state = CampaignState(campaign, plan := read(campaign / PLAN), lambda _: None)
-    outcome = JobOutcome(failed=1)
-    outcome.add_failure(Failure(Signature("no-crash", "crash", "other"), "n1 crashed", 1, 1.0))
+    outcome = JobOutcome("failed", failure=Failure(Signature("no-crash", "crash", "other"), "n1 crashed", 1, 1.0))
     state.count(state.next_run(plan.hosts.ensembles[0]).job, outcome)
     state.close()
     with pytest.raises(UsageError, match=r"(?s)has 2 failures.*failures/g1 .*failures/g2 .*A server crashed"):

@@ -103,7 +103,7 @@ def test_a_failure_is_gone_only_if_the_faults_of_its_smallest_case_were_tried_of
     history.write(earlier / "small" / "history.jsonl")
     case = {"guarantee": "convergence", "fault_types": ["kill", "kill"], "run": "small"}
     with contextlib.closing(journal.CampaignJournal(earlier)) as entries:
-        entries.write("count", id="g1-shrink", said={"ok": True, "status": "shrunk", "cases": [case]})
+        entries.write("count", id="g1-shrink", result={"ok": True, "status": "shrunk", "cases": [case]})
     later = campaign_with(2, {"kill": kills}, pairs=pairs)
     assert change(later) == (NOT_SEEN if lacking else GONE)
     report.write(later)

@@ -12,7 +12,7 @@ import pytest
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
 from onethrone.harness.campaign.journal import CampaignJournal
-from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, run_of_target
+from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, run_of_target, saved_in
 from tests.support.paths import RECORDED
 
 BOTH = ("epoch-decreased", "stale-read")
@@ -23,19 +23,21 @@ def cards(
 ) -> dict[str, FailureDetails]:
     """Each run is a target and its codes.  `fault_types` has the only fault of each smallest case of g1."""
     outcomes = [run_of_target(*run) for run in runs]
-    outcomes[0][1].failures[0].folder = "runs/h00001"
+    saved_in("runs/h00001", outcomes[0][1])
     campaign = counted_campaign(folder / "nightly", WITH_FAST_VARIANTS[:2], *outcomes)
     shutil.copy(RECORDED / "forgets-term.jsonl.gz", campaign / "runs/h00001/history.jsonl.gz")
     cases = [{"guarantee": guarantee, "fault_types": [fault_type]} for guarantee, fault_type in fault_types.items()]
     with contextlib.closing(CampaignJournal(campaign)) as journal:
         shrink = {"ok": True, "status": "shrunk", "complete": True, "cases": cases}
-        journal.write("count", id="g1-shrink", said=shrink | search)
+        journal.write("count", id="g1-shrink", result=shrink | search)
     return {card.failure.id: card for card in results.read(campaign).failures}
 
 
 def test_each_card_has_its_own_cases_and_says_whose_search_it_was(tmp_path: Path) -> None:
     fault_types = {"epochs": "kill", "mine": "kill", "linearizable-reads": "pause"}
-    split = cards(tmp_path, [("pysyncobj", *BOTH)], fault_types, guarantee="epochs", words="It failed in 3 of 3 runs.")
+    split = cards(
+        tmp_path, [("pysyncobj", *BOTH)], fault_types, guarantee="epochs", message="It failed in 3 of 3 runs."
+    )
     assert [each.case.guarantee for each in split["g1"].cases] == ["epochs", "mine"]
     assert split["g1b"].shrink == "Shrinking focused on the epochs violation. It failed in 3 of 3 runs."
 

@@ -14,8 +14,7 @@ from onethrone.checker.reported_errors import LoggedError
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
-from onethrone.harness.campaign.jobs.outcome import save as save_outcome
+from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, RunVerdict, Signature
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outputs.report import write as write_report
 from onethrone.harness.campaign.planning import host_check
@@ -38,21 +37,22 @@ def feed(*entries: tuple[str, dict[str, Any]]) -> Totals:
     return result
 
 
-def counted(job: Job, **runs: Any) -> Entries:
-    return [("plan", {"job": msgspec.to_builtins(job)}), ("count", {"id": job.id, "runs": runs})]
+def counted(job: Job, verdict: RunVerdict, **fields: Any) -> Entries:
+    outcome = msgspec.to_builtins(JobOutcome(verdict, **fields))
+    return [("plan", {"job": msgspec.to_builtins(job)}), ("count", {"id": job.id, "outcome": outcome})]
 
 
 def over(why: str = TIME_UP) -> Entries:
     return [("over", {"why": why})]
 
 
-CANARY = counted(make_job(1, canary=True, bug="half-quorum"), invalid=1)
-CANARY_FAILED = counted(make_job(10, canary=True, bug="half-quorum"), unknown=1, harness=1)
-PASSED = counted(make_job(2), valid=1)
-ABORTED = counted(make_job(3), cut=1)
-FAILED_IN_THE_HARNESS = counted(make_job(4), unknown=1, harness=1)
-INCONCLUSIVE = counted(make_job(6), unknown=1)
-VIOLATED = counted(make_job(5), invalid=1)
+CANARY = counted(make_job(1, canary=True, bug="half-quorum"), "failed")
+CANARY_FAILED = counted(make_job(10, canary=True, bug="half-quorum"), "inconclusive", error="n2 is gone")
+PASSED = counted(make_job(2), "passed")
+ABORTED = counted(make_job(3), "aborted")
+FAILED_IN_THE_HARNESS = counted(make_job(4), "inconclusive", error="n2 is gone")
+INCONCLUSIVE = counted(make_job(6), "inconclusive")
+VIOLATED = counted(make_job(5), "failed")
 
 
 def verdict(*entries: Entries, plan: CampaignPlan = ON_HOSTS) -> CampaignVerdict:
@@ -70,8 +70,8 @@ def test_failed_beats_inconclusive_beats_passed_and_what_the_campaign_interrupte
 
 
 def test_a_campaign_needs_one_failover_in_all_its_runs_unless_the_user_chose_the_faults() -> None:
-    gentle = counted(make_job(7), valid=1, without_failover=1)
-    unbounded = counted(make_job(8), valid=1, without_failover=1, why_no_failover="add a deadline")
+    gentle = counted(make_job(7), "passed", without_failover=True)
+    unbounded = counted(make_job(8), "passed", without_failover=True, why_no_failover="add a deadline")
     assert verdict(CANARY, gentle, unbounded, PASSED, over()).valid is True
     assert verdict(CANARY, gentle, over()).valid == "unknown"
     assert verdict(CANARY, gentle, unbounded, over()).inconclusive == ("in every run of onethrone, add a deadline",)
@@ -82,32 +82,19 @@ def test_a_campaign_needs_one_failover_in_all_its_runs_unless_the_user_chose_the
 
 
 def test_a_campaign_that_asks_for_membership_changes_needs_one_in_all_its_runs() -> None:
-    refused, changed = counted(make_job(7), valid=1, without_change=1), counted(make_job(8), valid=1, with_change=1)
+    refused, changed = (
+        counted(make_job(7), "passed", without_change=True),
+        counted(make_job(8), "passed", with_change=True),
+    )
     assert verdict(CANARY, refused, PASSED, over()).valid == "unknown"
     assert verdict(CANARY, refused, changed, over()).valid is True
-
-
-def test_the_known_limits_of_an_old_campaign_are_warnings() -> None:
-    limited = counted(make_job(7), valid=1, known_limits={"flap (link) of the leader": 1})
-    result = verdict(CANARY, PASSED, limited, over())
-    assert result.result.startswith("PASSED WITH WARNINGS: ")
-    assert [warning.code for warning in result.warnings] == ["gray-outage"]
-
-
-def test_the_lost_writes_of_an_old_campaign_are_warnings() -> None:
-    cost = {"settings": {"loss_setting": "WAIT"}, "acknowledged": 50, "lost": 7, "windows": 1, "window_s": 2}
-    lossy = [counted(make_job(number), valid=1, failover_cost=cost, checked={"convergence": 1}) for number in (7, 8)]
-    summary = verdict(CANARY, *lossy, over()).summary
-    assert summary.headline.startswith("PASSED WITH WARNINGS")
-    assert "14 of their 100 acknowledged writes were lost" in summary.text
-    assert "not checked" not in summary.text
 
 
 def test_violated_safety_is_listed_before_violated_liveness_however_often_each_came() -> None:
     def violating(number: int, guarantee: str, times: int) -> Entries:
         failure = Failure(Signature(guarantee, "shape", "onethrone"), "message", number, 1.0)
-        new = [msgspec.to_builtins(failure)]
-        return counted(make_job(number), invalid=times, new=new, notable=new, groups={failure.signature.key: times})
+        jobs = [make_job(100 * number + each) for each in range(times)]
+        return [entry for job in jobs for entry in counted(job, "failed", failure=failure)]
 
     result = verdict(
         CANARY, violating(2, "convergence", 9), violating(3, "unique-leader", 1), violating(4, "epochs", 3)
@@ -122,17 +109,9 @@ def test_a_worker_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_in
     result = verdict(CANARY, PASSED, over(), plan=two)
     assert result.valid == "unknown"
     assert result.inconclusive == ("no run completed on n1,n2,n3",)
-    result = verdict(CANARY, PASSED, counted(failed, unknown=1, harness=1), over(), plan=two)
+    result = verdict(CANARY, PASSED, counted(failed, "inconclusive", error="n2 is gone"), over(), plan=two)
     assert result.valid == "unknown"
     assert result.inconclusive[0] == "no run completed on n1,n2,n3 (Onethrone or its hosts failed in 1 attempt)"
-
-
-def test_batches_of_version_0_4_keep_their_failures_and_stand_in_for_no_run_on_hosts() -> None:
-    batch = msgspec.structs.replace(make_job(7), id="s00001", kind="simulate", worker="simulator")
-    assert verdict(CANARY, PASSED, counted(batch, valid=49, invalid=1), over()).valid is False
-    assert verdict(CANARY, PASSED, counted(batch, valid=50), over()).valid is True
-    assert verdict(CANARY, counted(batch, valid=50), over()).valid == "unknown"
-    assert verdict(counted(msgspec.structs.replace(batch, canary=True), invalid=3), PASSED, over()).canary_missed
 
 
 def test_a_target_that_never_ran_is_uncertain_whether_or_not_it_plants_a_bug() -> None:
@@ -142,7 +121,7 @@ def test_a_target_that_never_ran_is_uncertain_whether_or_not_it_plants_a_bug() -
 
 
 def test_a_canary_that_was_not_found_is_named() -> None:
-    missed = counted(make_job(1, canary=True, bug="half-quorum"), valid=1)
+    missed = counted(make_job(1, canary=True, bug="half-quorum"), "passed")
     result = verdict(missed, PASSED, over())
     assert "did not find the planted bug half-quorum in 1 run" in result.sentence
 
@@ -151,14 +130,14 @@ def test_a_planted_bug_that_was_expected_makes_the_campaign_pass_and_one_that_wa
     planted = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted", expect=VIOLATION)))
     job = make_job(8, bug="half-quorum")
     job.target = "planted"
-    result = verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=planted)
+    result = verdict(CANARY, PASSED, counted(job, "failed"), over(), plan=planted)
     assert (result.valid, result.exit_code) == (True, 0)
     assert "As expected by the plan, 1 run of onethrone with the planted bug half-quorum failed." in result.sentence
-    assert verdict(CANARY, PASSED, counted(job, valid=1), over(), plan=planted).valid == "unknown"
+    assert verdict(CANARY, PASSED, counted(job, "passed"), over(), plan=planted).valid == "unknown"
     assert verdict(CANARY, PASSED, over(), plan=planted).valid == "unknown"  # it never ran
     unexpected = msgspec.structs.replace(ON_HOSTS, targets=(Target(), Target(name="planted")))
-    assert verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=unexpected).valid is False
-    assert verdict(CANARY, counted(job, invalid=1), VIOLATED, over(), plan=planted).valid is False
+    assert verdict(CANARY, PASSED, counted(job, "failed"), over(), plan=unexpected).valid is False
+    assert verdict(CANARY, counted(job, "failed"), VIOLATED, over(), plan=planted).valid is False
 
 
 COMPLAINT = LoggedError("write out of order", 229, ["n2"], 7, 3_000_000_000, "Current zxid 7")
@@ -171,7 +150,7 @@ ENDINGS: dict[str, tuple[list[Entries], Any]] = {
     "nothing ran": ([over()], "unknown"),
     "only the canary ran": ([CANARY, over()], "unknown"),
     "the canary was not found": (
-        [counted(make_job(1, canary=True, bug="half-quorum"), valid=1), PASSED, over()],
+        [counted(make_job(1, canary=True, bug="half-quorum"), "passed"), PASSED, over()],
         "unknown",
     ),
     "the hosts died when the canary was due": ([CANARY, PASSED, CANARY_FAILED, over()], "unknown"),
@@ -187,7 +166,7 @@ TWO_SETTINGS = ONE_PLACE + "[[targets]]\nname = 'plain'\n[[targets]]\nname = 'ot
 PLANTED = TWO_SETTINGS + "ensemble = { bug = 'half-quorum' }\n"
 EXPECTED = PLANTED + "expect = 'violation'\n"
 WITH_BUG = msgspec.structs.replace(make_job(8, bug="half-quorum"), target="other")
-FOUND, MISSED = counted(WITH_BUG, invalid=1), counted(WITH_BUG, valid=1)
+FOUND, MISSED = counted(WITH_BUG, "failed"), counted(WITH_BUG, "passed")
 
 OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
     "an expected bug was found": (EXPECTED, FOUND, True, "As expected by the plan, 1 run of"),
@@ -206,13 +185,6 @@ def forged(session: Controller, entries: list[Entries]) -> Totals:
     """A session in which this happened."""
     for what, about in [*BEGUN, *(entry for group in entries for entry in group)]:
         session.state.append(what, **about)
-        if what == "count":
-            folder = session.folder / "runs" / about["id"]
-            folder.mkdir()
-            runs = {key: n for key, n in about["runs"].items() if key not in ("harness", "complained")}
-            outcome = msgspec.convert(runs, JobOutcome)
-            outcome.reported_errors = [COMPLAINT] if "complained" in about["runs"] else []
-            save_outcome(outcome, folder)
     session.state.close()
     write_report(session.folder)
     return session.state.totals
@@ -280,7 +252,7 @@ def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says
     fail: bool, tmp_path: Path, every_output_says: Says
 ) -> None:
     plan = f"{ONE_PLACE}fail_on_reported_errors = {str(fail).lower()}"
-    with_errors = counted(make_job(9), valid=1, complained=1)
+    with_errors = counted(make_job(9), "passed", reported_errors=[COMPLAINT])
     sentence = every_output_says(not fail, [CANARY, PASSED, with_errors, over()], plan)
     assert "servers logged errors in 1 run" in sentence.lower()
     assert sentence.startswith("FAILED: the servers" if fail else "PASSED: no violations")

@@ -12,9 +12,10 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from onethrone.checker.history import encode
-from onethrone.harness.campaign.analysis.totals import CanaryStats, read_totals
+from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.jobs.fast_findings import Confirmations, Suspected
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outputs import report
 from onethrone.harness.campaign.planning.plan import Target
@@ -120,7 +121,8 @@ def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
     plan = replace(PLAN, targets=(fast,))
     with closing(CampaignState(folder, plan, lambda _: None)) as state:
         state.append("plan", job=to_builtins(job := replace(make_job(1), target="fast")))
-        state.totals.canary = CanaryStats(1, 1)
+        state.append("plan", job=to_builtins(self_test := make_job(9, canary=True)))
+        state.count(self_test, JobOutcome("failed"))
         finish_run(state, job, text(FAST_OVERLAP))
         finish_run(state, state.waiting.pop().job, text(OVERLAP))
         verdict = decide(plan, state.totals)

@@ -157,7 +157,6 @@ def with_lost_writes(target: str, lost: int, *violations: str) -> tuple[str, Job
     _, run = run_of_target(target, *violations)
     text = f"Lost {lost} of 900 acknowledged writes."
     run.warnings = {"lost-write": WarningCount(1, text, f"runs/lost-{lost}", (lost,), lost, 900)}
-    run.with_warnings = run.passed
     return target, run
 
 

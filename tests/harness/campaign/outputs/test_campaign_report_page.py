@@ -10,14 +10,12 @@ import msgspec
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from onethrone.harness.campaign.analysis.totals import RunCounts
-from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram, SlowElection
-from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, JobProblem, Signature
+from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.outputs import report
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan, Target
-from tests.support.campaign_folders import campaign_with_fast_variants
+from tests.support.campaign_folders import campaign_with_fast_variants, write_run
 from tests.support.paths import HISTORIES
 
 pytestmark = pytest.mark.browser
@@ -51,41 +49,24 @@ class SampleCampaign:
     def job(self, id_: str, found: JobOutcome, target: str = "plain", *, bug: str = "", canary: bool = False) -> None:
         job = Job(id_, "hosts", "lab:5", target, 5, "all", 7, "onethrone", bug, canary)
         (self.folder / "runs" / id_).mkdir(parents=True)
-        outcomes.save(found, self.folder / "runs" / id_)
-        self.journal.write("plan", job=msgspec.to_builtins(job))
-        runs = RunCounts(
-            found.passed,
-            found.failed,
-            found.inconclusive,
-            aborted=found.aborted,
-            seconds=found.seconds,
-            ops=found.ops,
-            bytes=found.bytes,
-            groups=found.groups,
-            harness=len(found.harness),
-            new=found.failures,
-            notable=found.failures,
-            saved={f.signature.key: [f.folder] for f in found.failures if f.folder},
-        )
-        self.journal.write("count", id=id_, runs=msgspec.to_builtins(runs))
+        write_run(self.journal, job, found)
 
-    def follow(self, group: str, kind: str, **said: Any) -> None:
+    def follow(self, group: str, kind: str, **result: Any) -> None:
         job = Job(f"{group}-{kind}", kind, SIMULATOR, group=group)
         self.journal.write("plan", job=msgspec.to_builtins(job))
-        self.journal.write("count", id=job.id, said=said)
+        self.journal.write("count", id=job.id, result=result)
 
 
 def failed(signature: Signature, message: str, folder: str) -> JobOutcome:
-    outcome = JobOutcome(failed=1, seconds=60.0, folder=folder, summary=f"FAILED: {message}")
-    outcome.add_failure(Failure(signature, message, 7, 12.5, ["convergence"], folder))
-    return outcome
+    failure = Failure(signature, message, 7, 12.5, ["convergence"], folder)
+    return JobOutcome("failed", folder, f"FAILED: {message}", failure, seconds=60.0)
 
 
 @pytest.fixture
 def sample(tmp_path: Path) -> SampleCampaign:
     """A campaign with a real failure, a planted one, a harness that failed, and what hosts said in it."""
     messages = SampleCampaign(tmp_path)
-    messages.job("h00001", JobOutcome(failed=1), bug="half-quorum", canary=True)
+    messages.job("h00001", JobOutcome("failed"), bug="half-quorum", canary=True)
     saved = tmp_path / "runs" / "h00002" / "h00002" / "20261128T000000Z"
     message = f"epoch 7 had two leaders: n1 and n4 {HOSTILE}"
     messages.job("h00002", failed(REAL, message, str(saved.relative_to(tmp_path))))
@@ -101,17 +82,18 @@ def sample(tmp_path: Path) -> SampleCampaign:
         slowest=[SlowElection(4000.0, "kill", 12.0, "seed 3")],
         epochs=300,
     )
-    messages.job("h00005", JobOutcome(passed=40, coverage=coverage, seconds=2400.0), "etcd")
+    messages.job("h00005", JobOutcome("passed", coverage=coverage, seconds=60.0), "etcd")
+    for number in range(6, 45):
+        messages.job(f"h{number:05}", JobOutcome("passed", seconds=60.0), "etcd")
     why = f"n2: no connection {HOSTILE}"
-    problem = JobProblem(why, 9, "runs/h00003", "runs/h00003/log")
-    messages.job("h00003", JobOutcome(inconclusive=1, harness=[problem]))
-    (tmp_path / problem.log).touch()
+    messages.job("h00003", JobOutcome("inconclusive", error=why))
+    (tmp_path / "runs/h00003/log").touch()
     explanation = f"n3 leads epoch 1; n3 is isolated {HOSTILE}; and unique-leader is violated."
-    messages.follow("g1", "replay", ok=True, words="replayed")
+    messages.follow("g1", "replay", ok=True, message="replayed")
     case = {"guarantee": "unique-leader", "explanation": ["", explanation], "faults": ["kill", "pause"], "servers": 3}
     messages.follow("g1", "shrink", ok=True, cases=[case], faults=2, faults_before=18, servers=3, folder="", test="")
-    messages.follow("g2", "replay", ok=False, words="replayed, and not the same")
-    messages.follow("g2", "shrink", ok=False, words="its 12 faults broke nothing in 102 simulated worlds")
+    messages.follow("g2", "replay", ok=False, message="replayed, and not the same")
+    messages.follow("g2", "shrink", ok=False, message="its 12 faults broke nothing in 102 simulated worlds")
     return messages
 
 

@@ -14,7 +14,7 @@ import pytest
 from onethrone.checker.scenarios import Reach
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.analysis import results
-from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.outputs import markdown, report, terminal
 from onethrone.harness.campaign.planning.job_plan import pairs_by_target
 from onethrone.harness.campaign.planning.plan import Target
@@ -51,9 +51,9 @@ def campaign(tmp_path_factory: pytest.TempPathFactory) -> Path:
         with_pairs("pysyncobj-fast", "lost-write"),
         with_pairs("pysyncobj-fast"),
         with_pairs("etcd"),
-        ("etcd", JobOutcome(aborted=1)),
-        ("etcd", JobOutcome(inconclusive=1, inconclusive_runs=[JobProblem("slow boot", 1)])),
-        ("etcd-fast", JobOutcome(inconclusive=1, lost=True, harness=[JobProblem("it hung", 1)])),
+        ("etcd", JobOutcome("aborted")),
+        ("etcd", JobOutcome("inconclusive", summary="slow boot")),
+        ("etcd-fast", JobOutcome("discarded", error="it hung")),
     ]
     pairs = {target.name: POSSIBLE for target in WITH_FAST_VARIANTS}
     folder = counted_campaign(tmp_path_factory.mktemp("results") / "nightly", WITH_FAST_VARIANTS, *runs, pairs=pairs)

@@ -141,7 +141,7 @@ def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     lines: list[str] = []
     controller = Controller(tmp_path, plan, SessionClock(20.0), lines.append)
-    controller.state.append("count", id=controller.state.next_run("lab:5").job.id, runs={"valid": 1})
+    controller.state.append("count", id=controller.state.next_run("lab:5").job.id, outcome={"verdict": "passed"})
     controller.run()
     assert any("even the shortest run would take about 32 s" in line for line in lines)
 
@@ -194,7 +194,7 @@ def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Pa
     order = []
     for _ in range(4):
         job = state.next_run("lab:5").job
-        state.append("count", id=job.id, runs={"valid": 1})
+        state.append("count", id=job.id, outcome={"verdict": "passed"})
         order.append("canary" if job.canary else job.target)
     state.close()
     assert order == ["canary", "plain", "zookeeper", "canary"]

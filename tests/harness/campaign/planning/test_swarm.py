@@ -13,7 +13,7 @@ import pytest
 from onethrone.checker.scenarios import Reach
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.jobs.coverage import Coverage
-from onethrone.harness.campaign.jobs.outcome import JobOutcome, JobProblem
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outputs import markdown, report, terminal
 from onethrone.harness.campaign.planning.job_plan import LONG_S, plan_of, possible_scenarios
@@ -60,7 +60,7 @@ def test_each_size_gets_low_thresholds_in_half_of_its_runs_unless_the_plan_says(
 def test_a_repeat_has_the_same_plan(tmp_path: Path) -> None:
     with session(tmp_path) as state:
         _, job = next_jobs(state, 2)
-        state.count(job, JobOutcome(inconclusive=1, inconclusive_runs=[JobProblem("starved", job.seed)], lost=True))
+        state.count(job, JobOutcome("discarded", error="starved"))
     run = plan_of(state.plan, state.waiting[0].job)
     assert run.replace(name=job.id) == plan_of(state.plan, job)
     assert set(run.nemesis.scenarios or ()) > set(job.scenarios)
@@ -106,7 +106,7 @@ def test_a_scenario_that_is_never_reached_gets_a_small_share_of_a_campaign_and_c
 def test_a_scenario_for_which_a_run_had_no_time_keeps_its_turn(tried: int, tmp_path: Path) -> None:
     with session(tmp_path) as state:
         _, job = next_jobs(state, 2)
-        state.count(job, JobOutcome(passed=1, coverage=Coverage(scenarios={job.scenarios[-1]: Reach(tried)})))
+        state.count(job, JobOutcome("passed", coverage=Coverage(scenarios={job.scenarios[-1]: Reach(tried)})))
     jobs = (msgspec.structs.replace(job, seed=seed) for seed in range(20))
     firsts = {state.totals.swarms["etcd"].choose(each, job.scenarios)[0] for each in jobs}
     assert (firsts == {job.scenarios[-1]}) != tried
@@ -127,7 +127,7 @@ def test_a_campaign_with_an_application_begins_with_the_scenarios_for_clients(tm
 def test_the_campaign_report_adds_up_fast_variants_and_says_why_a_scenario_was_not_reached(tmp_path: Path) -> None:
     fast = {"stale-voter": Reach(3, 2), "failover": Reach(1, 0, "failover"), "snapshot": Reach(impossible="Load")}
     runs = {"etcd-fast": fast, "etcd": fast | {"failover": Reach(1, 1)}}
-    outcomes = ((name, JobOutcome(passed=1, coverage=Coverage(scenarios=runs[name], snapshots=4))) for name in runs)
+    outcomes = ((name, JobOutcome("passed", coverage=Coverage(scenarios=runs[name], snapshots=4))) for name in runs)
     folder = counted_campaign(tmp_path / "nightly", WITH_FAST_VARIANTS[2:], *outcomes)
     report.write(folder)
     campaign_report, summary = results.read(folder), msgspec.json.decode((folder / "summary.json").read_bytes())
@@ -153,5 +153,5 @@ def test_parallel_runs_get_different_pairs_and_a_pair_without_time_keeps_its_tur
         assert set(first.pairs).isdisjoint(second.pairs)
         assert set(plan_of(state.plan, first).nemesis.scenarios or ()) > set(first.pairs)
         tried, skipped = first.pairs[0], first.pairs[1]
-        state.count(first, JobOutcome(passed=1, coverage=Coverage(pairs={tried: Reach(1, 1)})))
+        state.count(first, JobOutcome("passed", coverage=Coverage(pairs={tried: Reach(1, 1)})))
     assert state.totals.swarms["etcd"].choose_pairs(first, {tried: 1.0, skipped: 1.0})[0] == skipped

@@ -169,7 +169,7 @@ def test_a_late_worker_is_used_one_without_labs_is_named_and_a_remote_failure_is
     cluster: Cluster,
 ) -> None:
     def remote_failures() -> list[Path]:
-        failed = {entry["id"] for entry in entries(campaign, "count") if entry.get("runs", {}).get("invalid")}
+        failed = {entry["id"] for entry in entries(campaign, "count") if "failure" in entry.get("outcome", {})}
         return [run for name in failed & counted_remotely(campaign) for run in campaign.glob(f"runs/{name}/*/2*")]
 
     with running(cluster, planned(cluster, ON_LABS)) as (process, campaign):

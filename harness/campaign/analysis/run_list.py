@@ -1,0 +1,239 @@
+"""A list of a campaign's runs, and every figure that is reported about such a list.
+
+Nothing is added up while a campaign runs. Each figure is computed from the records when it is first asked for:
+
+    runs = totals.of("etcd", "etcd-fast")
+    print(runs.failed, "of", runs.completed, runs.coverage.failovers)
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from functools import cached_property, reduce
+from operator import or_
+from typing import NamedTuple
+
+import msgspec
+
+from onethrone.checker.levels import NO_POLICY, WarningPolicy
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.summary import LongestTimes
+from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
+from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
+from onethrone.harness.campaign.jobs.outcome import FaultImpactCounts, JobOutcome
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
+from onethrone.harness.campaign.journal import Job
+
+
+class CampaignRun(NamedTuple):
+    """The record of one finished run: what was planned, and what came of it."""
+
+    job: Job
+    outcome: JobOutcome
+    at: float = 0.0
+    """When the run was counted, in seconds since 1970."""
+    runs_before: int = 0
+    """How many runs had been counted when this one started. It ran in parallel with those that were counted since."""
+
+
+class RunList:
+    """The figures of some runs. A discarded run that is among them counts as inconclusive."""
+
+    def __init__(self, records: Iterable[CampaignRun] = (), policy: WarningPolicy = NO_POLICY) -> None:
+        """`policy` applies `--fail-on` and `--accept` to the warnings that these runs recorded."""
+        self.records = list(records)
+        self._outcomes = [record.outcome for record in self.records]
+        self._policy = policy
+        verdicts = Counter(outcome.verdict for outcome in self._outcomes)
+        self.passed = verdicts["passed"]
+        self.failed = verdicts["failed"]
+        self.inconclusive = verdicts["inconclusive"] + verdicts["discarded"]
+        self.unconfirmed = verdicts["unconfirmed"]
+        self.aborted = verdicts["aborted"]
+        self.runs = len(self.records)
+        """The number of runs, including aborted runs."""
+        self.completed = self.runs - self.aborted
+        """The number of runs that have a verdict."""
+
+    def _count(self, has: Callable[[JobOutcome], object]) -> int:
+        """Returns the number of runs for whose outcome `has` returns something true."""
+        return sum(1 for outcome in self._outcomes if has(outcome))
+
+    def _count_by_name(self, names: Callable[[JobOutcome], Iterable[str]]) -> dict[str, int]:
+        """Returns how many runs have each name. `names` returns the names that one outcome has."""
+        return dict(Counter(name for outcome in self._outcomes for name in names(outcome)))
+
+    # ---- what ran --------------------------------------------------------------------------------------------------
+
+    @property
+    def seconds(self) -> float:
+        """The total length of the runs."""
+        return sum((outcome.seconds for outcome in self._outcomes), 0.0)
+
+    @property
+    def system(self) -> str:
+        """The name of the runs' system, with its version if some run recorded it. Empty if no run had a history."""
+        return max((outcome.system for outcome in reversed(self._outcomes)), key=len, default="")
+
+    @property
+    def words(self) -> Vocabulary:
+        """The terms that the runs' system uses for epochs and leaders."""
+        return next((outcome.words for outcome in reversed(self._outcomes) if outcome.words != ZAB), ZAB)
+
+    @property
+    def sizes(self) -> set[int]:
+        """The numbers of servers in the runs that the harness brought to a verdict."""
+        return {record.job.servers for record in self.records if record.outcome.is_undisturbed}
+
+    @property
+    def harness(self) -> int:
+        """The number of runs in which the harness failed."""
+        return self._count(lambda outcome: outcome.error)
+
+    # ---- what was tested -------------------------------------------------------------------------------------------
+
+    @cached_property
+    def coverage(self) -> Coverage:
+        """The coverage of the runs without a planted bug."""
+        total = Coverage()
+        for record in self.records:
+            if not record.job.bug:
+                total.add(record.outcome.coverage)
+        return total
+
+    @cached_property
+    def checked(self) -> dict[str, int]:
+        """For each guarantee, the number of passed or failed runs in which it was tested and held."""
+        return self._count_by_name(lambda outcome: outcome.checked)
+
+    @cached_property
+    def untried(self) -> dict[str, int]:
+        """For each guarantee, the number of runs in which it applied, but was never exercised."""
+        return self._count_by_name(lambda outcome: outcome.untried)
+
+    @property
+    def lost_writes_counted(self) -> int:
+        """The number of runs that counted lost writes, whether or not the system rules such losses out."""
+        return self._count(lambda outcome: outcome.counted_lost_writes)
+
+    @property
+    def without_failover(self) -> int:
+        """The number of passed runs that tested no failover."""
+        return self._count(lambda outcome: outcome.without_failover)
+
+    @property
+    def why_no_failover(self) -> str:
+        """The first reason that such a run gave, or an empty string."""
+        return next((outcome.why_no_failover for outcome in self._outcomes if outcome.why_no_failover), "")
+
+    @property
+    def with_change(self) -> int:
+        """The number of runs in which a membership change took effect."""
+        return self._count(lambda outcome: outcome.with_change)
+
+    @property
+    def without_change(self) -> int:
+        """The number of runs that requested membership changes, none of which took effect."""
+        return self._count(lambda outcome: outcome.without_change)
+
+    # ---- what was measured -----------------------------------------------------------------------------------------
+
+    @cached_property
+    def longest(self) -> LongestTimes:
+        """The longest times in the runs."""
+        return reduce(or_, (outcome.longest for outcome in self._outcomes), LongestTimes())
+
+    @cached_property
+    def longest_runs(self) -> dict[str, str]:
+        """For each field of `longest` that was measured, the folder of the first run that had this time."""
+        return {
+            name: next(outcome.folder for outcome in self._outcomes if getattr(outcome.longest, name) == time_s)
+            for name, time_s in msgspec.structs.asdict(self.longest).items()
+            if time_s
+        }
+
+    @cached_property
+    def applications(self) -> dict[str, ApplicationTotals]:
+        """What happened to each of the user's applications, by name."""
+        totals: dict[str, ApplicationTotals] = {}
+        for outcome in self._outcomes:
+            for name, of_run in outcome.applications.items():
+                totals[name] = totals.get(name, ApplicationTotals()) + of_run
+        return totals
+
+    @property
+    def application_lines(self) -> list[str]:
+        """A clause for each of the user's applications, with its worst downtime and its lost and duplicated writes."""
+        return [totals.describe(name) for name, totals in self.applications.items()]
+
+    # ---- findings that are not failures ----------------------------------------------------------------------------
+
+    def _warning_codes(self, outcome: JobOutcome, *, accepted: bool = False) -> list[str]:
+        """Returns the codes of a run's warnings that the policy does not accept, or those that it does."""
+        return [code for code in outcome.warnings if (self._policy.level_of_warning(code) == "accepted") == accepted]
+
+    @cached_property
+    def warnings(self) -> dict[str, WarningCount]:
+        """The runs that had a warning, by its code. They may have any verdict."""
+        counts: dict[str, WarningCount] = {}
+        for outcome in self._outcomes:
+            for code in self._warning_codes(outcome):
+                counts[code] = counts.get(code, WarningCount()) + outcome.warnings[code]
+        return counts
+
+    @cached_property
+    def with_warnings(self) -> int:
+        """The number of passed runs that had a warning."""
+        return self._count(lambda outcome: outcome.verdict == "passed" and self._warning_codes(outcome))
+
+    @property
+    def promoted(self) -> list[str]:
+        """The codes in `warnings` that fail the campaign, because it is being read with `--fail-on`."""
+        return [code for code in self.warnings if self._policy.level_of_warning(code) == "failure"]
+
+    @cached_property
+    def accepted(self) -> dict[str, int]:
+        """The number of runs with a warning that the user accepts, by its code."""
+        return self._count_by_name(lambda outcome: [*outcome.accepted, *self._warning_codes(outcome, accepted=True)])
+
+    @property
+    def with_errors(self) -> int:
+        """The number of runs whose servers logged errors."""
+        return self._count(lambda outcome: outcome.reported_errors)
+
+    @cached_property
+    def fault_impact(self) -> FaultImpactCounts:
+        """The runs in which an injected data fault caused a violation."""
+        return sum((outcome.fault_impact for outcome in self._outcomes), FaultImpactCounts())
+
+    @cached_property
+    def misses(self) -> Misses:
+        """The runs that missed only a deadline for shortened timeouts."""
+        return sum((outcome.misses for outcome in self._outcomes if outcome.misses.runs), Misses())
+
+    @cached_property
+    def suspected(self) -> Suspected:
+        """The runs with unconfirmed violations, and the results of their reruns."""
+        return sum((outcome.suspected for outcome in self._outcomes if outcome.suspected.runs), Suspected())
+
+    @property
+    def dns_outages(self) -> dict[str, int]:
+        """The number of runs with an outage that a DNS fault explains, by the cause of the worst outage."""
+        return dict(Counter(outcome.dns_outage for outcome in self._outcomes if outcome.dns_outage))
+
+    @property
+    def remarks(self) -> str:
+        """Sentences about findings that are neither failures nor warnings. Empty if there are none."""
+        sentences = []
+        if codes := [f"{code} in {plural(runs, 'run')}" for code, runs in self.accepted.items()]:
+            sentences.append(f"Accepted warnings: {join_with_and(codes)}.")
+        if outages := [f"{plural(runs, 'run')} with {fault}" for fault, runs in sorted(self.dns_outages.items())]:
+            sentences.append(f"Outages explained by DNS faults: {join_with_and(outages)}.")
+        if count := self._count(lambda outcome: outcome.kept_unsynced):
+            runs = plural(count, "run")
+            sentences.append(f"In {runs}, unsynced data may have survived a power cut, so losing it was not tested.")
+        sentences += [self.fault_impact.sentence, self.suspected.sentence, self.misses.sentence]
+        return " ".join(filter(None, sentences))
