@@ -1,15 +1,11 @@
 """The controller of a campaign: assigns jobs, stops child processes that hang, counts results, and watches the disk.
 
-A *worker* runs one job at a time. Each *ensemble* (a group of hosts in `[hosts] ensembles`) is one worker. An ensemble
-that is created on this machine has many workers, and as many of them are active as the machine can handle
-(`harness.series.pool`). The controller polls every worker a few times a second. It never blocks, and keeps only a short
-record of each run in memory.
-
-With a Dask cluster, each run on one of its machines gets a temporary worker too (`harness.campaign.remote`).
+The controller polls every worker (`harness.campaign.workers`) a few times a second. It never blocks, and keeps only a
+short record of each run in memory.
 
 A run is one child process (a `RunProcess`), which also checks the run. Only a run that hung or was killed is followed
-by a check process. One more worker replays and shrinks failures of the built-in server in the simulator. A failure of
-a real system is shrunk on the ensemble that found it, before that ensemble's next run (`host_shrink`).
+by a check process. A failure of a real system is shrunk on the ensemble that found it, before that ensemble's next run
+(`host_shrink`).
 
 The rules:
 
@@ -36,7 +32,6 @@ import os
 import shutil
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from pathlib import Path
 from types import FrameType
 
@@ -58,13 +53,20 @@ from onethrone.harness.campaign.planning.first_runs import CannotStart, FirstRun
 from onethrone.harness.campaign.planning.job_plan import LONG_S, extra_s, pairs_by_target, plan_of
 from onethrone.harness.campaign.planning.plan import (
     CampaignPlan,
-    local_ensembles,
     spec_of,
 )
-from onethrone.harness.campaign.planning.rotation import targets_on
-from onethrone.harness.campaign.planning.time_limits import ABANDON_CHECKS, EXIT, KILL, STOP, RunLength, SessionClock
-from onethrone.harness.campaign.remote.machines import JobLost, Machine, Machines, RemoteJob
+from onethrone.harness.campaign.planning.time_limits import ABANDON_CHECKS, EXIT, KILL, STOP, SessionClock
+from onethrone.harness.campaign.remote.machines import JobLost, Machines, RemoteJob
+from onethrone.harness.campaign.report_process import ReportProcess
 from onethrone.harness.campaign.state import MB, CampaignState
+from onethrone.harness.campaign.workers import (
+    EnsembleState,
+    Worker,
+    are_shrinks_owed_a_lab,
+    labs_in_use,
+    shrink_with_fewest_labs,
+    workers_of,
+)
 from onethrone.harness.formats import durations
 from onethrone.harness.plan import speedup, written_schedule
 from onethrone.harness.plan.schema import Plan
@@ -84,69 +86,10 @@ STATUS_S = 0.5
 HEARTBEAT_S = 30.0
 DISK_CHECK_S = 1.0
 DISK_FULL = "the disk is full"
-REPORT_S = 300.0
-"""Deadline for writing the report."""
 TRIES = 3
 """Maximum number of attempts to check a run, if the check process exits without a result."""
 LOSSES_MAX = 3
 """A job that remote machines lost this many times runs locally, since it may be what crashes them."""
-
-
-@dataclass
-class EnsembleState:
-    """The state that all workers of one ensemble share."""
-
-    lengths: dict[str, RunLength] = field(default_factory=dict)
-    """For each target, how long its runs take on this ensemble."""
-    prepared: set[str] = field(default_factory=set)
-    """The targets that have had a run here in this session, and so have nothing left to download."""
-    shrinking_s: float = 0.0
-    """The time that all shrinks on these hosts took in this session."""
-    out_of_time: bool = False
-    """True if no further run would finish before the end of the session."""
-    backoff_until: float = 0.0
-    failures_in_a_row: int = 0
-    """Number of consecutive runs in which the harness failed."""
-
-
-@dataclass
-class Worker:
-    """A slot that runs one job at a time. Its name is that of its ensemble, or "simulator"."""
-
-    name: str
-    shared: EnsembleState = field(default_factory=EnsembleState)
-    pool: LabPool | None = None
-    """The pool that limits parallel labs, if the worker's hosts are created on this machine."""
-    machine: Machine | None = None
-    """The remote machine that runs the worker's only job, or None for a local worker."""
-    child: ChildProcess | RemoteJob | None = None
-    pending: PendingJob | None = None
-    is_checking: bool = False
-    started_at: float = 0.0
-    limit_s: float = 0.0
-    """The time limit of the worker's current run, or the seconds that its current shrink on hosts may take."""
-    labs: int = 1
-    """The number of labs that the current job may use. Only a shrink gets more than one."""
-    tries: int = 0
-
-    @property
-    def has_hosts(self) -> bool:
-        """True for every worker except the simulator."""
-        return self.name != SIMULATOR
-
-    def takes_runs(self, now: float) -> bool:
-        """Returns True if the worker has hosts, and is not backing off at the time `now`."""
-        return self.has_hosts and now >= self.shared.backoff_until
-
-    @property
-    def is_shrinking(self) -> bool:
-        """True if the child process shrinks a failure on hosts."""
-        return self.pending is not None and self.pending.job.shrinks_on_hosts
-
-    @property
-    def runs_on_hosts(self) -> bool:
-        """True if the child process is a run. Any other child can be restarted without losing work."""
-        return self.pending is not None and self.pending.job.is_run and not self.is_checking
 
 
 class Controller:
@@ -179,9 +122,8 @@ class Controller:
         self._signals = self._signals_seen = 0
         self._disk_full = False
         self._heartbeat_at = self._status_at = self._disk_checked_at = -math.inf
-        self._report: ChildProcess | None = None
-        self._report_at = self._clock.now() + plan.report_s
-        self.workers = [*_workers_on_hosts(plan), Worker(SIMULATOR)]
+        self._report = ReportProcess(self.state)
+        self.workers = workers_of(plan)
 
     def _begin_session(self) -> None:
         """Writes the `session` entry to the journal, and logs what the campaign cannot test.
@@ -242,7 +184,7 @@ class Controller:
         self.workers = [worker for worker in self.workers if worker.child or not worker.machine]
         self._assign_all()
         self._assign_to_machines()
-        self._write_report()
+        self._report.poll()
         self._notifier.poll()
         self._show_status()
         is_busy = any(worker.child is not None for worker in self.workers)
@@ -333,12 +275,8 @@ class Controller:
         for worker in sorted(idle, key=lambda each: each.started_at):
             if worker.pool is None:
                 self._assign(worker)
-            elif worker.pool.has_room(self._labs_in_use()) or self._starts_at_once(worker.name):
+            elif worker.pool.has_room(labs_in_use(self.workers)) or self._starts_at_once(worker.name):
                 self._use_free_lab(worker, worker.pool)
-
-    def _labs_in_use(self) -> int:
-        """Returns the number of labs on this machine that runs and shrinks use."""
-        return sum(worker.labs for worker in self.workers if worker.pool is not None and worker.child is not None)
 
     def _starts_at_once(self, ensemble: str) -> bool:
         """Returns True if the ensemble's next run checks that a target starts, and so must not wait for the pool."""
@@ -349,10 +287,8 @@ class Controller:
 
         If the worker has nothing to do, the shrink gets the lab in any case.
         """
-        shrinks = [each for each in self.workers if each.pool is not None and each.is_shrinking]
-        shrink = min(shrinks, key=lambda each: each.labs, default=None)
-        is_owed = 2 * (sum(each.labs for each in shrinks) + 1) <= self._labs_in_use() + 1
-        if shrink is None or not is_owed or self.state.in_first_round(worker.name):
+        shrink, is_owed = shrink_with_fewest_labs(self.workers), are_shrinks_owed_a_lab(self.workers)
+        if not is_owed or self.state.in_first_round(worker.name):
             self._assign(worker)
         if worker.child is not None:
             pool.started()
@@ -769,36 +705,12 @@ class Controller:
             self._wait_for_healing(job)
         self.state.waiting.append(pending)
 
-    def _write_report(self) -> None:
-        """Starts a report update in the background if there are new results, at most every `report_s` seconds."""
-        now = self._clock.now()
-        if self._report is not None:
-            if self._report.poll() is not None:
-                self._report = None
-        elif self.state.counted and now >= self._report_at:
-            self._report_at, self.state.counted = now + self.plan.report_s, False
-            self._start_report("interim")
-
-    def _start_report(self, when: str) -> None:
-        """Starts the child process that writes the campaign report. `when` is "interim" or "final"."""
-        with contextlib.suppress(OSError):  # the command warns if the last report is missing
-            (self.folder / ".report").mkdir(exist_ok=True)
-            self._report = ChildProcess(
-                ["report", str(self.folder), when], self.folder / ".report", self.plan.deadlines.end_s
-            )
-            self._report.allow(REPORT_S, "writing the report")
-
     def _finish(self) -> None:
         """Log why the session ended, write the report, and call the webhook."""
         self._machines.close()
         no_room = self.state.totals.no_room if self._stop_reason == TIME_UP and self.state.waiting else ""
         self.state.end_session(no_room or self._stop_reason or "the controller failed")
-        if self._report is not None:
-            self._report.kill()
-            self._report.wait()
-        self._start_report("final")
-        if self._report is not None:
-            self._report.wait()
+        self._report.finish()
         self._notifier.finish(self._session.left_s(EXIT))
         self.state.close()
 
@@ -819,18 +731,6 @@ class Controller:
 
         with signals.handled(signals.TERMINATING, stop):
             yield
-
-
-def _workers_on_hosts(plan: CampaignPlan) -> list[Worker]:
-    """Creates one worker per ensemble, and for local ensembles as many as the pool could ever run at once."""
-    pool = LabPool(plan.hosts.jobs)
-    shared = {
-        ensemble: EnsembleState({target.name: RunLength(plan, target) for target in targets_on(plan, ensemble)})
-        for ensemble in plan.hosts.ensembles
-    }
-    local = local_ensembles(plan)
-    others = [Worker(name, shared[name]) for name in plan.hosts.ensembles if name not in local]
-    return others + [Worker(name, shared[name], pool) for _ in range(pool.maximum) for name in local]
 
 
 def _announce(text: str) -> None:

@@ -11,7 +11,7 @@ that found the failure. That takes the ensemble's time away from ordinary runs, 
     Nothing continues past the end of the campaign. A resumed campaign continues the unfinished searches.
 5.  A failure that was not reproduced is tried again with the next run that has it, within the same limits.
 6.  Every failure gets a result: what was found, or why nothing was.
-7.  A shrink begins with one lab, and gets more as runs end, up to half of those in use. They count like any other lab.
+7.  A shrink's labs count against the same limit as those of ordinary runs (`harness.campaign.workers`).
 """
 
 from __future__ import annotations

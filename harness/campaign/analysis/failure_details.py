@@ -392,7 +392,7 @@ def _describe_shrink(shrink: dict[str, Any]) -> str:
     if shrink.get("status"):  # on hosts
         return _sentence(shrink.get("message", ""))
     if not shrink["ok"]:
-        return _sentence(f"Shrinking failed: {shrink.get('words', 'the reason was not recorded')}")
+        return _sentence(f"Shrinking failed: {shrink.get('message', 'the reason was not recorded')}")
     before, after = plural(shrink.get("faults_before", 0), "fault"), shrink.get("faults", 0)
     return f"Shrunk from {before} to {after}, on {plural(shrink.get('servers', 0), 'server')}."
 

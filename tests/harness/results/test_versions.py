@@ -44,7 +44,7 @@ def test_the_reports_of_a_run_and_of_its_campaign_name_both_versions(
     command(capsys, "report", run)
     shown, campaign_report = facts(run), (campaign / "report.html").read_text(encoding="utf-8")
     assert (shown["system"], shown["checked by"]) == ("thing 3.4.5", f"Onethrone {version.full()}")
-    assert ">3.4.5<" in campaign_report
+    assert "thing 3.4.5" in campaign_report
     assert f"Checked by Onethrone {version.full()}" in campaign_report
     summary = json.loads((campaign / "summary.json").read_bytes())
     assert (summary["systems"], summary["program"]) == (["thing 3.4.5"], version.full())

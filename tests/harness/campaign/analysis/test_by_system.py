@@ -242,8 +242,8 @@ def test_a_passing_campaign_says_what_held_and_what_was_not_checked(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], with_client: bool
 ) -> None:
     runs = [held("etcd 3.4.23"), held("etcd 3.4.23")]
-    runs[0].checked = {"unique-leader": 1, "stepping-down": 1} | ({"durability": 1} if with_client else {})
-    runs[1].checked, runs[1].untried = {"unique-leader": 1}, {"epochs": 1, "votes": 1, "stepping-down": 1}
+    runs[0].checked = ["unique-leader", "stepping-down"] + (["durability"] if with_client else [])
+    runs[1].checked, runs[1].untried = ["unique-leader"], ["epochs", "votes", "stepping-down"]
     campaign = counted_campaign(tmp_path / "n", TARGETS[:1], *(("etcd", run) for run in runs))
     report.write(campaign)
     page = (campaign / "report.html").read_text()

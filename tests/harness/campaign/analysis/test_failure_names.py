@@ -43,7 +43,7 @@ def run_of(name: str | Path) -> Path:
 def with_result(campaign: Path, result: FollowUp) -> None:
     """Replace the result of its shrink."""
     entries = [
-        each | {"said": msgspec.to_builtins(result)} if "said" in each else each for each in journal.read(campaign)
+        each | {"result": msgspec.to_builtins(result)} if "result" in each else each for each in journal.read(campaign)
     ]
     (campaign / journal.FILE).write_text("".join(f"{json.dumps(entry)}\n" for entry in entries))
 

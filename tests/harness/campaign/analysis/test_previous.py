@@ -77,8 +77,8 @@ def campaign_with(day: int, faults: dict[str, int], *codes: str, pairs: int = 0)
     target, run = run_of_target("etcd", *codes)
     run.coverage = Coverage({name: {"leader": count} for name, count in faults.items()})
     run.coverage.pairs = {PAIR: Reach(pairs, pairs)}
-    for failure in run.failures:
-        failure.folder = "runs/h00001"
+    if run.failure:
+        run.failure.folder = "runs/h00001"
     return counted_campaign(Path(f"results/etcd/202612{day:02}T210000Z"), WITH_FAST_VARIANTS[3:], (target, run))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import shutil
@@ -15,6 +16,7 @@ from onethrone.checker.scenarios import Reach
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.journal import CampaignJournal
 from onethrone.harness.campaign.outputs import markdown, report, terminal
 from onethrone.harness.campaign.planning.job_plan import pairs_by_target
 from onethrone.harness.campaign.planning.plan import Target
@@ -57,6 +59,8 @@ def campaign(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ]
     pairs = {target.name: POSSIBLE for target in WITH_FAST_VARIANTS}
     folder = counted_campaign(tmp_path_factory.mktemp("results") / "nightly", WITH_FAST_VARIANTS, *runs, pairs=pairs)
+    with contextlib.closing(CampaignJournal(folder)) as journal:
+        journal.write("over", why="interrupted")  # so the discarded run still waits for its rerun
     report.write(folder)
     return folder
 

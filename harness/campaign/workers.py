@@ -1,0 +1,117 @@
+"""A campaign's workers, and how runs and shrinks share the labs of this machine.
+
+A *worker* runs one job at a time. Each *ensemble* (a group of hosts in `[hosts] ensembles`) is one worker. An ensemble
+that is created on this machine has many workers, and as many of them are active as the machine can handle
+(`harness.series.pool`). With a Dask cluster, each run on one of its machines gets a temporary worker too. One more
+worker replays and shrinks failures of the built-in server in the simulator.
+
+A run uses one lab. A shrink begins with one, and gets each lab that becomes free until it has half of them.
+
+Example: the pool allows four labs, and a run fails. Its lab goes to the shrink, and so does that of the next run that
+ends. The other two labs go on with ordinary runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from onethrone.harness.campaign.analysis.totals import PendingJob
+from onethrone.harness.campaign.journal import SIMULATOR
+from onethrone.harness.campaign.planning.plan import CampaignPlan, local_ensembles
+from onethrone.harness.campaign.planning.rotation import targets_on
+from onethrone.harness.campaign.planning.time_limits import RunLength
+from onethrone.harness.campaign.remote.machines import Machine, RemoteJob
+from onethrone.harness.series.child import ChildProcess
+from onethrone.harness.series.pool import LabPool
+
+
+@dataclass
+class EnsembleState:
+    """The state that all workers of one ensemble share."""
+
+    lengths: dict[str, RunLength] = field(default_factory=dict)
+    """For each target, how long its runs take on this ensemble."""
+    prepared: set[str] = field(default_factory=set)
+    """The targets that have had a run here in this session, and so have nothing left to download."""
+    shrinking_s: float = 0.0
+    """The time that all shrinks on these hosts took in this session."""
+    out_of_time: bool = False
+    """True if no further run would finish before the end of the session."""
+    backoff_until: float = 0.0
+    failures_in_a_row: int = 0
+    """Number of consecutive runs in which the harness failed."""
+
+
+@dataclass
+class Worker:
+    """A slot that runs one job at a time. Its name is that of its ensemble, or "simulator"."""
+
+    name: str
+    shared: EnsembleState = field(default_factory=EnsembleState)
+    pool: LabPool | None = None
+    """The pool that limits parallel labs, if the worker's hosts are created on this machine."""
+    machine: Machine | None = None
+    """The remote machine that runs the worker's only job, or None for a local worker."""
+    child: ChildProcess | RemoteJob | None = None
+    pending: PendingJob | None = None
+    is_checking: bool = False
+    started_at: float = 0.0
+    limit_s: float = 0.0
+    """The time limit of the worker's current run, or the seconds that its current shrink on hosts may take."""
+    labs: int = 1
+    """The number of labs that the current job may use. Only a shrink gets more than one."""
+    tries: int = 0
+
+    @property
+    def has_hosts(self) -> bool:
+        """True for every worker except the simulator."""
+        return self.name != SIMULATOR
+
+    def takes_runs(self, now: float) -> bool:
+        """Returns True if the worker has hosts, and is not backing off at the time `now`."""
+        return self.has_hosts and now >= self.shared.backoff_until
+
+    @property
+    def is_shrinking(self) -> bool:
+        """True if the child process shrinks a failure on hosts."""
+        return self.pending is not None and self.pending.job.shrinks_on_hosts
+
+    @property
+    def runs_on_hosts(self) -> bool:
+        """True if the child process is a run. Any other child can be restarted without losing work."""
+        return self.pending is not None and self.pending.job.is_run and not self.is_checking
+
+
+def workers_of(plan: CampaignPlan) -> list[Worker]:
+    """Creates the simulator's worker, one per ensemble, and for local ensembles as many as the pool could ever run."""
+    pool = LabPool(plan.hosts.jobs)
+    shared = {
+        ensemble: EnsembleState({target.name: RunLength(plan, target) for target in targets_on(plan, ensemble)})
+        for ensemble in plan.hosts.ensembles
+    }
+    local = local_ensembles(plan)
+    others = [Worker(name, shared[name]) for name in plan.hosts.ensembles if name not in local]
+    in_labs = [Worker(name, shared[name], pool) for _ in range(pool.maximum) for name in local]
+    return [*others, *in_labs, Worker(SIMULATOR)]
+
+
+def labs_in_use(workers: Collection[Worker]) -> int:
+    """Returns the number of labs on this machine that runs and shrinks use."""
+    return sum(worker.labs for worker in workers if worker.pool is not None and worker.child is not None)
+
+
+def shrink_with_fewest_labs(workers: Collection[Worker]) -> Worker | None:
+    """Returns the worker that would get the next lab for its shrink, or None if no shrink uses labs."""
+    return min(_shrinking_in_labs(workers), key=lambda worker: worker.labs, default=None)
+
+
+def are_shrinks_owed_a_lab(workers: Collection[Worker]) -> bool:
+    """Returns True if the shrinks would have at most half of the labs, even if they got the next one."""
+    granted = sum(worker.labs for worker in _shrinking_in_labs(workers))
+    return granted > 0 and 2 * (granted + 1) <= labs_in_use(workers) + 1
+
+
+def _shrinking_in_labs(workers: Collection[Worker]) -> list[Worker]:
+    """Returns the workers that shrink a failure in labs on this machine."""
+    return [worker for worker in workers if worker.pool is not None and worker.is_shrinking]
