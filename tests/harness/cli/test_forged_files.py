@@ -16,7 +16,7 @@ from onethrone.harness.serve.catalog import Catalog, Query
 from onethrone.harness.serve.tree import Tree
 from tests.fuzz.box import STARTED, Corpus
 from tests.fuzz.prepared import prepared
-from tests.fuzz.saved import MEASURED, SUM
+from tests.fuzz.saved import MEASURED
 from tests.support.paths import ROOT
 
 DEEP = 500_000 * "["
@@ -57,6 +57,7 @@ def exit_code(command: str) -> object:
         (COMPARE, (JOURNAL, '"what"', '"odd"'), "campaign.jsonl:1: "),
         (COMPARE, (JOURNAL, r'"at":[\d.]+', '"at":1e18'), "campaign.jsonl:1: "),
         (COMPARE, (JOURNAL, '"bytes":', '"bytes":-'), "campaign.jsonl:"),
+        (COMPARE, (JOURNAL, '"bins":{', '"bins":{"99999":1,'), "campaign.jsonl:"),
         (COMPARE, (JOURNAL, '"ok":true', '"ok":true,"faults":[]'), "campaign.jsonl:"),
         (COMPARE, ("nightly/campaign.toml", r'(\[\[targets]]\s+name = ")', r"\1x"), "missing from this plan"),
         (FAILOVER, ("failover/failover.json", r'"systems": [^]]+', '"systems": ['), "damaged"),
@@ -80,8 +81,6 @@ def test_a_damaged_file_is_refused(
 @pytest.mark.parametrize(
     ("command", "forgery"),
     [
-        (COMPARE, (f"nightly/{SUM}", '"hosts"', '"odd"')),
-        (COMPARE, (f"nightly/{SUM}", '"bins":{', '"bins":{"99999":1,')),
         (FAILOVER, (HISTORY, '"f":"started".*', '"f":"started","value":null}')),
         (FAILOVER, (HISTORY, '"ensemble"', '"odd"')),
         (FAILOVER, (HISTORY, r'"targets":\[[^]]*]', '"targets":1')),
