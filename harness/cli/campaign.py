@@ -374,10 +374,10 @@ def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[st
 def _resume(options: _Options) -> int:
     """Continues an earlier campaign, or only prints its forecast with --dry-run. Returns the exit code."""
     folder = _folder_to_resume(options.path, options.results)
+    active_s = read_totals(folder, keeps_coverage=False).active_s  # first, since it refuses an old campaign
     plan = _resumed_plan(folder, options)
     plan = plans.with_hosts(plan, jobs=options.jobs or plan.hosts.jobs)
     url_of(plan)
-    active_s = read_totals(folder).active_s
     length_s = options.length_s or max(0.0, plan.length_s - active_s)
     if options.dry_run:
         return _print_forecast(forecast.forecast(plan, length_s), options.as_json)

@@ -140,4 +140,5 @@ def test_the_journal_of_a_campaign_is_refused_whatever_its_plan(results: Path) -
 
 @pytest.mark.parametrize("words", [("report",), ("check",), ("campaign", "--trust", "--resume")])
 def test_a_campaign_is_refused(words: tuple[str, ...], results: Path) -> None:
-    assert "before Onethrone 0.4" in command.onethrone(*words, one(results, "night/2*")).expect(254).stderr
+    error = command.onethrone(*words, one(results, "night/2*")).expect(254).stderr
+    assert "before Onethrone 0.4" in error or "Onethrone 0.5 or earlier" in error
