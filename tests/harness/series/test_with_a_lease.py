@@ -286,10 +286,10 @@ def test_a_campaign_counts_failovers_by_the_fault_that_caused_them() -> None:
 
 
 def test_overlap_warnings_add_up_over_runs_and_violations_are_none(tmp_path: Path) -> None:
-    total = {"overlap": WarningCount(1, "A short overlap.", "runs/0", (0.0,))}
-    warning_counts.add(total, warning_counts.of_run(paused().checked(tmp_path), "runs/1"))
-    warning_counts.add(total, warning_counts.of_run(taken_over(20).checked(tmp_path), "runs/2"))
-    assert (total["overlap"].runs, total["overlap"].folder) == (2, "runs/1")
+    short = WarningCount(1, "A short overlap.", "runs/0", (0.0,))
+    total = short + warning_counts.of_run(paused().checked(tmp_path), "runs/1")["overlap"]
+    assert (total.runs, total.folder) == (2, "runs/1")
+    assert "overlap" not in warning_counts.of_run(taken_over(20).checked(tmp_path), "runs/2")
 
 
 @pytest.fixture
