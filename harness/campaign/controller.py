@@ -627,7 +627,8 @@ class Controller:
         worker.tries = 0
         self.state.count(pending.job, outcome)
         if worker.pool is not None:
-            worker.pool.finished(outcome.starved or outcome.lost)  # an overload also makes requests time out
+            # An overload also makes requests time out.
+            worker.pool.finished(outcome.starved or outcome.verdict == "discarded")
             if outcome.starved and not self.plan.hosts.jobs:
                 self._take_back_a_lab()
         shared = worker.shared

@@ -65,7 +65,7 @@ def test_a_campaign_lists_each_distinct_failure_and_what_was_not_shown(
     output = markdown(
         fake_campaign(tmp_path / "n", lost, lost, make_failure("epoch-decreased", "n2's epoch fell"), None), capsys
     )
-    assert re.match(r"## FAILED: .*3 of 4 runs", output)
+    assert re.match(r"## FAILED: .*2 of the 3 failed runs", output)
     assert re.findall(r"### Failure (g\d).* (\d) of 4 runs", output) == [("g1", "2"), ("g2", "1")]
     assert "value 7 was lost by n1" in output
     assert re.search(r"\n- .*lab:3.*\n\Z", markdown(fake_campaign(tmp_path / "v"), capsys))
