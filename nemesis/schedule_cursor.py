@@ -52,6 +52,9 @@ PHASE, WAIT, START, STOP = "phase", "wait", "start", "stop"
 _PROLONG, _STOP, _PHASE, _BEFORE_START, _START, _EVENT = range(6)
 """The order of entries that are due at the same time."""
 
+SHORTEST_PHASE_S = 0.1
+"""The length of a recovery phase that has nothing to test. A valid schedule cannot leave the phase out."""
+
 FINAL_WAITS = 3
 """The number of waits after the fault phase: one before the permanent faults, and one per recovery phase."""
 
@@ -172,6 +175,14 @@ class ScheduleCursor:
         for fault in schedule.faults[len(started) :]:
             self._carried_s += self._waited_s.pop(f"{fault.id}.{START}", 0.0)
         self._schedule = replace(schedule, faults=started)
+        if schedule.until and all(fault.for_s is not None for fault in started):
+            # Without a permanent fault, majority recovery is only a wait for convergence.
+            spare_s = max(0.0, schedule.full_recovery_at_s - schedule.majority_at_s - SHORTEST_PHASE_S)
+            self._schedule = replace(
+                self._schedule,
+                full_recovery_at_s=schedule.full_recovery_at_s - spare_s,
+                duration_s=schedule.duration_s - spare_s,
+            )
         self._end_fault_phase(schedule.majority_at_s)
         self.next = self._delayed()
         return True

@@ -50,7 +50,7 @@ def seed(request: pytest.FixtureRequest) -> Iterator[int]:
 
 
 @pytest.mark.parametrize(
-    ("example", "code"), [("kubernetes.toml", "overlap"), ("kazoo.toml", "overlap"), ("etcdctl.toml", "token-reused")]
+    ("example", "code"), [("kubernetes.toml", "overlap"), ("kazoo.toml", "overlap"), ("etcdctl.toml", "overlap")]
 )
 def test_two_of_three_generated_runs_find_the_bug(example: str, code: str, tmp_path: Path) -> None:
     found = 0
