@@ -48,7 +48,7 @@ from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import Notifier
-from onethrone.harness.campaign.planning import forecast
+from onethrone.harness.campaign.planning import confirmation, forecast
 from onethrone.harness.campaign.planning.first_runs import CannotStart, FirstRuns, labs_at_start
 from onethrone.harness.campaign.planning.job_plan import LONG_S, extra_s, pairs_by_target, plan_of
 from onethrone.harness.campaign.planning.plan import (
@@ -69,10 +69,11 @@ from onethrone.harness.campaign.workers import (
 )
 from onethrone.harness.formats import durations
 from onethrone.harness.plan import speedup, written_schedule
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.process.standstill import RunningClock
+from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.series import lab_grant
 from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
 from onethrone.harness.series.pool import LabPool
@@ -428,7 +429,7 @@ class Controller:
         """Returns True if the worker may start this waiting run now, and the campaign has time for it."""
         if self._stop_reason or not worker.takes_runs(now):
             return False
-        if job.confirms:  # it cannot be shortened, but may well show its violation before it is stopped
+        if job.confirms:  # even if it cannot finish, it may show its violation before it is stopped
             return self._session.left_s() >= host_shrink.RUN_MIN_S
         if job.repeats and self.state.in_first_round(worker.name):
             return False
@@ -484,7 +485,7 @@ class Controller:
             return self._follow_up(worker, job, folder)
         run, spec = plan_of(self.plan, job), JobSpec(job)
         if job.confirms:
-            run, worker.limit_s = self._confirmation_plan(run, job, folder)
+            run, worker.limit_s = self._confirmation_plan(run, spec, folder)
         else:
             length, more_s = worker.shared.lengths[job.target], extra_s(self.plan, job)
             worker.limit_s = length.limit_s(self._session.left_s(), self._turns_to_share(worker), more_s)
@@ -513,19 +514,23 @@ class Controller:
         child.allow(deadline_s, step)
         return child
 
-    def _confirmation_plan(self, run: Plan, job: Job, folder: Path) -> tuple[Plan, float]:
+    def _confirmation_plan(self, run: Plan, spec: JobSpec, folder: Path) -> tuple[Plan, float]:
         """Returns the plan and length in seconds of a rerun that confirms a violation with normal timeouts.
 
-        Stretches the original run's schedule to the normal timeouts, and saves it in `folder`. Raises OSError.
+        Saves its schedule in `folder`, and notes in `spec` whether that had to be shortened. Raises OSError.
         """
-        fast_job = self.state.totals.confirmations.open[job.confirms].job
-        fast = run.with_key(speedup.KEY, self.plan.target(fast_job.target).speedup or 1.0)
+        job, normal = spec.job, run.with_key(speedup.KEY, 1.0)
+        original = next(each for each in reversed(self.state.totals.runs) if each.job.id == job.confirms)
+        fast = run.with_key(speedup.KEY, self.plan.target(original.job.target).speedup or 1.0)
         try:
-            schedule = speedup.stretched(written_schedule.load(self.folder / job.run / "schedule.json"), fast, 1.0)
+            whole = speedup.stretched(written_schedule.load(self.folder / job.run / "schedule.json"), fast, 1.0)
         except UsageError as error:
             raise OSError(errno.EINVAL, error.message) from None
+        available_s, lease = self._session.left_s() - OVERHEAD_S, system_of(normal).profile().lease
+        schedule = confirmation.shortened(whole, original.outcome.last_suspect_fault, available_s, lease)
+        spec.is_shortened = schedule is not whole
         schedule.save(file := folder.absolute() / "schedule.json")
-        return with_schedule(run.with_key(speedup.KEY, 1.0), str(file)), schedule.expected_s
+        return with_schedule(normal, str(file)), schedule.expected_s
 
     def _failed_to_start(self, worker: Worker, pending: PendingJob, error: OSError) -> None:
         """Counts a job whose process could not be started as a harness failure, or requeues it if the disk is full."""

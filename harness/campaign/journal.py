@@ -135,7 +135,7 @@ class JobSpec(msgspec.Struct):
 
     job: Job
     is_shortened: bool = False
-    """Whether the run got a shorter time limit than usual, to finish before the campaign ends."""
+    """Whether the run got a shorter schedule than usual, to finish before the campaign ends."""
 
 
 def read_spec(folder: Path) -> JobSpec:

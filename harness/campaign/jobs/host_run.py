@@ -11,7 +11,8 @@ hung, the harness or the hosts failed, the disk was full, or the machine was sus
 3.  A run that is inconclusive because of the system itself is not discarded, since a successful rerun would hide the
     problem. The exception is a suspended run: a suspension makes boots slow and reports late, and makes hosts stop
     their servers.
-4.  A run that the campaign shortened counts as aborted if it was too short to test anything.
+4.  A run that the campaign shortened counts as aborted if it was too short to test anything. A shortened
+    confirmation counts only if it fails, because it left out faults that the violation may need.
 
 Example: a run is killed in its fault phase. If two servers had led the same epoch by then, the run has failed.
 Otherwise it is discarded.
@@ -26,7 +27,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from onethrone.checker import failovers
-from onethrone.checker.history import HistoryError
+from onethrone.checker.history import HistoryError, read
 from onethrone.checker.insufficient_testing import NO_CHANGE, NO_FAULT
 from onethrone.checker.leases.store_failovers import NO_STORE_FAILOVER
 from onethrone.checker.results import NOT_TESTED, UNCONFIRMED, Reason, format_duration
@@ -103,7 +104,7 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
         outcome.verdict, outcome.error = "discarded", cause
     elif verdict is None:
         outcome.error = why
-    elif spec.is_shortened and ending == "complete" and _tested_too_little(verdict):
+    elif spec.is_shortened and ending == "complete" and _tested_too_little(verdict, spec.job):
         outcome.verdict = "aborted"
     else:
         _record_verdict(verdict, plan, spec.job, outcome, is_complete=ending == "complete")
@@ -131,8 +132,10 @@ def _why_discarded(failure: str, reported: Ending, reasons: Sequence[Reason]) ->
     return by_hosts or None
 
 
-def _tested_too_little(verdict: Verdict) -> bool:
-    """Returns True if the run would make a campaign inconclusive, but only because too little happened in it."""
+def _tested_too_little(verdict: Verdict, job: Job) -> bool:
+    """Returns True if a shortened run shows nothing, because too little happened in it."""
+    if job.confirms:
+        return verdict.valid is not False
     codes = {reason.code for reason in verdict.inconclusive}
     return verdict.valid_in_campaign == "unknown" and codes <= TOO_SHORT_REASONS
 
@@ -171,6 +174,8 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
         outcome.applications = {one.name: ApplicationTotals.of(one) for one in verdict.applications}
     with warn_on_error(f"{run}: cannot compute the run's coverage"):
         outcome.system = system_and_version(run)
+        if verdict.unconfirmed:
+            outcome.last_suspect_fault = _last_fault_before(run, min(each.time for each in verdict.unconfirmed))
         if has_statistics:
             outcome.coverage = coverage.read_history(run)
             outcome.coverage.scenarios, outcome.coverage.snapshots = verdict.scenarios, verdict.snapshots
@@ -187,6 +192,15 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     if passed:
         with warn_on_error(f"{run}: cannot compress the run's files"):
             compact(run)
+
+
+def _last_fault_before(run: Path, time_ns: int) -> str:
+    """Returns the id of the last fault that began by this time of a run, or an empty string if none did."""
+    began: dict[str, None] = {}
+    for op in read(run):
+        if op.process == "nemesis" and op.time <= time_ns and isinstance(op.value, dict) and "fault" in op.value:
+            began.setdefault(str(op.value["fault"]))
+    return next(reversed(began), "")
 
 
 def run_folder(folder: Path) -> Path | None:

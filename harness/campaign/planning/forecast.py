@@ -19,6 +19,7 @@ from onethrone.harness.campaign.planning import lab_cost
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.harness.campaign.planning.run_count import count_runs
+from onethrone.harness.campaign.planning.time_limits import RunLength
 from onethrone.harness.formats import durations
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan.hosts import host_spec
@@ -35,7 +36,7 @@ class TargetForecast(msgspec.Struct, frozen=True):
     name: str
     runs: int
     run_s: float
-    """The usual length of a run's schedule, in seconds. The first and last runs of a campaign may be shorter."""
+    """The length of a run's schedule, in seconds. A short campaign shortens it, and so may a campaign's last runs."""
     hosts: list[str]
     servers: list[int]
     fault_sets: dict[str, list[str]]
@@ -70,7 +71,7 @@ class Forecast(msgspec.Struct, frozen=True):
 
 def forecast(plan: CampaignPlan, length_s: float) -> Forecast:
     """Estimates how many runs each target of a validated plan gets in a campaign of `length_s` seconds."""
-    lengths_s = plans.run_lengths_s(plan)
+    lengths_s = {target.name: RunLength(plan, target).limit_s(length_s) for target in plan.targets}
     runs = count_runs(plan, length_s)
     targets = [
         msgspec.structs.replace(

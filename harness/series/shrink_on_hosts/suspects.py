@@ -93,11 +93,11 @@ def _with_earlier_changes(schedule: Schedule, ids: frozenset[str]) -> list[froze
 
 def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[str]:
     """Returns the ids of these faults and of all other faults in the same chains of overlapping faults."""
-    bursts = [{fault.id for fault in burst} for burst in _bursts(schedule)]
-    return frozenset(fault for burst in bursts if not burst.isdisjoint(ids) for fault in burst)
+    chains = [{fault.id for fault in burst} for burst in bursts(schedule)]
+    return frozenset(fault for burst in chains if not burst.isdisjoint(ids) for fault in burst)
 
 
-def _bursts(schedule: Schedule) -> Iterator[list[FaultSpec]]:
+def bursts(schedule: Schedule) -> Iterator[list[FaultSpec]]:
     """Yields the schedule's faults in groups, each of which is a chain of faults that overlap in time."""
 
     def end_s(fault: FaultSpec) -> float:
@@ -124,7 +124,7 @@ def condensed(schedule: Schedule, lease: LeaseTerms | None = None) -> Schedule:
     majority_s = gap_s if any(fault.for_s is None for fault in schedule.faults) else GAP_S
     warm_up_s = min(schedule.warm_up_s, gap_s)
     end_s, saved_s = warm_up_s, 0.0
-    for burst in _bursts(schedule):
+    for burst in bursts(schedule):
         idle_s = max(0.0, burst[0].at_s - saved_s - end_s - (gap_s if faults else 0.0))
         saved_s += idle_s
         moved = [replace(fault, at_s=round(fault.at_s - saved_s, 3)) for fault in burst]

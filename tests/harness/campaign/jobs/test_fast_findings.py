@@ -18,8 +18,10 @@ from onethrone.harness.campaign.jobs.fast_findings import Confirmations, Suspect
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outputs import report
+from onethrone.harness.campaign.planning import confirmation
 from onethrone.harness.campaign.planning.plan import Target
 from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.plan import written_schedule
 from tests.checker.history_builder import HistoryBuilder
 from tests.checker.lease_builder import handover
 from tests.checker.shared_histories import FAST_LEASE, outage
@@ -68,6 +70,35 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
     assert of_fast["verdict"] == ("passed" if valid else "failed")
     assert ("o violations were found" in summary["summary"]) == valid
     assert sentence in (state.folder / "report.html").read_text()
+
+
+@pytest.mark.parametrize(("again", "word", "is_open"), [(OVERLAP, "failed", False), (CLEAN, "aborted", True)])
+def test_a_shortened_confirmation_can_confirm_an_overlap_but_not_clear_it(
+    state: CampaignState, again: HistoryBuilder, word: str, is_open: bool
+) -> None:
+    assert finish_run(state, first_run(state), text(FAST_OVERLAP)).last_suspect_fault
+    assert finish_run(state, state.waiting.pop().job, text(again), is_shortened=True).word == word
+    assert bool(state.totals.confirmations.open) == is_open
+
+
+@pytest.mark.parametrize(
+    ("last_fault", "available_s", "kept"),
+    [
+        ("f3", 900, "f1 f2 f3 f4"),
+        ("f3", 200, "f1 f2 f3"),
+        ("f3", 130, "f2 f3"),
+        ("f3", 1, "f3"),
+        ("", 1, "f1 f2 f3 f4"),
+    ],
+)
+def test_a_confirmation_without_enough_time_repeats_the_last_faults_before_the_violation(
+    last_fault: str, available_s: float, kept: str
+) -> None:
+    faults = [{"id": f"f{n}", "type": "pause", "targets": "leader", "at_s": 100 * n, "for_s": 50} for n in range(1, 5)]
+    schedule = confirmation.shortened(
+        written_schedule.complete({"faults": faults}, servers=3, seed=1), last_fault, available_s, None
+    )
+    assert [fault.id for fault in schedule.faults] == kept.split()
 
 
 def test_a_wait_that_missed_only_a_fast_deadline_is_listed_and_not_repeated(state: CampaignState) -> None:

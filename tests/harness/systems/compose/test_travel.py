@@ -226,7 +226,7 @@ def test_dask_workers_get_the_copy_and_its_secrets(
     """The workers began before PASSED_THROUGH was set, so only the campaign can have sent it."""
     registry.push(images.python(), "app:nightly")
     system = project(tmp_path / "mine", registry, PYSYNCOBJ, monkeypatch)
-    options = ("--for", "2m", "--time-limit", "30s", "--jobs", "1", "--scheduler", cluster.address)
+    options = ("--for", "4m", "--time-limit", "30s", "--jobs", "1", "--scheduler", cluster.address)
     succeeds("campaign", "--system", system, *options, codes=(0, 1, 2), timeout_s=1500)
     campaign = latest_run(tmp_path / "results")
     assert any(name.startswith("runs/") for name in files_with("starting with --password=*", campaign))
