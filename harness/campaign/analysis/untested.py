@@ -30,8 +30,6 @@ from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
 ALL = "All systems"
 TOO_SHORT = "the campaign is too short for runs of that length"
 _NO_RUN = "no run completed"
-_OLD_REASONS = {"the hosts cannot do it": plans.HOSTS_CANNOT}
-"""The current wording of reasons that earlier releases saved in the journal."""
 _UNTRIED, _NO_EFFECT, _NOT_GENERATED = "not exercised by any run", "never took effect", "not selected in any run"
 _IMPORTANT = ("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_GENERATED, _NO_RUN, "scenario")
 """The important subjects and reasons, the most important first. Other gaps follow from the plan or the system."""
@@ -122,7 +120,7 @@ def _untested_items(
         yield from _untested_setups(plan, target, rows, totals)
     else:
         yield "everything", "", _NO_RUN
-    yield from (("fault", name, _OLD_REASONS.get(why, why)) for name, why in untestable.faults.items())
+    yield from (("fault", name, why) for name, why in untestable.faults.items())
     fault_sets = [plan.fault_sets[name] or default_fault_types() for name in plans.fault_sets_of(plan, target)]
     planned = totals.fault_types.get(target.name) or set().union(*fault_sets)
     yield from (item for item in _untested_faults(planned, covered) if has_runs and item[1] not in untestable.faults)
