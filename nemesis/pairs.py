@@ -150,6 +150,11 @@ class FaultPair(NamedTuple):
         return first * second
 
     @property
+    def tests_margins(self) -> bool:
+        """Whether the pair has a latency fault, which tests the safety margins within a timeout."""
+        return "latency" in (self.first.family, self.second.family)
+
+    @property
     def scenario(self) -> Scenario:
         """The pair as a scenario that the generator can schedule."""
         write = functools.partial(_write_during if self.order == DURING else _write_after, self)
@@ -227,8 +232,9 @@ def least_tried(
 
     def urgency(name: str) -> float:
         share = sum(by_trait[trait] for trait in _traits(PAIRS[name])) / (total + 1)
-        # With the third power, the heaviest pair gets at most three attempts before the lightest gets its first.
-        return candidates[name] / (1 + attempts.get(name, 0)) ** 3 / (1 + VARIETY * share)
+        # Each attempt has other details, so repeats are worth something. A pair with a ninth of the weight of another
+        # gets its first attempt when that one gets its third.
+        return candidates[name] / (1 + attempts.get(name, 0)) ** 2 / (1 + VARIETY * share)
 
     chosen: list[str] = []
     while candidates and len(chosen) < count:

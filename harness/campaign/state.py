@@ -197,8 +197,9 @@ class CampaignState:
             self._possible_pairs[setup] = possible_pairs(self.plan, job)
         names = [name for name in self._possible[setup] if not (in_a_hurry and takes_long(name))]
         has_fast_variant = any(target.fast_variant_of == job.target for target in self.plan.targets)
-        job.scenarios = self.totals.swarms[job.target].choose(job, names, has_fast_variant=has_fast_variant)
-        job.pairs = self.totals.swarms[job.target].choose_pairs(job, self._possible_pairs[setup])
+        swarm = self.totals.swarms[job.target]
+        job.scenarios = swarm.choose(job, names, has_fast_variant=has_fast_variant)
+        job.pairs = swarm.choose_pairs(job, self._possible_pairs[setup], has_fast_variant=has_fast_variant)
         job.has_spares = any(self._possible[setup][name] for name in job.scenarios)
 
     def _canary(self, worker: str) -> Combination | None:

@@ -46,8 +46,8 @@ def test_the_first_pairs_cover_all_roles_and_every_pair_gets_its_turn() -> None:
     possible, attempts, rng = possible_pairs(VOTERS), Counter[str](), random.Random(1)
     attempts.update(least_tried(possible, attempts, rng, 30))
     assert len({(PAIRS[name].first.role, PAIRS[name].second.role) for name in attempts}) >= 6
-    while attempts.total() < 2 * len(possible):
-        attempts.update(least_tried(possible, attempts, rng, 50))
+    while attempts.total() < 4 * len(possible):
+        attempts.update(least_tried(possible, attempts, rng, 100))
     assert attempts.keys() == set(possible)
 
 

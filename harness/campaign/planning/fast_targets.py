@@ -7,7 +7,9 @@ The rules:
 
 1.  A variant is as fast as its system allows, unless the plan gives a speedup. A target with its own speedup gets no
     variant. By default, neither does a target that is expected to fail, nor the built-in server.
-2.  Variants run first, and each gets `FAST_TIMES` as much time as its original target.
+2.  Variants run first, and each gets `FAST_TIMES` as much time as its original target. In a lock test, both get the
+    same time. An overlap lasts for a part of the lease, less the fixed delays of the lock service and the candidates,
+    so a short lease hides many overlaps.
 3.  Every system gets the same share of the machine, so a system with cheap labs gets more of them (`lab_cost`).
 4.  A short campaign is mostly for the variants. An original is left out if one run would take more than half of the
     campaign, or if the first runs of the originals would take more than `ORIGINALS_SHARE_MAX` of the machine.
@@ -124,12 +126,13 @@ def _with_fair_shares(
     """
     rates = []
     for target in targets:
-        parts, machine_s = FAST_TIMES + 1, costs[target.name].machine_s
+        parts, machine_s = FAST_TIMES + 1.0, costs[target.name].machine_s
+        original_parts = parts / 2 if registry.is_lease(target.system_name) else 1.0
         if target in variants.values():
-            parts = FAST_TIMES
+            parts -= original_parts
         elif variant := variants.get(target.name):
-            # Its labs are cheaper than the variant's, but that must not give it more than one part of their time.
-            parts, machine_s = 1, costs[target.name].takes_s / costs[variant.name].parallel
+            # Its labs are cheaper than the variant's, but that must not give it more than its part of their time.
+            parts, machine_s = original_parts, costs[target.name].takes_s / costs[variant.name].parallel
         rates.append(target.share * parts / machine_s)
     return tuple(
         replace(target, share=min(SHARE_MAX, round(rate / min(rates))))

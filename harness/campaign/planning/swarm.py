@@ -18,6 +18,7 @@ The rules:
 5.  A target's first run, and every seventh run after it, uses the full default mix, which has more fault types.
 6.  Shortened timeouts do not make hosts apply faults any faster, so faults then lose most races with an election.
     A target that has a fast variant therefore favors the race scenarios, and runs them before its first full mix.
+    It also favors the pairs with a latency fault, since fixed delays hide a missing safety margin in a short timeout.
 7.  The scenarios that test clients are only possible with an application. They are favored, as it is the run's subject.
 8.  A run with scenarios also gets the most urgent pairs of faults (`nemesis.pairs`), which take about half of its time.
     A pair counts as tried as soon as it is planned, unless the run then ends before it gets to that pair.
@@ -45,6 +46,8 @@ ALL_SCENARIOS_EVERY = 7
 """One in this many runs uses the full default mix. It is a prime, so that these runs go through all setups."""
 OTHER_SIZE, OTHER_THRESHOLDS, LONG, RACE = 0.2, 0.4, 2, 0.4
 """Weights of a scenario's attention: at another size, with other thresholds, if it is long, and if it is a race."""
+MARGINS = 4
+"""The factor for the weight of a pair with a latency fault, if the target has a fast variant."""
 CLIENTS = 0.4
 """The weight of the attention of a scenario that tests clients."""
 
@@ -85,10 +88,16 @@ class Swarm:
         long = [name for name in names if takes_long(name)]
         return tuple(name for name in names if name not in long[1:])[:SCENARIOS_PER_RUN]
 
-    def choose_pairs(self, job: Job, possible: Mapping[str, float]) -> tuple[str, ...]:
+    def choose_pairs(
+        self, job: Job, possible: Mapping[str, float], *, has_fast_variant: bool = False
+    ) -> tuple[str, ...]:
         """Returns the most urgent of the `possible` pairs of faults for a new job, which already has its scenarios."""
+        weights = {
+            name: weight * (MARGINS if has_fast_variant and pairs.PAIRS[name].tests_margins else 1)
+            for name, weight in possible.items()
+        }
         rng, count = random.Random(f"pairs {job.seed}"), PAIRS_PER_SCENARIO * len(job.scenarios)
-        return tuple(pairs.least_tried(possible, self._pair_attempts, rng, count))
+        return tuple(pairs.least_tried(weights, self._pair_attempts, rng, count))
 
     def _attention(self, name: str, job: Job) -> float:
         """Returns a score for how much testing a scenario has had. Runs with another size or thresholds count less."""

@@ -110,3 +110,9 @@ def test_a_saved_plan_is_never_expanded_again(capsys: Capture, tmp_path: Path) -
     path.write_text('[[targets]]\nsystem = "etcd"')  # as an earlier version saved it
     (tmp_path / "campaign.jsonl").touch()
     assert list(forecast(capsys, path)) == list(forecast(capsys, "--resume", tmp_path)) == ["etcd"]
+
+
+def test_a_lock_test_gets_half_of_its_time_with_the_real_lease(capsys: Capture) -> None:
+    targets = forecast(capsys, "--system", ROOT / "tests/recall/lease-holder/lease-holder.toml", "--for", "8h")
+    fast_s, own_s = (target["runs"] * target["run_s"] for target in targets.values())
+    assert 0.4 < fast_s / (fast_s + own_s) < 0.6

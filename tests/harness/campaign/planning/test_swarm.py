@@ -155,3 +155,11 @@ def test_parallel_runs_get_different_pairs_and_a_pair_without_time_keeps_its_tur
         tried, skipped = first.pairs[0], first.pairs[1]
         state.count(first, JobOutcome("passed", coverage=Coverage(pairs={tried: Reach(1, 1)})))
     assert state.totals.swarms["etcd"].choose_pairs(first, {tried: 1.0, skipped: 1.0})[0] == skipped
+
+
+@pytest.mark.parametrize("has_fast_variant", [False, True])
+def test_the_target_with_normal_timeouts_begins_with_the_pairs_that_test_margins(has_fast_variant: bool) -> None:
+    job = msgspec.structs.replace(make_job(1), scenarios=("failover",))
+    weights = {"crash-leader-then-crash-same": 1.0, "latency-leader-with-crash-same": 0.5}
+    first, _ = Swarm().choose_pairs(job, weights, has_fast_variant=has_fast_variant)
+    assert first.startswith("latency") == has_fast_variant
