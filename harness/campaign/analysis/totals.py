@@ -213,7 +213,7 @@ class JournalState:
         job, covered = pending.job, outcome.coverage
         if not job.canary:
             reached = [name for name in job.scenarios if covered.scenarios.get(name, Reach()).reached]
-            skipped = [name for name in job.scenarios[1:] if covered.scenarios.get(name) == Reach()]
+            skipped = [name for name in job.scenarios if covered.scenarios.get(name) == Reach()]
             skipped += [name for name in job.pairs if name not in covered.pairs]
             self.swarms[job.target].count(job, reached, skipped)
             if outcome.verdict == "aborted" and not job.is_repeat:

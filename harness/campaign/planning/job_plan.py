@@ -41,7 +41,8 @@ def _rounds(job: Job) -> tuple[str, ...]:
     """
     names: list[str] = []
     for index, scenario in enumerate(job.scenarios):
-        names += [scenario, *job.pairs[index * PAIRS_PER_SCENARIO : (index + 1) * PAIRS_PER_SCENARIO]]
+        own_pairs = job.pairs[index * PAIRS_PER_SCENARIO : (index + 1) * PAIRS_PER_SCENARIO]
+        names += [*own_pairs[:1], scenario, *own_pairs[1:]]  # so a run of only two or three rounds has both
     names.insert((len(names) + 1) // 2, random_faults.name)
     return tuple(names)
 

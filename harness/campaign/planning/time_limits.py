@@ -14,7 +14,8 @@ The rules for the time limit of a run:
     long. A campaign is refused if some target would get no run at all.
 2.  Targets that wait for their first run on the same hosts share the time that is left.
 3.  Until a run of the target has shown how long it takes, a run gets at most half of the time that is left. This
-    allows for a slow boot, and leaves a short campaign time to shrink a failure.
+    allows for a slow boot, and leaves a short campaign time to shrink a failure. If that half would mostly go into
+    the run's start and recovery, as with Patroni in ten minutes, the run leaves only `SLOW_BOOT_S`.
 4.  If the time after a run would be too short for another run, the run gets that time too.
 
 The last two rules do not apply if the user has set the time limit.
@@ -46,6 +47,9 @@ SETUP_MAX_S = 45.0
 """If a run spent longer than this outside its history, it downloaded or built something that later runs will reuse."""
 RECENT_RUNS = 5
 """Number of runs from which the overhead of the next run is estimated."""
+WORTHWHILE_LENGTHS = 4
+"""A run of fewer than this many times the shortest length spends much of its time on its start and its recovery."""
+SLOW_BOOT_S = 30.0
 LENGTH_STEP = 1.2
 """The shortest schedule is searched in steps of this factor."""
 
@@ -113,14 +117,21 @@ class RunLength:
             extra_s: The seconds by which this run should be longer than usual.
         """
         wanted_s = self.usual_s + extra_s
+        own_s = left_s / turns
         if not (self._overheads_s or self._is_set_by_user):
-            turns = max(turns, 2)
-        available_s = float(math.floor(left_s / turns - self.overhead_s))
+            own_s = min(own_s, self._time_for_unmeasured_run_s(left_s))
+        available_s = float(math.floor(own_s - self.overhead_s))
         if available_s < wanted_s:
             return max(self.shortest_s, available_s)
-        if turns == 1 and not self._is_set_by_user and not self.fits(available_s - wanted_s):
+        if own_s == left_s and not self._is_set_by_user and not self.fits(available_s - wanted_s):
             return available_s
         return wanted_s
+
+    def _time_for_unmeasured_run_s(self, left_s: float) -> float:
+        """Returns how many of the remaining seconds a run may use while it is unknown how long its start takes."""
+        if left_s / 2 >= WORTHWHILE_LENGTHS * self.shortest_s:
+            return left_s / 2
+        return max(left_s / 2, left_s - SLOW_BOOT_S)
 
 
 def refuse_if_too_short(plan: CampaignPlan) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from onethrone.harness.campaign.planning import first_runs
 from onethrone.harness.campaign.planning.plan import from_document
-from onethrone.harness.campaign.planning.time_limits import RunLength
+from onethrone.harness.campaign.planning.time_limits import SLOW_BOOT_S, RunLength
 
 
 def etcd(**keys: Any) -> RunLength:
@@ -31,6 +31,12 @@ def test_a_run_gets_the_time_limit_with_which_it_finishes_in_time(left_s: float,
 def test_the_first_run_leaves_half_of_a_short_campaign_unless_the_user_set_its_length() -> None:
     assert etcd().limit_s(180) == 78
     assert [etcd(time={"limit_s": 120}).limit_s(left_s) for left_s in (140, 100)] == [120, 88]
+
+
+def test_the_first_run_of_a_slow_system_gets_nearly_all_of_a_short_campaign() -> None:
+    plan = from_document({"targets": [{"system": "patroni"}]})
+    length = RunLength(plan, plan.targets[0])
+    assert length.limit_s(length.usual_s) == length.usual_s - SLOW_BOOT_S - length.overhead_s
 
 
 def test_neither_a_download_nor_one_slow_run_shortens_later_runs_much() -> None:
