@@ -7,8 +7,9 @@ member is *stuck* in two cases:
 2.  It has kept exiting at its start for longer than a boot may take, and has done so twice more since the last step of
     the nemesis. Those two exits show that the step has not cured it.
 
-Waiting for a group to converge is *in vain* if only stuck members are missing, or if the other members are no quorum.
-It is also in vain during a gray failure that has already kept the group without a leader for a whole wait.
+Waiting for a group to converge is *in vain* if only stuck members are missing and no failover is pending, or if the
+other members are no quorum. It is also in vain during a gray failure that has already kept the group without a leader
+for a whole wait.
 
 Example: n2 never follows the new primary, and the failover deadline is 150 s.
 
@@ -74,7 +75,8 @@ class StuckMembers:
             return True
         if not (stuck := self.of(group)):
             return False
-        if missing_members(group) == stuck:
+        # Members that still follow a paused or isolated leader are not missing, but they have a failover ahead of them.
+        if missing_members(group) == stuck and (has_leader(group) or _expected(group) == stuck):
             return True
         others = _expected(group).union(group.run.without_data) - stuck
         return not group.run.replication and not conditions(group, "may").at(_NOW).quorum.is_quorum(others)
@@ -103,10 +105,15 @@ def _joined(group: Table) -> Hosts:
     return frozenset(host for party in led for host in party.hosts).difference(group.hosts("assumed", _NOW))
 
 
+def has_leader(group: Table) -> bool:
+    """Returns True if some member may be the leader of a quorum now."""
+    return bool(conditions(group, "sure").at(_NOW).leaders(parties(group, "may").at(_NOW)))
+
+
 def _gray_failure(group: Table) -> GrayFailure:
     """Describes the gray failure that keeps the group without a leader now. Empty if there is none."""
-    majority, led = certain_majority(group).at(_NOW), parties(group, "may").at(_NOW)
-    if not (majority and majority.gray) or conditions(group, "sure").at(_NOW).leaders(led):
+    majority = certain_majority(group).at(_NOW)
+    if not (majority and majority.gray) or has_leader(group):
         return frozenset()
     faults = set()
     for fault in group.faults_at(_NOW):

@@ -56,7 +56,7 @@ from typing import Final
 from onethrone.checker import application, forwarding, recovery
 from onethrone.checker.application_watch import ApplicationWatch
 from onethrone.checker.facts import dns, replicas, restarts
-from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, conditions, converged, parties
+from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, conditions, converged
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
@@ -65,7 +65,7 @@ from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
 from onethrone.checker.live_table import LiveTable
 from onethrone.checker.schema import RunOp
-from onethrone.checker.stuck_members import StuckMembers
+from onethrone.checker.stuck_members import StuckMembers, has_leader
 from onethrone.checker.waits import Duty, DutyWait, best_case_waits
 
 CONVERGED: Final = "converged"
@@ -349,7 +349,7 @@ class ConvergenceWatch(Watch):
         groups = [group for group in groups if group not in stuck]
         boots += [boot.after(boot_ns) for group in groups for boot in _boots(group, NOBODY)]
         is_joining = now_ns < max([self._replicas_settle_at(), *boots])
-        may_be_cured = now_ns - live.step_at < SLOW_ELECTION * self._detect_ns and not all(map(_has_leader, stuck))
+        may_be_cured = now_ns - live.step_at < SLOW_ELECTION * self._detect_ns and not all(map(has_leader, stuck))
         if is_joining or may_be_cured or any(has_time_left(group, duty, now_ns) for group, duty in duties):
             return ""
         if self._has_stayed_stable(groups, now_ns):
@@ -385,7 +385,7 @@ class ConvergenceWatch(Watch):
             return False
         if now_ns - live.step_at < SLOW_ELECTION * self._detect_ns and any(map(_may_elect_slowly, groups)):
             return False
-        is_unwritten = live.tried_at and live.written_at < self._changed_at() and _has_leader(live.table.written)
+        is_unwritten = live.tried_at and live.written_at < self._changed_at() and has_leader(live.table.written)
         return not is_unwritten or now_ns - max(live.step_at, live.joined_at) >= WRITE_WAIT_NS
 
     def _recovering_applications(self, run: RunOp, now_ns: int) -> list[ApplicationWatch]:
@@ -502,7 +502,7 @@ def _duties(table: Table, must_elect: bool) -> list[tuple[Duty, int]]:
 @derived
 def _duty_to_serve(table: Table) -> Duty | None:
     """Returns the group's ongoing duty to acknowledge writes, or None if it has no leader or no such duty."""
-    if "availability" in table.run.unchecked or not _has_leader(table):
+    if "availability" in table.run.unchecked or not has_leader(table):
         return None
     return next((duty for _, duty in availability.certain_duties(table) if duty.until == FOREVER), None)
 
@@ -561,15 +561,10 @@ def _booted_at(table: Table) -> int:
     return max((until for until in ends if until < FOREVER), default=0)
 
 
-def _has_leader(table: Table) -> bool:
-    """Returns True if some server may currently be the leader of a quorum."""
-    return bool(conditions(table, "sure").at(LAST).leaders(parties(table, "may").at(LAST)))
-
-
 def _may_elect_slowly(table: Table) -> bool:
     """Returns True if the group has no leader, but would have a healthy majority if no link were degraded."""
     now = conditions(table, "sure").at(LAST)
-    return bool(now.without(fact for fact in now.facts if fact.kind == "degraded").majority) and not _has_leader(table)
+    return bool(now.without(fact for fact in now.facts if fact.kind == "degraded").majority) and not has_leader(table)
 
 
 def _is_assumed(table: Table) -> bool:
@@ -582,9 +577,9 @@ def _is_stable(table: Table) -> bool:
     """Returns True if the group now has the leader that it is required to have, or needs none."""
     majority, phase = certain_majority(table).at(LAST), table.phases.at(LAST)
     if "convergence" in table.run.unchecked or (majority and majority.gray):
-        return _has_leader(table)
+        return has_leader(table)
     if phase in RECOVERY_PHASES and not convergence.has_recovered(table, phase):
         return False
     if majority:
         return LAST in converged(table, "sure", "may")
-    return _has_leader(table) or conditions(table, "sure").at(LAST).expected is None
+    return has_leader(table) or conditions(table, "sure").at(LAST).expected is None

@@ -354,3 +354,16 @@ def test_a_second_leader_and_a_crash_are_alarms_but_a_kill_and_an_election_are_n
         watch.feed(op for op in builder.ops if op.time < until_s * 1e9)
         alarms.append(watch.alarms)
     assert alarms == [0, 1, 2]
+
+
+@pytest.mark.parametrize(("elected_s", "end_s"), [(None, 20.02 + 4 / 3 * CONVERGENCE_S), (23.0, 23.05 + STABLE_S)])
+def test_a_stuck_member_does_not_shorten_the_wait_for_followers_that_keep_a_lost_leader(
+    elected_s: float | None, end_s: float
+) -> None:
+    builder = HistoryBuilder(5, unjudged=["stepping-down"])
+    builder.elect("n5", epoch=1, at=0.5)
+    builder.state("n1", at=1.0)
+    builder.fault("f1", "pause", [{"paused": ["n5"]}], begin=20.0)
+    if elected_s:
+        builder.elect("n4", epoch=2, at=elected_s, voters="n2 n3 n4")
+    assert ending(builder, 1.0, next_s=20.0) == (DEADLINE_PASSED, about(end_s))
