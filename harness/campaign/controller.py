@@ -584,7 +584,7 @@ class Controller:
         """Remembers how long a run took, unless it ended early or was held up by a failure."""
         if outcome.seconds:
             worker.shared.prepared.add(job.target)
-        if outcome.verdict in ("passed", "unconfirmed") and not job.confirms:
+        if outcome.verdict in ("passed", "unconfirmed") and outcome.seconds and not job.confirms:
             took_s = self._clock.now() - worker.started_at
             worker.shared.lengths[job.target].record(worker.limit_s, outcome.seconds, took_s)
 

@@ -6,7 +6,7 @@
 3.  A failure is identified by two codes: its most frequent first violation, and its worst impact. It is new unless both
     occurred in the predecessor. Expected failures do not count.
 4.  An earlier failure is gone if neither code occurred now, although its cause was tried again often enough (`retest`).
-    Otherwise it was only not seen.
+    Otherwise it was only not seen. It is neither if a code occurred as a warning, or still awaits its confirmation.
 """
 
 from __future__ import annotations
@@ -150,6 +150,7 @@ def changes(campaign: SavedCampaign) -> Changes | None:
                 result.still_there.append(failure)
             else:
                 result.new.append(failure)
+        current_codes |= _codes_without_failure(campaign, targets)
         for failure in (failure for failure in old if not _identifying_codes(failure) & current_codes):
             tested = retest(
                 cause_of(earlier.folder, failure.groups, failure.worst),
@@ -162,6 +163,15 @@ def changes(campaign: SavedCampaign) -> Changes | None:
             else:
                 result.not_retested.append((failure, tested))
     return result if shared else None
+
+
+def _codes_without_failure(campaign: SavedCampaign, targets: list[plans.Target]) -> set[str]:
+    """Returns the codes that the system of these targets showed as warnings, or that await their confirmation."""
+    originals = {target.original for target in targets}
+    names = [target.name for target in campaign.plan.all_targets if target.original in originals]
+    runs, suspects = campaign.totals.of(*names), campaign.totals.confirmations.open.values()
+    unconfirmed = (code for job, suspected in suspects if job.target in names for code in suspected.codes)
+    return {*runs.warnings, *runs.accepted, *unconfirmed}
 
 
 def _exposure(failure: SystemFailure, targets: list[plans.Target], totals: Totals) -> Exposure:

@@ -13,6 +13,7 @@ hung, the harness or the hosts failed, the disk was full, or the machine was sus
     their servers.
 4.  A run that the campaign shortened counts as aborted if it was too short to test anything. A shortened
     confirmation counts only if it fails, because it left out faults that the violation may need.
+5.  A run that the campaign stopped after an unconfirmed violation is not aborted, so that the violation is confirmed.
 
 Example: a run is killed in its fault phase. If two servers had led the same epoch by then, the run has failed.
 Otherwise it is discarded.
@@ -98,8 +99,10 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
             why = why or f"the run's history cannot be checked: {error}"
     reasons = verdict.inconclusive if verdict else []
     is_violated = verdict is not None and verdict.valid is False
+    if verdict is not None:
+        outcome.suspected = Suspected.of(verdict, outcome.folder)
     if ending == "aborted" and not is_violated:
-        outcome.verdict = "aborted"
+        outcome.verdict = "unconfirmed" if outcome.suspected.runs else "aborted"
     elif not is_violated and (cause := _why_discarded(why, reported, reasons)):
         outcome.verdict, outcome.error = "discarded", cause
     elif verdict is None:
@@ -156,7 +159,7 @@ def _record_verdict(verdict: Verdict, plan: CampaignPlan, job: Job, outcome: Job
     elif is_complete and {reason.code for reason in verdict.inconclusive} == {UNCONFIRMED}:
         outcome.verdict = "unconfirmed"
     outcome.note_checked(verdict)
-    outcome.misses, outcome.suspected = Misses.of(verdict, outcome.folder), Suspected.of(verdict, outcome.folder)
+    outcome.misses = Misses.of(verdict, outcome.folder)
     outcome.reported_errors, outcome.seconds = verdict.reported_errors, verdict.run["length_s"]
 
 

@@ -13,6 +13,9 @@ from onethrone.checker.scenarios import Reach
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.jobs.fast_findings import Suspected
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.outputs import markdown, report, terminal
 from onethrone.harness.campaign.outputs.compare import compare
 from tests.checker.history_builder import HistoryBuilder
@@ -70,6 +73,23 @@ def test_a_known_symptom_is_not_new_and_hides_no_new_cause(codes: str, is_new: b
 def test_a_failure_is_not_gone_if_only_other_timeouts_were_tested() -> None:
     campaign(1, "no-leader")
     assert change(campaign(2, *9 * [""], target="etcd-fast")) == NOT_SEEN
+
+
+@pytest.mark.parametrize(
+    ("target", "last", "expected"),
+    [
+        ("etcd", JobOutcome("passed", warnings={"no-leader": WarningCount(1)}), "no new failures."),
+        ("etcd", JobOutcome("passed", accepted=["no-leader"]), "no new failures."),
+        ("etcd-fast", JobOutcome("unconfirmed", suspected=Suspected(1, ("no-leader",))), "no new failures."),
+        ("etcd-fast", JobOutcome("unconfirmed", suspected=Suspected(1, ("overlap",))), GONE),
+    ],
+)
+def test_a_failure_is_not_gone_if_it_occurred_without_failing_a_run(
+    target: str, last: JobOutcome, expected: str
+) -> None:
+    campaign(1, "no-leader")
+    runs = [*(run_of_target("etcd") for _ in range(3)), (target, last)]
+    assert change(counted_campaign(Path("results/etcd/20261202T210000Z"), WITH_FAST_VARIANTS[2:], *runs)) == expected
 
 
 def campaign_with(day: int, faults: dict[str, int], *codes: str, pairs: int = 0) -> Path:

@@ -12,7 +12,7 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from onethrone.checker.history import encode
-from onethrone.harness.campaign.analysis.totals import read_totals
+from onethrone.harness.campaign.analysis.totals import TIME_UP, read_totals
 from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.jobs.fast_findings import Confirmations, Suspected
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
@@ -29,7 +29,7 @@ from tests.support.campaign_folders import PLAN_OF_ONE, counted_campaign, fake_c
 
 PLAN = replace(PLAN_OF_ONE, targets=(Target("fast", speedup=4, fast_variant_of="plain"), Target()))
 OVERLAP, CLEAN = handover(stops_at=25), handover()
-FAST_OVERLAP = handover(stops_at=25, run=FAST_LEASE)
+FAST_OVERLAP, FAST_CLEAN = handover(stops_at=25, run=FAST_LEASE), handover(run=FAST_LEASE)
 
 
 @pytest.fixture
@@ -70,6 +70,28 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
     assert of_fast["verdict"] == ("passed" if valid else "failed")
     assert ("o violations were found" in summary["summary"]) == valid
     assert sentence in (state.folder / "report.html").read_text()
+
+
+@pytest.mark.parametrize(
+    ("how", "cut_short", "word", "valid"),
+    [
+        ("aborted", FAST_OVERLAP, "unconfirmed", "unknown"),
+        ("aborted", FAST_CLEAN, "aborted", True),
+        ("failed", FAST_OVERLAP, "discarded", "unknown"),
+        ("failed", FAST_CLEAN, "discarded", True),
+    ],
+)
+def test_a_campaign_does_not_pass_if_its_last_run_was_cut_short_after_an_overlap(
+    state: CampaignState, how: str, cut_short: HistoryBuilder, word: str, valid: object
+) -> None:
+    for builder in (FAST_CLEAN, CLEAN):
+        finish_run(state, first_run(state), text(builder))
+    without_end = "".join(text(cut_short).splitlines(keepends=True)[:-1])
+    assert finish_run(state, first_run(state), without_end, how).word == word
+    assert sum(bool(each.job.confirms) for each in state.waiting) == (word == "unconfirmed")
+    state.append("over", why=TIME_UP)
+    verdict = decide(PLAN, state.totals)
+    assert (verdict.valid, all(system.word == "passed" for system in verdict.systems)) == (valid, valid is True)
 
 
 @pytest.mark.parametrize(("again", "word", "is_open"), [(OVERLAP, "failed", False), (CLEAN, "aborted", True)])
