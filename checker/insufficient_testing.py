@@ -39,7 +39,7 @@ def describe_early_stop(stop: EarlyStop) -> str:
     """Says when and why a run skipped its remaining faults, in a phrase without a subject.
 
     >>> describe_early_stop(EarlyStop(15 * 10**9, "crash"))
-    'stopped injecting faults after 15 s, because a server crashed'
+    'stopped injecting faults after 15.0 s, because a server crashed'
     """
     kind = catalog.violation_types().get(stop.code)
     why = kind.title if kind else "it had found a failure"

@@ -268,8 +268,10 @@ def test_it_is_served(kind: str, make: Callable[[str], Run]) -> None:
     if not (run.path / "report.html").exists():  # recordings have none, until the column `report` writes it
         onethrone("report", run.path).expect(0)
     path = run.path.with_suffix("").relative_to(run.home)
+    # The list folds the trial runs of a shrink, which are in its folder `runs`.
+    listing = f"/?trials={path.parents[2]}" if kind == "shrunk on hosts" else "/"
     with serving(run.home) as server:
-        assert f"/r/{path}" in get(server, "/").body
+        assert f"/r/{path}" in get(server, listing).body
         assert get(server, f"/r/{path}/").status == 200
         assert get(server, f"/r/{path}/report.html").headers["content-type"].startswith("text/html")
 
