@@ -19,6 +19,8 @@ The rules:
 4.  In a lock test, the leader is the lease holder, a follower is a waiting candidate, the others are the remaining
     candidates, and the coordinators are the lock service. Its pairs have their own weights, because only a holder that
     keeps running can cause an overlap.
+5.  With a primary and replicas, the roles have their own weights too. A failover involves the primary, its replicas and
+    the coordinators, so the pairs that hit two of these parties come first.
 
 Example: the first pairs for three voting servers, if the run can only kill them.
 
@@ -54,6 +56,16 @@ FIRST_ROLES = {LEADER: 1.0, FOLLOWER: 0.7, COORDINATORS: 0.5}
 SECOND_ROLES = {SAME: 1.0, OTHERS: 0.8, LEADER: 0.7, FOLLOWER: 0.4, COORDINATORS: 0.4}
 """The roles that each fault of a pair can hit, with their weights in `FaultPair.weight`."""
 DURING, AFTER = "with", "then"
+
+PRIMARY_ROLES = {
+    LEADER: {SAME: 0.6, OTHERS: 0.8, LEADER: 0.8, FOLLOWER: 0.6, COORDINATORS: 0.6},
+    FOLLOWER: {SAME: 0.25, OTHERS: 1.0, LEADER: 1.0, FOLLOWER: 0.4, COORDINATORS: 0.7},
+    COORDINATORS: {OTHERS: 0.3, LEADER: 0.9, FOLLOWER: 0.7, COORDINATORS: 0.2},
+}
+"""The weights in `FaultPair.primary_weight`, by the role of the first fault and then by that of the second.
+
+A replica does not vote, so a pair that leaves the primary and the coordinators alone forces no decision.
+"""
 
 LEASE_ROLES = {LEADER: 1.0, COORDINATORS: 0.4, OTHERS: 0.3, FOLLOWER: 0.15}
 LEASE_FIRST_FAMILIES = {"latency": 1.0, "partition": 0.8, "pause": 0.7, "crash": 0.5, "clock": 0.3, "disk": 0.3}
@@ -133,10 +145,20 @@ class FaultPair(NamedTuple):
     @property
     def weight(self) -> float:
         """A rough guess at how likely the pair is to expose a bug, from 0 to 1. It only decides which come first."""
-        first = FAMILIES[self.first.family].first_weight * FIRST_ROLES[self.first.role]
+        return self._families_weight * FIRST_ROLES[self.first.role] * SECOND_ROLES[self.second.role]
+
+    @property
+    def primary_weight(self) -> float:
+        """The same guess as `weight`, for a primary with replicas."""
+        return self._families_weight * PRIMARY_ROLES[self.first.role][self.second.role]
+
+    @property
+    def _families_weight(self) -> float:
+        """The part of a weight that depends on the two families and their order."""
+        first = FAMILIES[self.first.family].first_weight
         if self.order == AFTER and self.first.family not in _LEAVE_SERVER_BEHIND:
             first /= 2
-        return first * FAMILIES[self.second.family].second_weight * SECOND_ROLES[self.second.role]
+        return first * FAMILIES[self.second.family].second_weight
 
     @property
     def lease_weight(self) -> float:
@@ -201,7 +223,11 @@ def possible_pairs(context: Context) -> dict[str, float]:
         pairs = [pair for pair in pairs if _suits_two_servers(pair)]
     if context.max_down is not None:
         pairs = [pair for pair in pairs if not pair.scenario.why_not(context)]
-    return {pair.name: pair.lease_weight if context.lease else pair.weight for pair in pairs}
+    if context.lease:
+        return {pair.name: pair.lease_weight for pair in pairs}
+    if context.primary:
+        return {pair.name: pair.primary_weight for pair in pairs}
+    return {pair.name: pair.weight for pair in pairs}
 
 
 def _resolved_second(pair: FaultPair) -> Aim:

@@ -13,19 +13,20 @@ itself. The caller asks it a few times a second:
 The rules:
 
 1.  There is always room for one lab. The pool never stops a run.
-2.  Another lab starts if all labs together then stay within the *CPU budget*, and there is enough memory. The budget
-    begins at `BUSY` of the cores.
+2.  Another lab starts if that brings the load closer to the *CPU budget*, and there is enough memory. So at least half
+    of the lab must fit into the budget, which begins at `BUSY` of the cores.
 3.  The cost of a lab is the machine's load per lab in the last `HISTORY_S`. Times in which a lab was booting count
     very little, because a system that mostly waits may still need all cores to boot.
 4.  Averages lag, so there must also have been room since the last start, and in the last `RECENT_S`. Starts are spaced
     out. A lab that costs more than the earlier ones is thus noticed before the next one starts, and a boot does not
     coincide with another burst.
-5.  The budget shrinks while threads wait too long for a CPU, and grows back slowly when they do not.
+5.  The budget shrinks if threads wait too long for a CPU, and grows back slowly when they do not. It shrinks only once
+    until another lab has started or ended, because a smaller budget cannot relieve the machine before then.
 6.  The budget also shrinks when a run is lost to CPU starvation. It takes `GOOD_RUNS_PER_LOSS` good runs to undo that,
     so in the long term, only about one run in that many is lost.
 7.  If the user gave a number with `--jobs`, that is the limit, regardless of the load.
 
-Example: two cores give a budget of 1.8. Three labs use 1.2 cores, so a fourth starts. Four use 1.6, so a fifth waits.
+Example: two cores give a budget of 1.7. Three labs use 1.2 cores, so a fourth starts. Four use 1.6, so a fifth waits.
 
 `--verbose` prints each decision with its measurements.
 """
@@ -46,7 +47,7 @@ from onethrone.harness.terminal import progress
 
 # ---- how hard to drive the machine ----
 
-BUSY = 0.9
+BUSY = 0.85
 """The largest CPU budget, as a share of the cores."""
 QUEUE_MAX = 5.0
 """The machine is overloaded if it has more runnable threads per core, on average. At `BUSY`, it has about 3.5."""
@@ -83,6 +84,14 @@ def starved(codes: Collection[str]) -> bool:
 def labs_max(cores: float) -> int:
     """Returns how many labs may run in parallel on this many cores, however little they cost."""
     return math.ceil(LABS_PER_CORE_MAX * cores)
+
+
+def comes_closer(used_cores: float, lab_cores: float, budget_cores: float) -> bool:
+    """Returns True if one more lab would bring the load closer to the budget.
+
+    Requiring the whole lab to fit would leave two cores half idle whenever a lab needs about one.
+    """
+    return used_cores + lab_cores / 2 <= budget_cores
 
 
 class _Sample(NamedTuple):
@@ -125,6 +134,8 @@ class LabPool:
         self._overload_factor = self._loss_factor = 1.0
         self._measured_at = self._adjusted_at = clock()
         self._started_at = -math.inf
+        self._have_labs_changed = True
+        """Whether a lab has started or ended since an overload last shrank the budget."""
 
     @property
     def budget_cores(self) -> float:
@@ -149,12 +160,14 @@ class LabPool:
         if not self._is_fixed:
             self._started_at = self._clock()
             self._boots.append(self._started_at)
+            self._have_labs_changed = True
             self._log("starting a lab")
 
     def finished(self, starved: bool) -> None:
         """Records that a lab has ended. `starved` says that its run may have been lost for lack of CPU time."""
         if self._is_fixed:
             return
+        self._have_labs_changed = True
         if starved:
             self._loss_factor = max(FACTOR_MIN, self._loss_factor * LOSS_FACTOR)
             self._log("a run was short of CPU time")
@@ -162,12 +175,12 @@ class LabPool:
             self._loss_factor = min(1.0, self._loss_factor / LOSS_FACTOR ** (1 / GOOD_RUNS_PER_LOSS))
 
     def _has_cores(self, running: int) -> bool:
-        """Returns True if the CPU budget has room for one more lab of the average cost."""
+        """Returns True if the CPU budget has room for at least half of one more lab of the average cost."""
         averages = self._averages
         if averages is None or averages.queue_per_core > QUEUE_MAX:
             return False
         used_cores = max(averages.used_cores, running * averages.lab_cores)
-        return used_cores + averages.lab_cores <= self.budget_cores
+        return comes_closer(used_cores, averages.lab_cores, self.budget_cores)
 
     def _has_memory(self) -> bool:
         """Returns True if there is enough memory for one more lab, and for the labs that are still booting."""
@@ -192,7 +205,8 @@ class LabPool:
         self._adjusted_at = now
         if self._averages.queue_per_core <= QUEUE_MAX:
             self._overload_factor = min(1.0, self._overload_factor * CALM_FACTOR)
-        elif running > 1:  # no budget would have prevented the overload of a single lab
+        elif running > 1 and self._have_labs_changed:  # no budget would have prevented the overload of a single lab
+            self._have_labs_changed = False
             self._overload_factor = max(FACTOR_MIN, self._overload_factor * OVERLOAD_FACTOR)
         self._log(f"{plural(running, 'lab')} running")
 

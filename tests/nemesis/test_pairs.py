@@ -71,6 +71,13 @@ def test_a_lock_test_begins_with_pairs_that_hit_the_holder() -> None:
         assert "leader" in (PAIRS[name].first.role, PAIRS[name].second.role)
 
 
+def test_a_primary_begins_with_pairs_that_force_a_decision_about_it() -> None:
+    first = map(PAIRS.__getitem__, least_tried(possible_pairs(PRIMARY._replace(servers=3)), {}, random.Random(1), 20))
+    roles = {(pair.first.role, pair.second.role) for pair in first}
+    assert {("follower", "leader"), ("coordinators", "leader"), ("leader", "leader")} <= roles
+    assert ("follower", "same") not in roles
+
+
 def test_a_pair_keeps_the_holder_partitioned_or_paused_until_its_lease_has_expired() -> None:
     script = ScenarioScript(random.Random(1), LEASE)
     for pair in map(PAIRS.__getitem__, possible_pairs(LEASE)):

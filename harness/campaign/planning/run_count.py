@@ -131,4 +131,5 @@ class _Rehearsal:
         if self._jobs:
             return labs < self._jobs
         used_cores = sum(run.turn.cores for run in self._running)
-        return labs < pool.labs_max(self._cores) and used_cores + used_cores / labs <= pool.BUSY * self._cores
+        has_cores = pool.comes_closer(used_cores, used_cores / labs, pool.BUSY * self._cores)
+        return has_cores and labs < pool.labs_max(self._cores)

@@ -123,7 +123,7 @@ class RunLength:
         available_s = float(math.floor(own_s - self.overhead_s))
         if available_s < wanted_s:
             return max(self.shortest_s, available_s)
-        if own_s == left_s and not self._is_set_by_user and not self.fits(available_s - wanted_s):
+        if turns == 1 and not self._is_set_by_user and not self.fits(left_s - wanted_s - self.overhead_s):
             return available_s
         return wanted_s
 

@@ -10,7 +10,7 @@ import pytest
 
 from onethrone.harness.series import machine_load
 from onethrone.harness.series.machine_load import LocalMachine
-from onethrone.harness.series.pool import BUSY
+from onethrone.harness.series.pool import BUSY, OVERLOAD_FACTOR
 from tests.support.model_machine import Model, System
 
 WAITING, QUICK, HEAVY = System(25, 0.3, 420), System(8, 0.7, 60), System(15, 1.5, 80, threads=6)
@@ -18,7 +18,7 @@ WAITING, QUICK, HEAVY = System(25, 0.3, 420), System(8, 0.7, 60), System(15, 1.5
 
 @pytest.mark.parametrize(
     ("system", "cores", "least", "most"),
-    [(WAITING, 2, 4, 6), (QUICK, 2, 1.6, 2), (HEAVY, 2, 1, 1), (QUICK, 16, 15, 21)],
+    [(WAITING, 2, 4, 6), (QUICK, 2, 1.6, 3), (System(8, 0.95, 60), 2, 1.6, 2), (HEAVY, 2, 1, 1), (QUICK, 16, 15, 21)],
 )
 def test_the_number_of_labs_follows_what_one_costs(system: System, cores: int, least: float, most: int) -> None:
     machine = Model(system, cores=cores)
@@ -52,10 +52,18 @@ def test_a_long_run_queue_lowers_the_budget_and_a_short_one_raises_it_again() ->
     machine.labs_for(200)
     machine.other_cores = 4
     machine.labs_for(100)
-    assert machine.pool.budget_cores < 0.8 * BUSY * machine.cores
+    assert machine.pool.budget_cores < BUSY * machine.cores
     assert machine.labs_for(400)[-1] == 1
     machine.other_cores = 0
     assert machine.labs_for(900)[-1] >= 4
+
+
+def test_an_overload_shrinks_the_budget_only_once_while_the_same_labs_keep_running() -> None:
+    machine = Model(WAITING._replace(run_s=3600), starves_at=999)
+    machine.labs_for(200)
+    machine.other_cores = 4
+    machine.labs_for(300)
+    assert machine.pool.budget_cores == pytest.approx(OVERLOAD_FACTOR * BUSY * machine.cores)
 
 
 def test_it_takes_more_than_twenty_good_runs_to_make_up_for_a_lost_one() -> None:

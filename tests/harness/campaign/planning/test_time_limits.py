@@ -37,6 +37,7 @@ def test_the_first_run_of_a_slow_system_gets_nearly_all_of_a_short_campaign() ->
     plan = from_document({"targets": [{"system": "patroni"}]})
     length = RunLength(plan, plan.targets[0])
     assert length.limit_s(length.usual_s) == length.usual_s - SLOW_BOOT_S - length.overhead_s
+    assert length.limit_s(550) == 550 - SLOW_BOOT_S - length.overhead_s > length.usual_s, "no second run would fit"
 
 
 def test_neither_a_download_nor_one_slow_run_shortens_later_runs_much() -> None:
