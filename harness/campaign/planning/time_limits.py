@@ -16,7 +16,8 @@ The rules for the time limit of a run:
 3.  Until a run of the target has shown how long it takes, a run gets at most half of the time that is left. This
     allows for a slow boot, and leaves a short campaign time to shrink a failure. If that half would mostly go into
     the run's start and recovery, as with Patroni in ten minutes, the run leaves only `SLOW_BOOT_S`.
-4.  If the time after a run would be too short for another run, the run gets that time too.
+4.  If the time after a run would not be enough for twice the shortest schedule, the run gets that time too. A shorter
+    run would do little more than start and recover.
 
 The last two rules do not apply if the user has set the time limit.
 """
@@ -123,7 +124,8 @@ class RunLength:
         available_s = float(math.floor(own_s - self.overhead_s))
         if available_s < wanted_s:
             return max(self.shortest_s, available_s)
-        if turns == 1 and not self._is_set_by_user and not self.fits(left_s - wanted_s - self.overhead_s):
+        next_limit_s = left_s - wanted_s - 2 * self.overhead_s
+        if turns == 1 and not self._is_set_by_user and next_limit_s < min(self.usual_s, 2 * self.shortest_s):
             return available_s
         return wanted_s
 

@@ -18,7 +18,7 @@ def etcd(**keys: Any) -> RunLength:
 
 @pytest.mark.parametrize(
     ("left_s", "turns", "limit_s"),
-    [(3600, 1, 120), (200, 1, 120), (199, 1, 169), (100, 1, 70), (200, 2, 70), (60, 2, 20)],
+    [(3600, 1, 120), (220, 1, 120), (219, 1, 189), (100, 1, 70), (200, 2, 70), (60, 2, 20)],
     ids=["usual", "another fits", "the last is longer", "shortened", "shared", "never below the shortest"],
 )
 def test_a_run_gets_the_time_limit_with_which_it_finishes_in_time(left_s: float, turns: int, limit_s: float) -> None:
@@ -37,7 +37,7 @@ def test_the_first_run_of_a_slow_system_gets_nearly_all_of_a_short_campaign() ->
     plan = from_document({"targets": [{"system": "patroni"}]})
     length = RunLength(plan, plan.targets[0])
     assert length.limit_s(length.usual_s) == length.usual_s - SLOW_BOOT_S - length.overhead_s
-    assert length.limit_s(550) == 550 - SLOW_BOOT_S - length.overhead_s > length.usual_s, "no second run would fit"
+    assert length.limit_s(600) == 600 - SLOW_BOOT_S - length.overhead_s > length.usual_s, "a second run is too short"
 
 
 def test_neither_a_download_nor_one_slow_run_shortens_later_runs_much() -> None:
