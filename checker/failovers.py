@@ -18,7 +18,7 @@ leader again, it is not.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from onethrone.checker.facts import sizes
@@ -73,6 +73,13 @@ def _guarantee(run: RunOp) -> str:
 def count(run: RunOp, results: Mapping[str, Result]) -> int:
     """Returns the number of failovers that were checked against a deadline, given the results by guarantee name."""
     return 0 if why_no_deadline(run) else int(results[_guarantee(run)].stats.get("failovers", 0))
+
+
+def count_observed(results: Iterable[Result]) -> int:
+    """Returns the number of failovers in a run, even if no deadline was enforced for them."""
+    return sum(
+        int(result.stats.get("failovers", 0)) for result in results if result.name in ("convergence", "failover")
+    )
 
 
 def why_no_deadline(run: RunOp) -> Reason | None:

@@ -17,7 +17,7 @@ from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.leases.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.checker.leases.store_failovers import NO_STORE_FAILOVER, store_failovers
 from onethrone.checker.results import Reason, Result, format_duration, seconds
-from onethrone.checker.schema import EarlyStop
+from onethrone.checker.schema import OUT_OF_TIME, EarlyStop
 
 NOTHING_CHECKED = Reason("nothing-checked", "no guarantee is enforced")
 FAULTS_UNKNOWN = Reason(
@@ -43,6 +43,8 @@ def describe_early_stop(stop: EarlyStop) -> str:
     """
     kind = catalog.violation_types().get(stop.code)
     why = kind.title if kind else "it had found a failure"
+    if stop.code == OUT_OF_TIME:
+        why = "its campaign was about to end"
     return f"stopped injecting faults after {format_duration(seconds(stop.time))}, because {why}"
 
 
@@ -58,8 +60,7 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
     elif not table.end.complete:
         yield Reason("ended-early", "the run ended early" + (f": {table.end.reason}" if table.end.reason else ""))
     elif table.end.stopped_early and not any(result.violations for result in results.values()):
-        stop = describe_early_stop(table.end.stopped_early)
-        yield Reason("stopped-early", f"the run {stop}, but that is not a failure in the final check")
+        yield _early_stop_reason(table.end.stopped_early)
     yield from (uncertainty.reason for uncertainty in uncertainties.defects(table))
     yield from members.reasons(table)
     yield from services.reasons(table)
@@ -76,6 +77,13 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
         if not any(result.checked and not catalog.guarantees()[name].presumed for name, result in results.items()):
             yield NOTHING_CHECKED
     yield from _workload_reasons(table)
+
+
+def _early_stop_reason(stop: EarlyStop) -> Reason:
+    """Returns the reason why a run that stopped early cannot pass, although it has no violation."""
+    if stop.code == OUT_OF_TIME:
+        return Reason(OUT_OF_TIME, f"the run {describe_early_stop(stop)}")
+    return Reason("stopped-early", f"the run {describe_early_stop(stop)}, but that is not a failure in the final check")
 
 
 def _server_reasons(table: Table) -> Iterator[Reason]:

@@ -999,13 +999,17 @@ class ServiceEnd(msgspec.Struct, omit_defaults=True):
     loop: RestartLoop | None = None
 
 
+OUT_OF_TIME = "out-of-time"
+"""The code of an early stop because the run's campaign was about to end, and of the resulting inconclusive reason."""
+
+
 class EarlyStop(msgspec.Struct, frozen=True):
-    """Says that a run skipped its remaining faults, because a failure was certain (`checker.certain_failures`)."""
+    """Says that a run skipped its remaining faults and majority recovery, and went on with full recovery."""
 
     time: Count
-    """The run time, in ns, at which the run knew of the failure."""
+    """The run time, in ns, at which the run decided to stop."""
     code: str
-    """The code of the violation."""
+    """The code of the violation that was certain (`checker.certain_failures`), or `OUT_OF_TIME`."""
 
 
 class End(msgspec.Struct):

@@ -42,7 +42,7 @@ from onethrone.checker.loading import load, tabulate
 from onethrone.checker.reported_errors import LoggedError, LoggedErrorCounter
 from onethrone.checker.results import Reason, Result, SettingResult, Valid, ViolationRecord, not_reported, seconds
 from onethrone.checker.scenarios import Reach
-from onethrone.checker.schema import EarlyStop, InvalidValue
+from onethrone.checker.schema import OUT_OF_TIME, EarlyStop, InvalidValue
 from onethrone.checker.summary import LongestTimes, Untestable
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 
@@ -106,7 +106,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     applications: list[downtime.ApplicationSummary] = []
     """The downtime, lost writes and duplicate writes of each of the user's applications."""
     stopped_early: EarlyStop | None = None
-    """When and why the run stopped injecting faults, if it did so because it had already failed."""
+    """When and why the run stopped injecting faults, if it skipped some."""
 
     @property
     def outcome(self) -> Outcome:
@@ -135,10 +135,12 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         """The verdict that the run contributes to a campaign or a sweep.
 
         A run that is inconclusive only because it had no failover or no membership change counts as passed, because
-        another run may have had one.
+        another run may have had one. So does a run that checked a failover, and then ran out of time for more faults.
         """
         tolerated = {insufficient_testing.NO_CHANGE.code}
-        if not self.failovers:
+        if self.failovers:
+            tolerated.add(OUT_OF_TIME)
+        else:
             tolerated |= failovers.CODES
         is_tolerated = all(reason.code in tolerated for reason in self.inconclusive)
         if self.valid == "unknown" and self.inconclusive and is_tolerated:

@@ -18,7 +18,8 @@ The rules:
     fault that cannot be shortened.
 3.  To estimate the remaining time, future waits count as average, plus one that is as long as the longest so far.
 4.  The driver may exempt part of a wait from the limit, such as the time in which only an application was recovering.
-5.  The driver may skip all faults that have not started (`skip_remaining_faults`), even in the middle of a round.
+5.  Once a fault has started, the driver may heal all faults at any time, and go on with full recovery
+    (`skip_to_full_recovery`).
 
 Example: a kill lasts 1.5 s longer than its minimum, and the recovery phases move with it.
 
@@ -38,6 +39,7 @@ Example: a kill lasts 1.5 s longer than its minimum, and the recovery phases mov
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
 from itertools import accumulate, takewhile
 from typing import NamedTuple
@@ -54,6 +56,9 @@ _PROLONG, _STOP, _PHASE, _BEFORE_START, _START, _EVENT = range(6)
 
 SHORTEST_PHASE_S = 0.1
 """The length of a recovery phase that has nothing to test. A valid schedule cannot leave the phase out."""
+
+SHORTEST_FAULT_S = 0.001
+"""The recorded length of a fault that was healed as soon as it had started."""
 
 FINAL_WAITS = 3
 """The number of waits after the fault phase: one before the permanent faults, and one per recovery phase."""
@@ -134,6 +139,7 @@ class ScheduleCursor:
         self._rounds = 0
         self._last_start_s: float | None = None
         """When the latest fault started, without the waits."""
+        self._has_skipped = False
         self._carried_s = 0.0
         """The time waited for a fault that was then skipped. It is recorded as part of the next wait."""
         self.next = self._delayed()
@@ -157,35 +163,71 @@ class ScheduleCursor:
         elif entry.step == START:
             self._last_start_s = entry.at_s
         if self._rounds and self._index < len(self._entries) and not self._has_time() and self._may_end_fault_phase():
-            self._end_fault_phase(self._fault_phase_end_s(self._entries[self._index].at_s))
+            at_s = self._entries[self._index].at_s
+            self._end_fault_phase(at_s, self._fault_phase_end_s(at_s))
         self.next = self._delayed()
 
-    def skip_remaining_faults(self) -> bool:
-        """Drops all faults that have not started, and ends the active faults, so that the recovery phases come next.
+    @property
+    def may_skip(self) -> bool:
+        """True if a fault has started, and `skip_to_full_recovery` would save any time."""
+        if self._last_start_s is None or self._has_skipped or self.next is None:
+            return False
+        entry = self._entries[self._index]
+        return entry.at_s < self._schedule.full_recovery_at_s or entry.wait == "majority"
 
-        Returns False, and changes nothing, if the schedule cannot end before `next` and still be repeatable. That is
-        the case unless `next` starts a fault or waits to start one. The driver then tries again at the next entry.
+    @property
+    def expected_recovery_s(self) -> float:
+        """About how long full recovery will take: its minimum length, or as long as the longest wait so far."""
+        return max([self._schedule.duration_s - self._schedule.full_recovery_at_s, *self._waited_s.values()])
+
+    def skip_to_full_recovery(self, now_s: float) -> None:
+        """Drops the faults that have not started, and makes all other entries up to full recovery due at `now_s`.
+
+        Requires `may_skip`. The recorded schedule stays valid, so a fault may last longer there than it really did.
         """
-        schedule, entry = self._schedule, self._entries[self._index]
-        if entry.fault is None or _rank(entry) not in (_BEFORE_START, _START) or self._last_start_s is None:
-            return False
-        if not self._last_start_s < entry.at_s < schedule.majority_at_s or not self._may_shorten_faults(entry.at_s):
-            return False
-        started = tuple(fault for fault in schedule.faults if fault.at_s < entry.at_s)
-        for fault in schedule.faults[len(started) :]:
-            self._carried_s += self._waited_s.pop(f"{fault.id}.{START}", 0.0)
-        self._schedule = replace(schedule, faults=started)
-        if schedule.until and all(fault.for_s is not None for fault in started):
-            # Without a permanent fault, majority recovery is only a wait for convergence.
+        self._has_skipped = True
+        self._drop_unstarted_faults()
+        self._shorten_majority_recovery()
+        self._end_fault_phase(self._earliest_fault_phase_end_s(), self._schedule.majority_at_s)
+        recovery_at_s = self._schedule.full_recovery_at_s
+        # A fault that is a sequence, such as a rolling restart, may have parts that have not started.
+        remaining = [entry for entry in self._entries if entry.step != START]
+        self._entries = [entry._replace(at_s=max(entry.at_s, recovery_at_s)) for entry in remaining]
+        self._delay_s = now_s - recovery_at_s
+        self.next = self._delayed()
+
+    def _drop_unstarted_faults(self) -> None:
+        """Removes the faults that have not started from the schedule, and carries their waits over to the next wait."""
+        done = self._done.union(map(_identity, self._entries[: self._index]))
+        started = {fault.id for part, fault in self._schedule.faults_by_part().items() if (START, "", part) in done}
+        for fault in self._schedule.faults:
+            if fault.id not in started:
+                self._carried_s += self._waited_s.pop(f"{fault.id}.{START}", 0.0)
+        faults = tuple(fault for fault in self._schedule.faults if fault.id in started)
+        self._schedule = replace(self._schedule, faults=faults)
+
+    def _shorten_majority_recovery(self) -> None:
+        """Reduces majority recovery to its wait for convergence, if the schedule has no permanent fault to test."""
+        schedule = self._schedule
+        if schedule.until and all(fault.for_s is not None for fault in schedule.faults):
             spare_s = max(0.0, schedule.full_recovery_at_s - schedule.majority_at_s - SHORTEST_PHASE_S)
             self._schedule = replace(
-                self._schedule,
+                schedule,
                 full_recovery_at_s=schedule.full_recovery_at_s - spare_s,
                 duration_s=schedule.duration_s - spare_s,
             )
-        self._end_fault_phase(schedule.majority_at_s)
-        self.next = self._delayed()
-        return True
+
+    def _earliest_fault_phase_end_s(self) -> float:
+        """Returns the first time, from the next entry on, at which a valid schedule can end its fault phase."""
+        schedule = self._schedule
+        times_s = [self._entries[self._index].at_s, schedule.warm_up_s]
+        for fault in schedule.faults:
+            if fault.for_s is None or _may_be_shortened(fault, schedule.servers):
+                times_s.append(fault.at_s + SHORTEST_FAULT_S)
+            else:
+                times_s.append(schedule.end_s(fault))
+        whole_ms = math.ceil(round(max(times_s) * 1000, 3))
+        return min(whole_ms / 1000, schedule.majority_at_s)
 
     def precedes_another_wait(self) -> bool:
         """Returns True if `next` ends a recovery phase, or if the run waits for the cluster again before any fault."""
@@ -251,22 +293,23 @@ class ScheduleCursor:
         """Returns True if all faults that are active at `at_s` can simply end then."""
         schedule = self._schedule
         in_force = (fault for fault in schedule.faults if fault.at_s < at_s < round(schedule.end_s(fault), 6))
-        return not any(
-            fault.when or fault.until or len(FAULT_TYPES[fault.type].parts(fault, schedule.servers)) > 1
-            for fault in in_force
-        )
+        return all(_may_be_shortened(fault, schedule.servers) for fault in in_force)
 
     def _fault_phase_end_s(self, after_s: float) -> float:
         """Returns when the last round ends: at the first permanent fault from `after_s` on, or at majority recovery."""
         return min([self._schedule.majority_at_s, *(at_s for at_s in self._permanent_at_s if at_s >= after_s)])
 
-    def _end_fault_phase(self, until_s: float) -> None:
-        """Cuts the time from the next entry until `until_s` out of the schedule, with the faults that start in it."""
+    def _end_fault_phase(self, at_s: float, until_s: float) -> None:
+        """Cuts the time from `at_s` until `until_s` out of the schedule, with the faults that start in it."""
         self._done.update(map(_identity, self._entries[: self._index]))
-        at_s = self._entries[self._index].at_s
         self._schedule = _end_fault_phase_at(self._schedule, at_s, until_s - at_s)
         self._entries = [entry for entry in entries(self._schedule) if _identity(entry) not in self._done]
         self._index = 0
+
+
+def _may_be_shortened(fault: FaultSpec, servers: int) -> bool:
+    """Returns True if a fault can end at any time, because it waits for nothing and is not a sequence."""
+    return not (fault.when or fault.until or len(FAULT_TYPES[fault.type].parts(fault, servers)) > 1)
 
 
 def _identity(entry: TimelineEntry) -> tuple[str, str, str]:

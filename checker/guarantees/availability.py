@@ -44,6 +44,7 @@ from onethrone.checker.facts.intervals import Intervals, StepFunction, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees import convergence
+from onethrone.checker.guarantees.convergence import was_skipped
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
@@ -284,7 +285,7 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
     served, duties = writes.served(table), [duty for _, duty in _duties(table, majorities, "may")]
     phases = {phase: (since, until) for since, until, phase in table.phases if phase in RECOVERY_NAMES}
     for phase, (began, ended) in phases.items():
-        if not _had_to_accept_writes(table, began, ended):
+        if was_skipped(table, phase) or not _had_to_accept_writes(table, began, ended):
             continue
         reason = Reason("no-recovery", f"no write was acknowledged at the end of the {RECOVERY_NAMES[phase]} phase")
         duty = next((duty for duty in reversed(duties) if duty.since < ended), None)

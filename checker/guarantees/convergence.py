@@ -311,6 +311,11 @@ def has_recovered(table: Table, phase: str) -> bool:
     return any(not starved for starved in _recoveries(table, phase)) or _is_spared(table, phase)
 
 
+def was_skipped(table: Table, phase: str) -> bool:
+    """Returns True if the run skipped this recovery phase by stopping early, which already keeps it from passing."""
+    return phase == "majority" and table.end is not None and table.end.stopped_early is not None
+
+
 def _is_spared(table: Table, phase: str) -> bool:
     """Returns True if a primary with replicas need not show a majority recovery, because the faults did not allow one.
 
@@ -360,7 +365,7 @@ def _after_last_fault(table: Table, phase: str) -> Iterator[Span]:
 def _missing_recoveries(table: Table) -> Iterator[Reason]:
     """Yields inconclusive reasons for each recovery phase in which the cluster was not seen to recover."""
     for phase, message in RECOVERY_PHASES.items():
-        if not has_recovered(table, phase):
+        if not (has_recovered(table, phase) or was_skipped(table, phase)):
             for hosts in list(_recoveries(table, phase))[-1:]:
                 yield Reason(
                     "starved", f"{', '.join(hosts)} ran short of CPU time throughout full recovery", tuple(hosts)

@@ -14,7 +14,7 @@ The rules:
 3.  No run starts unless the disk has space for the largest run so far. If the disk fills up anyway, all child processes
     are stopped. The session waits for space until its time is up, unless it had no space to begin with.
 4.  Every target gets its first run before a discarded run is rerun. The last runs are shortened to finish in time, and
-    whatever is still going soon after that is stopped (`harness.campaign.planning.time_limits`).
+    skip faults if they fall behind. Whatever is still going later is stopped (`harness.campaign.planning.time_limits`).
 5.  A discarded run (`harness.campaign.jobs.host_run`) is rerun with the same seed. The rerun counts instead.
 6.  A run that the campaign aborted does not count, and is the first run of the next session.
 7.  Some runs that found an unconfirmed violation with shortened timeouts are rerun with normal timeouts
@@ -55,7 +55,14 @@ from onethrone.harness.campaign.planning.plan import (
     CampaignPlan,
     spec_of,
 )
-from onethrone.harness.campaign.planning.time_limits import ABANDON_CHECKS, EXIT, KILL, STOP, SessionClock
+from onethrone.harness.campaign.planning.time_limits import (
+    ABANDON_CHECKS,
+    EXIT,
+    INTERRUPT_RUNS,
+    KILL,
+    STOP,
+    SessionClock,
+)
 from onethrone.harness.campaign.remote.machines import JobLost, Machines, RemoteJob
 from onethrone.harness.campaign.report_process import ReportProcess
 from onethrone.harness.campaign.state import MB, CampaignState
@@ -209,7 +216,7 @@ class Controller:
             for worker in self.workers:
                 if worker.child is not None and not worker.is_checking:
                     if again:
-                        worker.child.kill()
+                        worker.abandon_job()
                     else:  # also for two signals at a time, such as SIGTERM and SIGHUP when a login session ends
                         worker.child.stop(INTERRUPTED)
 
@@ -223,13 +230,18 @@ class Controller:
             is_stuck = self._disk_full or (self.state.totals.no_room and self.state.waiting)
             self._halt(self.state.totals.no_room if is_stuck else TIME_UP)
         for worker in self.workers:
-            if worker.child is None:
-                continue
-            if not worker.is_checking and self._session.left_s(STOP) <= 0:
-                worker.child.stop(INTERRUPTED)
-            if self._session.left_s(ABANDON_CHECKS if worker.is_checking else KILL) <= 0:
-                worker.child.stop(INTERRUPTED)
-                worker.child.kill()
+            if worker.child is not None:
+                self._shut_down_if_due(worker, worker.child)
+
+    def _shut_down_if_due(self, worker: Worker, child: ChildProcess | RemoteJob) -> None:
+        """Stops, kills or abandons the worker's child process, if the session's shutdown has reached that step."""
+        if self._session.left_s(ABANDON_CHECKS) <= 0:
+            child.stop(INTERRUPTED)
+            worker.abandon_job()
+        elif not worker.is_checking and self._session.left_s(INTERRUPT_RUNS if worker.runs_on_hosts else STOP) <= 0:
+            child.stop(INTERRUPTED)
+            if self._session.left_s(KILL) <= 0:
+                child.kill()
 
     def _poll_child(self, worker: Worker) -> None:
         """Checks whether the worker's job has exited or was lost by a remote machine, and handles that."""
@@ -492,10 +504,11 @@ class Controller:
             spec.is_shortened = worker.limit_s < length.usual_s
             run = run.with_key("time.limit_s", worker.limit_s)
         (folder / SPEC).write_bytes(msgspec.json.encode(spec))
+        end_by = time.monotonic() + self._session.left_s(STOP)
         if worker.machine:
-            return worker.machine.run(folder, run, worker.limit_s)
+            return worker.machine.run(folder, run, worker.limit_s, end_by)
         may_download = job.target not in worker.shared.prepared and not registry.is_simulated(job.system)
-        return self._launcher.run(folder, run, worker.limit_s, may_download=may_download)
+        return self._launcher.run(folder, run, worker.limit_s, end_by, may_download=may_download)
 
     def _follow_up(self, worker: Worker, job: Job, folder: Path) -> ChildProcess:
         """Starts the child process that replays or shrinks a failure, and sets its deadline. Raises OSError."""
@@ -716,7 +729,7 @@ class Controller:
         self._machines.close()
         no_room = self.state.totals.no_room if self._stop_reason == TIME_UP and self.state.waiting else ""
         self.state.end_session(no_room or self._stop_reason or "the controller failed")
-        self._report.finish()
+        self._report.finish(self._session.left_s(EXIT))
         self._notifier.finish(self._session.left_s(EXIT))
         self.state.close()
 

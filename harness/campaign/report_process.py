@@ -10,6 +10,8 @@ from onethrone.harness.series.child import ChildProcess
 
 REPORT_S = 300.0
 """Deadline for writing the report."""
+FINAL_REPORT_MIN_S = 15.0
+"""Seconds that the final report gets even if the campaign has no time left."""
 
 
 class ReportProcess:
@@ -27,22 +29,22 @@ class ReportProcess:
                 self._child = None
         elif self._state.counted and time.monotonic() >= self._due_at:
             self._due_at, self._state.counted = time.monotonic() + self._state.plan.report_s, False
-            self._child = self._start("interim")
+            self._child = self._start("interim", REPORT_S)
 
-    def finish(self) -> None:
-        """Abandons the update in progress, if there is one, and writes the final report."""
+    def finish(self, left_s: float) -> None:
+        """Abandons any update in progress, and writes the final report. The campaign has to exit in `left_s`."""
         if self._child is not None:
             self._child.kill()
             self._child.wait()
-        if final := self._start("final"):
+        if final := self._start("final", min(REPORT_S, max(FINAL_REPORT_MIN_S, left_s))):
             final.wait()
 
-    def _start(self, when: str) -> ChildProcess | None:
+    def _start(self, when: str, limit_s: float) -> ChildProcess | None:
         """Starts the process that writes the "interim" or "final" report. Returns None if it cannot be started."""
         folder = self._state.folder
         with contextlib.suppress(OSError):  # the command warns if the last report is missing
             (folder / ".report").mkdir(exist_ok=True)
             child = ChildProcess(["report", str(folder), when], folder / ".report", self._state.plan.deadlines.end_s)
-            child.allow(REPORT_S, "writing the report")
+            child.allow(limit_s, "writing the report")
             return child
         return None

@@ -72,6 +72,13 @@ class Worker:
         """Returns True if the worker has hosts, and is not backing off at the time `now`."""
         return self.has_hosts and now >= self.shared.backoff_until
 
+    def abandon_job(self) -> None:
+        """Ends the worker's job at once. A remote machine may not respond, so it is given up, with all its jobs."""
+        if isinstance(self.child, RemoteJob) and self.machine is not None:
+            self.machine.give_up("the run was killed")
+        elif self.child is not None:
+            self.child.kill()
+
     @property
     def is_shrinking(self) -> bool:
         """True if the child process shrinks a failure on hosts."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
 import os
@@ -10,7 +11,7 @@ import shlex
 import shutil
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -69,7 +70,7 @@ from onethrone.harness.plan.file import copy_system
 from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, Options, TimePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
-from onethrone.harness.process import exit_codes
+from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.options import limits_of
@@ -292,7 +293,8 @@ def _check_hosts(options: _Options) -> None:
 
 def _start(options: _Options) -> int:
     """Plans and runs a new campaign, or only prints its forecast with --dry-run. Returns the exit code."""
-    plan = plans.with_limits(_new_plan(options), limits_of(options.run_options))
+    with _ending_in_time(options.length_s, options.started_at):  # this may boot a Compose file
+        plan = plans.with_limits(_new_plan(options), limits_of(options.run_options))
     plan = warning_policy.with_options(plan, options.run_options)
     plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options))
     time_limits.refuse_if_too_short(plan)
@@ -314,10 +316,29 @@ def _start(options: _Options) -> int:
         progress.log(line)
     for target in expected.targets:
         progress.log(forecast.summary(target))
-    with progress.as_current():
+    with progress.as_current(), _ending_in_time(plan.length_s, options.started_at):
         plan = _checked_on_hosts(plan, options.results, progress.log)
     folder, plan = _create_folder(plan, options.results)
     return _run_session(folder, plan, plan.length_s, False, options)
+
+
+@contextlib.contextmanager
+def _ending_in_time(length_s: float | None, started_at: float) -> Iterator[None]:
+    """Interrupts a step that prepares a campaign, and raises UsageError, once the campaign's whole time is used up.
+
+    `length_s` is None if the campaign's length is not known yet.
+    """
+    length_s = length_s or plans.LENGTH_MAX_S
+    with signals.time_limit(time_limits.SessionClock(length_s, started_at).left_s(time_limits.STOP)) as has_expired:
+        try:
+            yield
+        except KeyboardInterrupt:
+            if not has_expired.is_set():
+                raise
+            raise UsageError(
+                f"the campaign's {durations.text(length_s)} were up before its systems had started for the first time",
+                remedy="Use a longer --for. The first start may have to download images or releases.",
+            ) from None
 
 
 def _opening(plan: plans.CampaignPlan) -> str:
@@ -618,7 +639,8 @@ def _summary(folder: Path) -> dict[str, Any]:
     except (OSError, *JSON_ERRORS, KeyError, TypeError):
         written = False
     if not written:  # what is there was written while the campaign ran
-        print(f"onethrone: {folder}: could not write the report; see .report/log in that folder", file=sys.stderr)
+        advice = "see .report/log in that folder, and try again with `onethrone report FOLDER`"
+        print(f"onethrone: {folder}: could not write the report; {advice}", file=sys.stderr)
     return result
 
 

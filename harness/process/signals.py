@@ -11,6 +11,7 @@ periods, by using `slices`, `completed`, `result` or `thread_map`.
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import signal
 import threading
@@ -53,6 +54,25 @@ def handled(numbers: Sequence[signal.Signals], handler: Callable[[int, FrameType
 def interrupt(number: int, _: FrameType | None) -> None:
     """Handles a signal by raising KeyboardInterrupt, as Ctrl-C does."""
     raise KeyboardInterrupt(f"interrupted by {signal.Signals(number).name}")
+
+
+@contextlib.contextmanager
+def time_limit(limit_s: float) -> Iterator[threading.Event]:
+    """Interrupts the block after `limit_s` seconds, as Ctrl-C does. The yielded event is set if that happened."""
+    has_expired = threading.Event()
+
+    def expire() -> None:
+        has_expired.set()
+        _thread.interrupt_main(signal.SIGALRM)  # unlike a real signal, this cannot kill a process that has no handler
+
+    timer = threading.Timer(limit_s, expire)
+    with handled([signal.SIGALRM], interrupt):
+        timer.start()
+        try:
+            yield has_expired
+        finally:
+            timer.cancel()
+            timer.join()
 
 
 def slices(wait_s: float) -> Iterator[float]:

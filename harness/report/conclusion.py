@@ -27,6 +27,7 @@ from onethrone.checker.impact import ImpactSentence, impact_of, name_cluster
 from onethrone.checker.insufficient_testing import NO_FAULT, NO_LEADER_EVER
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import format_duration
+from onethrone.checker.schema import OUT_OF_TIME
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.wording import describe_cluster
 from onethrone.harness.report.formatting import truncate
@@ -213,7 +214,8 @@ def _early_stop(verdict: Verdict) -> str:
     """Says when a failed run stopped injecting faults. Returns "" if it ran its whole schedule."""
     if verdict.stopped_early is None or verdict.valid is not False:
         return ""
-    return f"early: the failure was certain after {format_duration(verdict.stopped_early.time / 1e9)}"
+    why = "its campaign was about to end" if verdict.stopped_early.code == OUT_OF_TIME else "the failure was certain"
+    return f"early: {why} after {format_duration(verdict.stopped_early.time / 1e9)}"
 
 
 def _outage(verdict: Verdict) -> str:

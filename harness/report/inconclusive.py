@@ -42,6 +42,10 @@ EXPLANATIONS = {
         "The run stopped early for a failure that the final check did not count.",
         "Repeat the run, because it skipped its remaining faults.",
     ),
+    "out-of-time": (
+        "The run skipped its remaining faults, because its campaign was about to end.",
+        "Resume the campaign, or run it for longer.",
+    ),
     "harness-failed": ("Onethrone failed before the run was over.", "Fix the error, then repeat the run."),
     "events-missing": ("Some events from the servers are missing.", _CONNECTION),
     "disturbed": ("Onethrone's clock fault interfered with a server's timers.", "Leave out the clock fault."),

@@ -30,6 +30,7 @@ import copy
 import dataclasses
 import errno
 import logging
+import math
 import os
 import shlex
 import signal
@@ -213,6 +214,7 @@ def execute(
     report: bool = True,
     live: LiveHandler | None = None,
     on_folder: Callable[[RunFolder], None] = lambda _: None,
+    end_by: float = math.inf,
 ) -> RunOutcome:
     """Runs the plan on its hosts, checks the history, and saves everything in a new folder.
 
@@ -223,6 +225,7 @@ def execute(
         report: If False, and the run finishes, the caller is responsible for writing `report.html`.
         live: Called once the cluster has a leader, to inject faults in place of a schedule.
         on_folder: Called with the run's folder as soon as it exists.
+        end_by: The `time.monotonic` value by which the final reads should begin. A run that is behind skips faults.
 
     Returns:
         The outcome. Once the history has begun, a failure of the harness is not raised. The outcome then has it in
@@ -246,7 +249,7 @@ def execute(
         supplied_schedule = _load_and_check_schedule(plan, progress)
     with _interrupt_on_signals() as allow_interrupts:
         folder = folders.create(results, plan.name)
-        run, failure = _Run(plan, folder, progress, keep, live), None
+        run, failure = _Run(plan, folder, progress, keep, live, end_by), None
         with _open_log(folder), folders.named_in_errors(folder.path):
             try:
                 # Not earlier: only from here on does an interrupt remove the empty folder.
@@ -360,8 +363,11 @@ class _Setup:
 class _Run:
     """Sets up a run on its hosts, runs its phases, and remembers what is still broken on the hosts afterward."""
 
-    def __init__(self, plan: Plan, folder: RunFolder, progress: Progress, keep: bool, live: LiveHandler | None) -> None:
+    def __init__(
+        self, plan: Plan, folder: RunFolder, progress: Progress, keep: bool, live: LiveHandler | None, end_by: float
+    ) -> None:
         self.plan = plan
+        self.end_by = end_by
         self.live = live
         self.keep = keep
         self.folder = folder
@@ -477,6 +483,7 @@ class _Run:
             monitor=monitor,
             deployment=deployment,
             run_op=run_op,
+            end_by=self.end_by,
         )
         try:
             with deployment:

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import pickle
 import signal
@@ -51,6 +52,7 @@ class _Request(msgspec.Struct):
 
     raise_setup_errors: bool
     in_campaign: bool = False
+    end_by: float | None = None
     has_log: bool = True
     quiet: bool = False
     clock_start: float | None = None
@@ -90,6 +92,7 @@ class RunProcess(ChildProcess):
         display: Progress | None = None,
         raise_setup_errors: bool = True,
         in_campaign: bool = False,
+        end_by: float | None = None,
     ) -> None:
         """Starts the run. Raises OSError.
 
@@ -102,13 +105,14 @@ class RunProcess(ChildProcess):
             in_campaign: The run is a campaign's job. It then saves an outcome (`harness.campaign.jobs.host_run`), which
                 also writes its report. And it ends if its process or machine was suspended, because it could otherwise
                 wait for minutes for the hosts that it has lost.
+            end_by: See `harness.runs.run.execute`.
         """
         self._folder = folder = folder.absolute()
         (folder / RUN_PATH).unlink(missing_ok=True)
         if plan.hosts.ssh_config:  # in the file, a relative path would start from `folder`
             plan = plan.replace(hosts=replace(plan.hosts, ssh_config=os.path.abspath(plan.hosts.ssh_config)))
         trust.write(folder / PLAN, plan.to_toml())
-        request = _Request(raise_setup_errors, in_campaign)
+        request = _Request(raise_setup_errors, in_campaign, end_by)
         if display is not None:
             request = replace(
                 request, has_log=False, quiet=display.quiet, clock_start=display.clock_start, verbose=display.verbose
@@ -204,6 +208,7 @@ def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Endin
             raise_setup_errors=request.raise_setup_errors,
             report=not request.in_campaign,
             on_folder=lambda created: files.write_atomically(folder / RUN_PATH, os.fsencode(created.path)),
+            end_by=request.end_by or math.inf,
         )
     known = outcome.error if isinstance(outcome.error, UsageError | HarnessError) else None
     record = replace(

@@ -180,26 +180,30 @@ def test_a_wrong_condition_is_named(wrong: Schedule, message: str) -> None:
         parse(wrong.to_json(), "s.json")
 
 
-@pytest.mark.parametrize("seed", range(12))
-def test_the_remaining_faults_can_be_skipped_from_anywhere_and_leave_a_schedule_that_repeats_the_run(seed: int) -> None:
-    rng, cursor = random.Random(seed), ScheduleCursor(generate(seed, 5, 60.0))
-    steps: list[tuple[str, float]] = []
-    skip_from, is_skipped, waited_s = rng.randrange(3, 40), False, 0.0
+@pytest.mark.parametrize("seed", range(40))
+def test_a_run_can_skip_to_full_recovery_from_anywhere_and_leaves_a_schedule_with_the_same_faults(seed: int) -> None:
+    cursor = ScheduleCursor(generate(seed, 5, 60.0))
+    steps: dict[str, float] = {}
+    skip_from, skipped_at_s, waited_s = random.Random(seed).randrange(3, 25), None, 0.0
     while (entry := cursor.next) is not None:
-        if len(steps) >= skip_from and cursor.skip_remaining_faults():
-            assert not is_skipped
-            is_skipped = True
+        if len(steps) >= skip_from and cursor.may_skip:
+            assert skipped_at_s is None
+            skipped_at_s = max(steps.values())
+            cursor.skip_to_full_recovery(skipped_at_s)
             continue
-        assert not (is_skipped and entry.step == "start")
+        assert skipped_at_s is None or entry.step != "start"
         if entry.step != WAIT:
-            steps.append((f"{entry.step} {entry.fault.id}" if entry.fault else entry.phase, round(entry.at_s, 3)))
-        waited_s += 0.25 if entry.step == WAIT else 0.0
-        cursor.advance(0.25 if entry.step == WAIT else 0.0)
+            steps[f"{entry.step} {entry.fault.id}" if entry.fault else entry.phase] = entry.at_s
+        wait_s = 0.25 if entry.step == WAIT and skipped_at_s is None else 0.0
+        waited_s += wait_s
+        cursor.advance(wait_s)
     saved = parse(cursor.recorded().to_json())
-    assert is_skipped
-    assert sorted(name for name, _ in steps) == sorted(walk(saved)[0])
+    assert steps["everyone"] == pytest.approx(skipped_at_s)
+    assert steps.keys() <= walk(saved)[0].keys()
+    started = {fault.id for part, fault in saved.faults_by_part().items() if f"start {part}" in steps}
+    assert started == {fault.id for fault in saved.faults}
+    assert all(f"stop {part}" in steps for part in saved.faults_by_part())
     assert sum(saved.waited_s.values()) == waited_s
-    assert walk(saved, saved.waited_s.__getitem__)[0]["end"] == pytest.approx(steps[-1][1], abs=0.002)
 
 
 @pytest.mark.parametrize(("after", "expected"), [("converged", True), ("", False)])

@@ -207,8 +207,9 @@ class SystemResult(NamedTuple):
     @property
     def warnings(self) -> list[SystemWarning]:
         """The warnings of the system's runs, one per code, the worst first."""
+        runs = self.counts.checked_for_warnings
         listed = (
-            SystemWarning(self.target, self.name, code, count, Rate(count.runs, self.counts.completed, self.speedup))
+            SystemWarning(self.target, self.name, code, count, Rate(count.runs, runs, self.speedup))
             for code, count in self.counts.warnings.items()
         )
         return sorted(listed, key=warning_rank)
@@ -487,7 +488,7 @@ def describe_failures(failures: list[SystemFailure], completed: int, speedup: fl
 def describe_passed(runs: RunList) -> str:
     """Says that these runs had no violations, and how many of them had warnings."""
     if runs.warnings:
-        return f"No violations were found, but {quantity(runs.with_warnings, 'run')} had warnings."
+        return f"No violations were found, but {quantity(runs.any_with_warnings, 'run')} had warnings."
     return "No violations were found."
 
 

@@ -29,7 +29,7 @@ class OverviewCounts(NamedTuple):
     Attributes:
         runs: The runs with a verdict. Self-tests, trial runs of a shrink and aborted runs are not among them.
         discarded: The runs that were discarded. Such a run also counts as inconclusive, until a rerun replaces it.
-        failovers: The sum of the numbers in the runs' own verdicts. None if no run recorded it.
+        failovers: The failovers in those runs, with or without a deadline. None if no run recorded the number.
         faults: The faults that took effect.
         scenarios: The distinct scenarios that produced their intended situation. A total adds up those of each system.
         pairs: The distinct pairs in which both faults took effect. A total adds up those of each system.

@@ -150,7 +150,7 @@ def changes(campaign: SavedCampaign) -> Changes | None:
                 result.still_there.append(failure)
             else:
                 result.new.append(failure)
-        current_codes |= _codes_without_failure(campaign, targets)
+        current_codes |= codes_without_failure(campaign, targets)
         for failure in (failure for failure in old if not _identifying_codes(failure) & current_codes):
             tested = retest(
                 cause_of(earlier.folder, failure.groups, failure.worst),
@@ -165,7 +165,7 @@ def changes(campaign: SavedCampaign) -> Changes | None:
     return result if shared else None
 
 
-def _codes_without_failure(campaign: SavedCampaign, targets: list[plans.Target]) -> set[str]:
+def codes_without_failure(campaign: SavedCampaign, targets: list[plans.Target]) -> set[str]:
     """Returns the codes that the system of these targets showed as warnings, or that await their confirmation."""
     originals = {target.original for target in targets}
     names = [target.name for target in campaign.plan.all_targets if target.original in originals]

@@ -5,8 +5,7 @@ The rules:
 1.  A discarded run is rerun with the same seed. A seed gets up to `ATTEMPTS_MAX` runs.
 2.  A discarded run counts as inconclusive until its rerun has a verdict. From then on, only the rerun counts.
 3.  If the time was up before a seed's first rerun finished, the seed counts as nothing, like a run that was still
-    going. It is still among the discarded runs, too many of which make a campaign inconclusive. But if it found
-    an unconfirmed violation, it stays inconclusive.
+    going. It is still among the discarded runs, too many of which make a campaign inconclusive.
 
 Example: h00003 and its rerun h00005 are discarded, and the next rerun h00008 passes. That is one run, which passed.
 """

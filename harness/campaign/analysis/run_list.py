@@ -190,6 +190,16 @@ class RunList:
         return self._count(lambda outcome: outcome.verdict == "passed" and self._warning_codes(outcome))
 
     @property
+    def checked_for_warnings(self) -> int:
+        """The number of runs that a warning's rate refers to: the completed runs, and aborted runs with warnings."""
+        return self._count(lambda outcome: outcome.verdict != "aborted" or outcome.warnings)
+
+    @property
+    def any_with_warnings(self) -> int:
+        """The number of runs that had a warning, whatever their verdict."""
+        return self._count(self._warning_codes)
+
+    @property
     def promoted(self) -> list[str]:
         """The codes in `warnings` that fail the campaign, because it is being read with `--fail-on`."""
         return [code for code in self.warnings if self._policy.level_of_warning(code) == "failure"]

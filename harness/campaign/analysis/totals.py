@@ -254,12 +254,7 @@ class Totals(JournalState):
     def superseded(self) -> set[str]:
         """The ids of the discarded runs that no longer count (`harness.campaign.analysis.reruns`)."""
         is_time_up = self.stop_reason == TIME_UP
-        suspects = {run.job.id for run in self.runs if run.outcome.suspected.runs}
-        return {
-            name
-            for name, repeat in self.repeats.items()
-            if repeat.is_superseded(is_time_up=is_time_up and name not in suspects)
-        }
+        return {name for name, repeat in self.repeats.items() if repeat.is_superseded(is_time_up=is_time_up)}
 
     @cached_property
     def overall(self) -> RunList:
@@ -320,7 +315,7 @@ class Totals(JournalState):
         confirmations = Confirmations()
         for run in self.runs:
             job, outcome = run.job, run.outcome
-            if outcome.suspected.runs and not job.canary and outcome.verdict != "discarded":
+            if outcome.suspected.runs and not job.canary:
                 confirmations.note(job, outcome.suspected)
             if job.confirms in confirmations.open and outcome.verdict != "aborted" and not needs_rerun(run):
                 codes = outcome.failure.codes if outcome.failure else []

@@ -118,7 +118,7 @@ class Coverage(msgspec.Struct):
     epochs: Amount = 0
     """The number of leaderships, with or without an epoch."""
     failovers: Amount | None = None
-    """The failovers that the runs' verdicts count (`checker.failovers`). None if no run recorded the number."""
+    """The runs' failovers, with or without a deadline (`checker.failovers`). None if no run recorded the number."""
     lease: bool = False
     """Whether candidates competed for a lease."""
     scenarios: dict[str, Reach] = {}

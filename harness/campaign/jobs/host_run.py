@@ -11,9 +11,10 @@ hung, the harness or the hosts failed, the disk was full, or the machine was sus
 3.  A run that is inconclusive because of the system itself is not discarded, since a successful rerun would hide the
     problem. The exception is a suspended run: a suspension makes boots slow and reports late, and makes hosts stop
     their servers.
-4.  A run that the campaign shortened counts as aborted if it was too short to test anything. A shortened
-    confirmation counts only if it fails, because it left out faults that the violation may need.
-5.  A run that the campaign stopped after an unconfirmed violation is not aborted, so that the violation is confirmed.
+4.  A run that the campaign shortened, or that ran out of time, counts as aborted if it was too short to test anything.
+    Such a confirmation counts only if it fails, because it left out faults that the violation may need.
+5.  A run with an unconfirmed violation is neither aborted nor discarded, so that the violation is confirmed.
+6.  The warnings of an aborted run count, except for those that the rest of the run could have explained.
 
 Example: a run is killed in its fault phase. If two servers had led the same epoch by then, the run has failed.
 Otherwise it is discarded.
@@ -27,14 +28,14 @@ import signal
 from collections.abc import Sequence
 from pathlib import Path
 
-from onethrone.checker import failovers
+from onethrone.checker import catalog, failovers
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.insufficient_testing import NO_CHANGE, NO_FAULT
 from onethrone.checker.leases.store_failovers import NO_STORE_FAILOVER
 from onethrone.checker.results import NOT_TESTED, UNCONFIRMED, Reason, format_duration
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.schema import OUT_OF_TIME, InvalidValue
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.campaign.jobs import coverage
+from onethrone.harness.campaign.jobs import coverage, warning_counts
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
@@ -58,7 +59,9 @@ HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
 """Reason codes that blame an inconclusive run on its hosts."""
 SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "disturbed"})
 """Reason codes that blame an inconclusive run on the system under test. Such a run is not discarded."""
-TOO_SHORT_REASONS = frozenset({*failovers.CODES, NOT_TESTED, NO_CHANGE.code, NO_FAULT.code, NO_STORE_FAILOVER.code})
+TOO_SHORT_REASONS = frozenset(
+    {*failovers.CODES, NOT_TESTED, NO_CHANGE.code, NO_FAULT.code, NO_STORE_FAILOVER.code, OUT_OF_TIME}
+)
 """Reason codes that only say that a run tested too little."""
 ORPHAN_S = 3600
 """Seconds after which a run that hangs while it saves its outcome ends itself, in case its controller has died."""
@@ -99,25 +102,37 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
             why = why or f"the run's history cannot be checked: {error}"
     reasons = verdict.inconclusive if verdict else []
     is_violated = verdict is not None and verdict.valid is False
-    if verdict is not None:
-        outcome.suspected = Suspected.of(verdict, outcome.folder)
+    is_short = spec.is_shortened or any(reason.code == OUT_OF_TIME for reason in reasons)
     if ending == "aborted" and not is_violated:
-        outcome.verdict = "unconfirmed" if outcome.suspected.runs else "aborted"
+        outcome.verdict = "aborted"
     elif not is_violated and (cause := _why_discarded(why, reported, reasons)):
         outcome.verdict, outcome.error = "discarded", cause
     elif verdict is None:
         outcome.error = why
-    elif spec.is_shortened and ending == "complete" and _tested_too_little(verdict, spec.job):
+    elif is_short and ending == "complete" and _tested_too_little(verdict, spec.job):
         outcome.verdict = "aborted"
     else:
         _record_verdict(verdict, plan, spec.job, outcome, is_complete=ending == "complete")
         outcome.error = why if ending == "failed" else ""
+    if verdict is not None:
+        _keep_findings(verdict, outcome)
     if run is not None and verdict is not None:
         has_statistics = outcome.is_undisturbed and not (reported.stood_still_s or spec.job.bug)
         _add_extras(run, verdict, spec.job, outcome, has_statistics=has_statistics)
     outcome.starved = pool.starved([reason.code for reason in reasons]) and not reported.stood_still_s
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
+
+
+def _keep_findings(verdict: Verdict, outcome: JobOutcome) -> None:
+    """Adds the run's unconfirmed violations to `outcome`, and the warnings of an aborted run."""
+    outcome.suspected = Suspected.of(verdict, outcome.folder)
+    if outcome.verdict == "aborted":
+        uncertain = {code for code, kind in catalog.violation_types().items() if kind.needs_whole_run}
+        warnings = warning_counts.of_run(verdict, outcome.folder)
+        outcome.warnings = {code: count for code, count in warnings.items() if code not in uncertain}
+    if outcome.suspected.runs and outcome.verdict in ("aborted", "discarded"):
+        outcome.verdict = "unconfirmed"
 
 
 def _why_discarded(failure: str, reported: Ending, reasons: Sequence[Reason]) -> str | None:
@@ -156,7 +171,7 @@ def _record_verdict(verdict: Verdict, plan: CampaignPlan, job: Job, outcome: Job
         outcome.failure.folder = outcome.folder
     elif is_complete and verdict.valid_in_campaign is True:
         outcome.verdict = "passed"
-    elif is_complete and {reason.code for reason in verdict.inconclusive} == {UNCONFIRMED}:
+    elif is_complete and {reason.code for reason in verdict.inconclusive} - {OUT_OF_TIME} == {UNCONFIRMED}:
         outcome.verdict = "unconfirmed"
     outcome.note_checked(verdict)
     outcome.misses = Misses.of(verdict, outcome.folder)
@@ -182,7 +197,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
         if has_statistics:
             outcome.coverage = coverage.read_history(run)
             outcome.coverage.scenarios, outcome.coverage.snapshots = verdict.scenarios, verdict.snapshots
-            outcome.coverage.failovers = verdict.failovers
+            outcome.coverage.failovers = failovers.count_observed(verdict.results)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
     if not (run / "results.json").exists():

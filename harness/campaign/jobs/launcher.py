@@ -48,15 +48,18 @@ class JobLauncher:
     def __init__(self, campaign: Path, plan: CampaignPlan) -> None:
         self._campaign, self._limits = campaign, plan.deadlines
 
-    def run(self, folder: Path, run: Plan, length_s: float, *, may_download: bool = False) -> ChildProcess:
+    def run(
+        self, folder: Path, run: Plan, length_s: float, end_by: float, *, may_download: bool = False
+    ) -> ChildProcess:
         """Starts a run on hosts, whose schedule is planned to take `length_s`.
 
+        The run skips faults if its final reads would otherwise begin after `end_by`, a value of `time.monotonic`.
         A run that `may_download` or build its system gets much longer to prepare its hosts.
         """
         limits = self._limits
         hosts_s = max(limits.hosts_s, DEADLINES.hosts_s) if may_download else limits.hosts_s
         deadlines = RunDeadlines(length_s, hosts_s, limits.slack_s, limits.check_s, limits.end_s)
-        return RunProcess(run, folder, folder, deadlines, in_campaign=True)
+        return RunProcess(run, folder, folder, deadlines, in_campaign=True, end_by=end_by)
 
     def start_check(self, folder: Path, code: int, why: str) -> ChildProcess:
         """Starts the process that checks a run that was killed or hung.

@@ -10,6 +10,7 @@ The rules:
     if both are equally bad (Fisher's exact test).
 3.  A failure of the earlier campaign is *gone* only if the later campaign tried its cause often enough
     (`harness.campaign.analysis.retest`). Otherwise it was *not tested enough*, or *not run* if its system had no run.
+    If it still occurred, as a warning or as a violation that awaits its confirmation, it is *still seen*.
 4.  A new failure is *worse* if the plan does not expect it, and either its system did not fail in the earlier campaign,
     or its p-value is below `ALPHA` divided by the number of failures. One bug violates guarantees in several ways, some
     of them rarely, so a campaign that happens to show one more of them says nothing about the code.
@@ -37,6 +38,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.by_system import Rate, SystemResult, impact, label
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
+from onethrone.harness.campaign.analysis.previous import SavedCampaign, codes_without_failure
 from onethrone.harness.campaign.analysis.related_groups import split
 from onethrone.harness.campaign.analysis.retest import Exposure, cause_of, retest
 from onethrone.harness.campaign.analysis.totals import quantity
@@ -46,7 +48,7 @@ from onethrone.harness.campaign.outputs.figures import describe_after
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.series.failover.baseline import ALPHA, Change, classify_change
 
-FailureStatus = Literal["new", "gone", "not tested enough", "not run", "in both"]
+FailureStatus = Literal["new", "gone", "still seen", "not tested enough", "not run", "in both"]
 
 
 class FailureChange(msgspec.Struct, frozen=True):
@@ -186,6 +188,8 @@ class _Side(msgspec.Struct):
     """The number of runs with each violation, first or not."""
     warnings: Counter[str] = msgspec.field(default_factory=Counter)
     """The number of runs with each warning, the worst first."""
+    codes_without_failure: set[str] = set()
+    """The codes that occurred as warnings, or that await their confirmation, with any timeouts."""
     groups: list[FailureGroup] = []
     campaign: Path = Path()
 
@@ -234,6 +238,8 @@ class _Campaign:
             covered,
             campaign=self._results.folder,
         )
+        saved = SavedCampaign(self._results.folder, self.plan, self._results.totals)
+        side.codes_without_failure = codes_without_failure(saved, [self.plan.target(system.target)])
         if not expected:
             side.warnings.update({warning.code: warning.counted.runs for warning in system.warnings})
         for group in split(self.verdict.groups):
@@ -333,6 +339,8 @@ def _compare_failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float)
     missing_tests = ""
     if side is new:
         change = "new"
+    elif code in new.codes_without_failure:
+        change = "still seen"
     elif new.runs:
         cause = cause_of(old.campaign, (each for each in old.groups if each.failure.signature.code == code), first)
         tested = retest(cause, failed, Exposure(old.runs, old.covered), Exposure(new.runs, new.covered))
@@ -340,6 +348,8 @@ def _compare_failure(key: _Key, code: str, old: _Side, new: _Side, alpha: float)
     else:
         change = "not run"
     failed_in_other, p_value = 0, failure_p_value(failed, side.runs, other.runs)
+    if change == "still seen":
+        p_value = 1.0
     if code in other.codes:
         change, failed_in_other, p_value = "in both", other.codes[code], 1.0
     return FailureChange(
@@ -378,6 +388,8 @@ def _changes(failures: list[FailureChange], times: list[ElectionTimeChange], ele
         yield f"{election.changes.capitalize()} are slower after {join_with_and(slower)}."
     if gone := [failure for failure in failures if failure.change == "gone"]:
         yield f"{quantity(len(gone), 'failure is', 'failures are')} gone."
+    if still_seen := [failure for failure in failures if failure.change == "still seen"]:
+        yield f"Still seen, but without failing a run: {still_seen[0].impact[0]}"
     if unseen := [failure for failure in failures if failure.change == "not tested enough"]:
         count = quantity(len(unseen), "failure was", "failures were")
         yield f"{count} not seen, but not tested enough: {unseen[0].missing_tests}."

@@ -31,6 +31,7 @@ FILE = "compare.json"
 _CHANGES = {
     "new": "New",
     "gone": "Gone",
+    "still seen": "Still seen, but without failing a run",
     "not tested enough": "Not seen, but not tested enough",
     "not run": "Not retested",
     "in both": "Still failing",

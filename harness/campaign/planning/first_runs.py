@@ -1,8 +1,9 @@
 """Uses the first runs of a new campaign to check that its systems start, while the user is still watching.
 
 A target whose first run starts at once needs no other check. If one of its runs fails before any of them has booted,
-the campaign is refused. A target that has to wait for its turn gets a short run without faults before the campaign
-begins instead (`host_check`), since its first real run may be many minutes away.
+the campaign is refused, unless that run found a bug, such as two leaders in one epoch. A target that has to wait for
+its turn gets a short run without faults before the campaign begins instead (`host_check`), since its first real run may
+be many minutes away.
 
 Example: with `--system etcd --system zookeeper`, both start at once in labs. With `--jobs 1`, ZooKeeper is checked
 before the campaign begins, and etcd by its first run.
@@ -13,6 +14,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from onethrone.checker import catalog
+from onethrone.checker.guarantees import no_crash
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, local_ensembles
@@ -83,13 +86,22 @@ class FirstRuns:
         """Notes whether a run has booted. Raises CannotStart if it failed before any run of its target booted."""
         if (job.worker, job.target) not in self._unproven:
             return
-        if process.has_booted:
+        if process.has_booted or (has_exited and found_a_bug(ending_of(folder).record)):
             self._unproven.remove((job.worker, job.target))
         elif has_exited and (cause := _why_it_failed(process, folder)):
             located = with_location(f"{job.target} cannot run on {job.worker}", cause)
             error = CannotStart(located.message, remedy=located.remedy)
             error.job_id = job.id
             raise error
+
+
+def found_a_bug(record: RunRecord | None) -> bool:
+    """Returns True if a run violated a safety guarantee.
+
+    A server that exits at once or never elects a leader violates guarantees too, but is usually just misconfigured.
+    """
+    violated = set(record.violated if record else ()) - {no_crash.GUARANTEE.name}
+    return any(name in catalog.guarantees() and not catalog.is_liveness(name) for name in violated)
 
 
 def _why_it_failed(process: RunProcess, folder: Path) -> UsageError | HarnessError | None:

@@ -28,7 +28,7 @@ from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
 from onethrone.harness.runs.scheduling.run_schedule import Capabilities, usual_fault_types
 from onethrone.harness.series.runner import JOURNAL, RUNS, Series
-from onethrone.harness.terminal.progress import Progress, working
+from onethrone.harness.terminal.progress import Progress, current, working
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule
 
@@ -114,7 +114,8 @@ def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> N
     """Runs the target once without faults, and raises UsageError or HarnessError unless its servers elect a leader.
 
     Never electing a leader may violate a guarantee too, but every run of the campaign would end the same way. A
-    violation in a cluster that does start is not an error here, because the campaign will report it.
+    violation in a cluster that does start is not an error here, because the campaign will report it. Nor is a safety
+    violation that keeps it from starting. Such a run is kept, since the violation may be too rare to occur again.
     """
     hosts = hosts_of(plan, ensemble, max(plans.sizes_on(plan, target, ensemble)))
     run = run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, "check")
@@ -129,7 +130,10 @@ def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> N
     )
     with Series(folder, "check", Progress(quiet=True)) as series:
         record = series.run(run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s)), no_faults)
-    if error := first_runs.start_error(record, folder):
+    if first_runs.found_a_bug(record):
+        kept = (folder / record.run).rename(folder.with_name(f"{folder.name}-{target.name}"))
+        current().announce(f"{target.name} violated a guarantee during its first boot; see `onethrone check {kept}`")
+    elif error := first_runs.start_error(record, folder):
         raise error
 
 

@@ -4,9 +4,10 @@ Runs are planned to finish by the end of the campaign. The *grace period* after 
 for whatever took longer than planned, and for the report. For `--for 10m`:
 
     10:00   no more runs start
-    10:10   the runs and shrinks that are still going are stopped
-    10:25   those that have not exited are killed, and a check process reads what their runs recorded
-    10:42   those checks are killed too, and the report is written
+    10:10   shrinks are stopped. Runs begin their final reads, and those that were behind have skipped faults to do so
+    10:25   the runs that are still going are interrupted
+    10:35   whatever has not exited is killed, and a check process reads what each killed run recorded
+    10:45   those checks are killed too, and the report is written
 
 The rules for the time limit of a run:
 
@@ -42,7 +43,7 @@ from onethrone.harness.systems import registry
 from onethrone.nemesis.generator import MIN_DURATION_S
 
 GRACE_MIN_S, GRACE_SHARE = 60.0, 0.05
-STOP, KILL, ABANDON_CHECKS, EXIT = 1 / 6, 5 / 12, 0.7, 0.9
+STOP, INTERRUPT_RUNS, KILL, ABANDON_CHECKS, EXIT = 1 / 6, 5 / 12, 7 / 12, 0.75, 0.9
 """When each step of the shutdown is due, as a share of the grace period."""
 SETUP_MAX_S = 45.0
 """If a run spent longer than this outside its history, it downloaded or built something that later runs will reuse."""

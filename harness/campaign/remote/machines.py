@@ -150,6 +150,7 @@ class RemoteJob:
     def __init__(self, machine: Machine, folder: Path, run: Plan) -> None:
         self.why = ""
         self.finished: Finished | None = None
+        self._is_killed = False
         self._machine, self._folder, self._run = machine, folder, run
 
     def poll(self) -> int | None:
@@ -186,8 +187,8 @@ class RemoteJob:
             unpack({_OUTCOME: outcome}, self._folder)
 
     def wait(self) -> int:
-        """Kills the job instead of waiting for it, since only a failing controller calls this. Returns -SIGKILL."""
-        self.kill()
+        """Abandons the job's machine instead of waiting, since only a failing controller calls this."""
+        self._machine.give_up("the run was killed")
         return -signal.SIGKILL
 
     def stop(self, why: str) -> None:
@@ -197,8 +198,10 @@ class RemoteJob:
             self._machine.stop(self._folder.name, why)
 
     def kill(self) -> None:
-        """Abandons the machine's runner, which ends this job and all other jobs on that machine."""
-        self._machine.give_up("the run was killed")
+        """Asks the runner to kill the run and to check what it recorded, unless it was already asked. Does not wait."""
+        if not self._is_killed:
+            self._is_killed = True
+            self._machine.kill(self._folder.name)
 
 
 class Machine:
@@ -221,7 +224,7 @@ class Machine:
         self._failures_in_a_row = 0
         self._problem: str | None = None
 
-    def run(self, folder: Path, run: Plan, length_s: float) -> RemoteJob:
+    def run(self, folder: Path, run: Plan, length_s: float, end_by: float) -> RemoteJob:
         """Queues a run for the next call to the runner, and returns its job. Without a runner, the job is lost."""
         job = RemoteJob(self, folder, run)
         if not self._session:
@@ -231,7 +234,7 @@ class Machine:
         if run.nemesis.schedule:
             inputs.append(Path(run.nemesis.schedule))
         sent = {os.fsencode(path.name): PackedFile.of(path.read_bytes()) for path in inputs if path.exists()}
-        self._request.start.append(Order(folder.name, sent, run.to_toml(), length_s))
+        self._request.start.append(Order(folder.name, sent, run.to_toml(), length_s, end_by - time.monotonic()))
         self._jobs[folder.name] = job
         self.has_room = False
         return job
@@ -241,6 +244,11 @@ class Machine:
         if name in self._jobs:
             self._request.stop[name] = why
 
+    def kill(self, name: str) -> None:
+        """Queues a request to kill the run of the job with the id `name`, if that job is on this machine."""
+        if name in self._jobs:
+            self._request.kill.append(name)
+
     def poll(self) -> None:
         """Handles the runner's reply if it has arrived, and starts the next call when it is due. Never blocks."""
         if self._call is not None and self._call.done():
@@ -249,7 +257,7 @@ class Machine:
                 self._on_reply(call.result())
             except Exception as error:  # noqa: BLE001 - Dask passes on whatever a worker or a connection raises
                 self.lose(_describe_error(error))
-        if self._call is None and (self._request.start or self._request.stop or time.monotonic() >= self._call_at):
+        if self._call is None and (self._request != RemoteRequest() or time.monotonic() >= self._call_at):
             self._call = self._link.submit(self._next_call())
 
     def _next_call(self) -> Coroutine[Any, Any, RemoteReply]:

@@ -67,6 +67,8 @@ class Order(msgspec.Struct):
     files: Files
     plan: str
     length_s: float
+    left_s: float
+    """The seconds until the run's final reads should begin. Two machines have no common clock for a deadline."""
 
 
 class RemoteRequest(msgspec.Struct):
@@ -75,6 +77,8 @@ class RemoteRequest(msgspec.Struct):
     start: list[Order] = []
     stop: dict[str, str] = {}
     """Why to stop a job, by its id."""
+    kill: list[str] = []
+    """The ids of the jobs whose runs are to be killed. The runner then checks what they recorded."""
 
 
 class Finished(msgspec.Struct):

@@ -148,12 +148,15 @@ class JobRunner:
         self._problem = ""
 
     def handle(self, request: RemoteRequest) -> RemoteReply:
-        """Starts and stops jobs as requested. Replies with the finished jobs, and whether another run may start."""
+        """Starts, stops and kills jobs. Replies with the finished jobs, and whether another run may start."""
         for order in request.start:
             self._start(order)
         for name, why in request.stop.items():
             if (job := self._jobs.get(name)) and job.ending is None:
                 job.child.stop(why)
+        for name in request.kill:
+            if (job := self._jobs.get(name)) and job.ending is None:
+                job.child.kill()
         finished, self._finished = self._finished, []
         free_mb, least_mb = shutil.disk_usage(self._root).free / MB, self._plan.budget.free_mb
         if free_mb < least_mb:
@@ -167,7 +170,9 @@ class JobRunner:
         try:
             unpack(order.files, folder)
             run = with_schedule_in(folder, _decode(self._mirror.rooted(order.plan.encode()).decode(), Plan))
-            self._jobs[order.id] = _Job(self._launcher.run(folder, run, order.length_s))
+            self._jobs[order.id] = _Job(
+                self._launcher.run(folder, run, order.length_s, time.monotonic() + order.left_s)
+            )
             self._pool.started()
         except (OSError, UsageError) as error:
             self._hand_back(folder, f"the run could not be started: {error}")

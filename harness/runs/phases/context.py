@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -42,6 +43,8 @@ class RunContext:
     deployment: Deployment
     run_op: RunOp
     """The value of the history's first op, which describes the run."""
+    end_by: float = math.inf
+    """The `time.monotonic` value by which the schedule should be over, and the final reads should begin."""
     host_problems: dict[str, str] = field(default_factory=dict)
     """For each affected host, the problem with the test setup that kept its server out of elections."""
     undo_failures: list[UndoFailure] = field(default_factory=list)

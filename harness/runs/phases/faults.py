@@ -107,6 +107,7 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         extends_for_applications=_has_default_time_limit(context),
         # A schedule that the user or `shrink` supplies runs in full, because it may be after another finding.
         failures=None if plan.nemesis.schedule else _create_failure_watch(context),
+        end_by=context.end_by,
     )
 
 

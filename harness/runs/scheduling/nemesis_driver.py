@@ -16,14 +16,17 @@ skipped. The schedule ends at once if a fault cannot be undone.
 A recovery phase begins only when no membership change is in progress. Recovery phases and conditions also wait for a
 triggered fault whose answer is overdue, because it may be active without any op saying so. Both waits have timeouts.
 
-With a `FailureWatch`, the driver checks the history between rounds and during long waits. Once a failure is certain, it
-skips the remaining faults and waits. Only full recovery still waits, for a limited time, so that the final reads work.
+A run *stops early* if its `FailureWatch` has found a certain failure, or if full recovery has to begin
+now for the schedule to end by `end_by`. The driver then abandons the current wait, heals all faults, and goes on with
+full recovery. After a failure, that phase waits only for a limited time. Otherwise it waits as long as in any run,
+because the final reads of a cluster that has not converged could look like lost writes.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -37,7 +40,7 @@ from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.insufficient_testing import describe_early_stop
-from onethrone.checker.schema import EarlyStop
+from onethrone.checker.schema import OUT_OF_TIME, EarlyStop
 from onethrone.checker.watch import DEADLINE_PASSED
 from onethrone.harness import describe_unexpected
 from onethrone.harness.hosts.injector_client import InjectorAnswer
@@ -122,6 +125,7 @@ class NemesisDriver:
         objection: Callable[[], str | None] = lambda: None,
         extends_for_applications: bool = False,
         failures: FailureWatch | None = None,
+        end_by: float = math.inf,
     ) -> None:
         """Prepares to execute `schedule`.
 
@@ -136,6 +140,7 @@ class NemesisDriver:
             extends_for_applications: Whether the time in which only applications are recovering is added to the
                 schedule's time limit.
             failures: If given, the remaining faults are skipped once this finds a certain failure. Requires `watch`.
+            end_by: The `time.monotonic` value by which the schedule should be over, even if faults have to be skipped.
         """
         self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
@@ -145,6 +150,7 @@ class NemesisDriver:
         self._objection = objection
         self._extends_for_applications = extends_for_applications
         self._failures = failures
+        self._end_by = end_by
         self.stopped_early: EarlyStop | None = None
         """When and why the remaining faults were skipped, if they were."""
         self._send_all = send_all
@@ -191,6 +197,8 @@ class NemesisDriver:
     def _walk(self, pool: ThreadPoolExecutor, cursor: ScheduleCursor) -> None:
         """Executes each entry of `cursor` when it is due, counting from now. Stops early if the run has to end."""
         started, is_calm = time.monotonic(), True
+        # After a slow boot, it is better to leave out whole rounds than to stop in the middle of one.
+        cursor.shorten(max(0.0, started + self._schedule.limit_s - self._end_by))
         while (entry := cursor.next) is not None:
             lost_s = self._await_entry(entry, started + entry.at_s)
             started += lost_s
@@ -200,7 +208,8 @@ class NemesisDriver:
             if is_calm and entry.fault and (objection := self._objection()):
                 self._progress.announce(f"{objection}, so no faults will be injected")
                 break
-            if self._stop_early(cursor):
+            if self._is_stopping() and cursor.may_skip:
+                cursor.skip_to_full_recovery(time.monotonic() - started)
                 continue
             is_calm &= entry.step != START
             if entry.awaited_trigger:
@@ -216,32 +225,47 @@ class NemesisDriver:
                 started += lost_s
                 cursor.shorten(lost_s)
 
-    def _stop_early(self, cursor: ScheduleCursor) -> bool:
-        """Skips the remaining faults if a failure is certain and the schedule can end here. Returns True if it did."""
-        failure = self._failures and self._failures.failure
-        if not failure or not cursor.skip_remaining_faults():
-            return False
-        self.stopped_early = EarlyStop(self._recorder.now(), failure.code)
-        self._progress.announce(f"{describe_early_stop(self.stopped_early)}; healing, and finishing the run")
-        return True
+    def _stop_at(self) -> float:
+        """Returns the `time.monotonic` value from which the run has to stop early. It may be infinite."""
+        if not self.cursor.may_skip:
+            return math.inf
+        if self.stopped_early or (self._failures and self._failures.failure):
+            return 0.0
+        return self._heal_by()
+
+    def _heal_by(self) -> float:
+        """Returns the `time.monotonic` value at which full recovery has to begin, if it is to end in time."""
+        return self._end_by - max(self.cursor.expected_recovery_s, self._detect_s)
+
+    def _is_stopping(self) -> bool:
+        """Returns True if the run stops early, and sets `stopped_early` the first time. Only for the main thread.
+
+        Every wait that is cut short goes through this method, so that the history always says so.
+        """
+        if self.stopped_early is None and time.monotonic() >= self._stop_at():
+            failure = self._failures and self._failures.failure
+            self.stopped_early = EarlyStop(self._recorder.now(), failure.code if failure else OUT_OF_TIME)
+            self._progress.announce(f"{describe_early_stop(self.stopped_early)}; healing, and finishing the run")
+        return self.stopped_early is not None
 
     def _check_for_failure(self, entry: TimelineEntry) -> None:
         """Checks the history if that is due, unless `entry` comes too late to save any faults."""
         if self._candidates and self._scheduler.active:
             return  # a candidate that is paused or down cannot send its work reports, and a check would wait for them
-        if self._failures and self._watch and entry.fault:
+        if self._failures and self._watch and entry.fault and not self.stopped_early:
             self._failures.poll(self._watch.alarms)
 
     def _is_wait_needless(self, entry: TimelineEntry, waited_s: float) -> bool:
-        """Returns True if a failure is certain, and the wait `entry` need not last longer than `waited_s`."""
-        if not (self._failures and self._failures.failure):
+        """Returns True if the run stops early, and the wait `entry` need not last longer than `waited_s`."""
+        if not self._is_stopping():
             return False
+        if not (self._failures and self._failures.failure):
+            return entry.wait != "everyone"
         if entry.wait == "everyone":
-            return self.stopped_early is not None and waited_s > self._failures.recovery_s
-        if entry.fault is None:
-            return self.stopped_early is not None
+            return waited_s > self._failures.recovery_s
         # A wait that is proving a missed deadline runs out, so that a repeat with the recorded times proves it too.
-        return not (waited_s and catalog.is_liveness(self._failures.failure.guarantee))
+        is_proving = waited_s and entry.fault and catalog.is_liveness(self._failures.failure.guarantee)
+        return not is_proving or time.monotonic() >= self._heal_by()
 
     def _await_answers(self, last: TimelineEntry, due: float, following: TimelineEntry | None) -> float:
         """Briefly waits for the hosts to confirm a scenario's step `last`, so that `following` cannot overtake it.
@@ -279,14 +303,15 @@ class NemesisDriver:
         lost_s = 0.0
         if self._settle_s is not None and entry.step not in (STOP, WAIT):
             lost_s += self._await_settled(self._settle_s)
-        if not self._ends_within(due + lost_s - time.monotonic()) and entry.step == START:
+        is_aborted = self._ends_within(min(due + lost_s, self._stop_at()) - time.monotonic())
+        if entry.step == START and not (is_aborted or self._is_stopping()):
             lost_s += self._await_leader(entry) + self._await_servers()
         if entry.phase in RECOVERY_PHASES or entry.step == WAIT:
             lost_s += self._wait_while(lambda: self._scheduler.has_overdue_trigger)
         if entry.phase in RECOVERY_PHASES:
             lost_s += self._wait_while(lambda: self._scheduler.changes_members)
         began = time.monotonic()
-        if entry.step != WAIT and self._hold_while_late():
+        if entry.step != WAIT and self._hold_while_late(self._is_stopping):
             self._check_for_failure(entry)
             lost_s += time.monotonic() - began
         return lost_s
@@ -301,12 +326,12 @@ class NemesisDriver:
                 return waited_s
             waited_s = time.monotonic() - started
 
-    def _hold_while_late(self) -> float:
+    def _hold_while_late(self, is_stopping: Callable[[], bool]) -> float:
         """Pauses the schedule while the cluster is past a shortened deadline. Returns the seconds waited."""
-        if self._watch is None or (self._failures and self._failures.failure) or not self._watch.is_late():
+        if self._watch is None or is_stopping() or not self._watch.is_late():
             return 0.0
         started = time.monotonic()
-        while self._watch.is_late() and not self._finished.is_set() and not self._ends_within(POLL_S):
+        while self._watch.is_late() and not (self._finished.is_set() or is_stopping() or self._ends_within(POLL_S)):
             pass
         held_s = time.monotonic() - started
         self._progress.log(
@@ -388,7 +413,7 @@ class NemesisDriver:
             return 0.0
         self._progress.log(f"waiting for {join_names(sorted(awaited))} to rejoin before the next fault")
         started, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_budget_s)
-        while (awaited := self._awaited()) and not self._ends_within(POLL_S):
+        while (awaited := self._awaited()) and not (self._is_stopping() or self._ends_within(POLL_S)):
             if time.monotonic() - started > deadline_s:
                 self._overdue |= awaited
                 late = join_names(sorted(awaited))
@@ -520,7 +545,7 @@ class NemesisDriver:
                 else:
                     if isinstance(step, StopAfter):
                         self._finished.wait(began + step.for_s - time.monotonic())
-                        self._hold_while_late()
+                        self._hold_while_late(lambda: self.stopped_early is not None)
                     steps += self._decide(lambda: self._scheduler.on_timer(fault.id))
 
     def _await_turn(self, turn: AwaitTurn) -> Callable[[], Commands]:

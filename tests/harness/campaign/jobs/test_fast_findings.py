@@ -77,7 +77,7 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
     [
         ("aborted", FAST_OVERLAP, "unconfirmed", "unknown"),
         ("aborted", FAST_CLEAN, "aborted", True),
-        ("failed", FAST_OVERLAP, "discarded", "unknown"),
+        ("failed", FAST_OVERLAP, "unconfirmed", "unknown"),
         ("failed", FAST_CLEAN, "discarded", True),
     ],
 )

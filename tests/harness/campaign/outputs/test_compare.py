@@ -10,11 +10,13 @@ import msgspec
 import pytest
 
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.outputs.compare import compare, failure_p_value
 from onethrone.harness.campaign.outputs.compare_report import result
 from onethrone.harness.campaign.planning.plan import VIOLATION, Target
 from onethrone.harness.cli.commands import main
-from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, make_failure
+from tests.support.campaign_folders import PLAN_OF_ONE, counted_campaign, fake_campaign, make_failure, run_of_target
 
 FELL = make_failure("epoch-decreased", "n1's accepted epoch decreased from 2 (op 56) to 0 (op 70)")
 SAME = make_failure("epoch-decreased", "n3's accepted epoch decreased from 9 (op 8) to 1 (op 99)")
@@ -84,6 +86,16 @@ def test_a_failure_that_is_gone_has_a_p_value(tmp_path: Path) -> None:
     )
     assert failure_p_value(0, 10, 10) == 1.0
     assert failure_p_value(1000, 1000, 100_000) == 0.0
+
+
+@pytest.mark.parametrize(("warning", "change"), [("lost-write", "still seen"), ("no-leader", "gone")])
+def test_a_failure_is_not_gone_if_it_is_now_a_warning(tmp_path: Path, warning: str, change: str) -> None:
+    targets = (Target("etcd", system="etcd"),)
+    before = counted_campaign(tmp_path / "a", targets, run_of_target("etcd", "lost-write"))
+    warned = ("etcd", JobOutcome("passed", warnings={warning: WarningCount(1)}))
+    comparison = compare(before, counted_campaign(tmp_path / "b", targets, *[run_of_target("etcd")] * 6, warned))
+    assert [failure.change for failure in comparison.failures] == [change]
+    assert ("gone" in result(comparison, verbose=True).replace(str(tmp_path), "")) is (change == "gone")
 
 
 def test_what_the_plan_expects_to_be_violated_is_no_step_back(tmp_path: Path) -> None:

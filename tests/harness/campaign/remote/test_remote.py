@@ -7,16 +7,21 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
 import pytest
 
+from onethrone.harness.campaign.journal import SPEC, JobSpec
+from onethrone.harness.campaign.planning.plan import any_run, load
+from onethrone.harness.campaign.remote.machines import Machine, Machines
 from onethrone.harness.campaign.remote.messages import Kit, RemoteReply
 from onethrone.harness.campaign.remote.relay import framed
 from onethrone.harness.series import child
 from tests.journeys.record import USURPER
+from tests.support.campaign_folders import make_job
 from tests.support.campaigns import HOSTLESS, QUICK, entries, latest_campaign, onethrone, start_campaign, summary, until
 from tests.support.dask_cluster import Cluster
 
@@ -135,6 +140,32 @@ def test_the_run_of_a_killed_worker_runs_again_and_counts_once_and_nothing_is_le
         process.wait(120)
     assert_counted_once(campaign, lost)
     until(lambda: is_clean(cluster), "the workers keep nothing", 25)  # sooner than their lease
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("without_hosts")
+def test_a_run_that_the_controller_kills_is_checked_on_its_worker(cluster: Cluster) -> None:
+    plan = load(planned(cluster, QUICK))
+    folder = cluster.folder / "campaign" / "runs" / "h00001"
+    folder.mkdir(parents=True)
+    (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(make_job(1))))
+    run = any_run(plan, plan.targets[0])
+    assert run is not None
+    with contextlib.closing(Machines(cluster.address, folder.parent.parent, plan, lambda *_: None)) as machines:
+
+        def ready_machine() -> Machine | None:
+            machines.poll()
+            return next((machine for machine in machines if machine.has_room), None)
+
+        def has_ended() -> bool:
+            machines.poll()
+            return job.finished is not None
+
+        job = until(ready_machine, "a worker is ready").run(folder, run, 35.0, time.monotonic() + 60)
+        job.kill()
+        until(has_ended, "the run has ended")
+    assert job.poll() == -signal.SIGKILL
+    assert (folder / "outcome.json").exists()
 
 
 @pytest.mark.lab

@@ -1,7 +1,9 @@
-"""A run stops injecting faults once a failure is certain, and checks for one within its time budget."""
+"""A run stops injecting faults once a failure is certain or its time is up, and checks for failures within a budget."""
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
@@ -49,28 +51,72 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RunInProgre
     run.close()
 
 
-def test_a_run_heals_and_ends_after_the_round_in_which_it_failed(run: RunInProgress) -> None:
+def drive(
+    run: RunInProgress, faults: list[FaultSpec], on_request: Callable[[], None], end_by: float = math.inf
+) -> NemesisDriver:
+    """Runs these faults one after another, on hosts that confirm every request. Returns the driver when it is done."""
+
     def send_all(requests: Mapping[str, Request], _: float) -> dict[str, InjectorAnswer]:
-        if not run.watch.alarms:
-            run.crash()
+        on_request()
         return {host: InjectorAnswer(ok=True, verified={"paused": True}) for host in requests}
 
-    faults = [FaultSpec(f"f{number}", "pause", 0.0, 0.01, "n2", after="converged") for number in (1, 2, 3)]
     schedule = Schedule.in_sequence(
         faults, servers=3, warm_up_s=0.0, rest_s=0.01, majority_recovery_s=0.01, full_recovery_s=0.01, until="converged"
     )
     progress = Progress(quiet=True)
     monitor, addresses = ClusterMonitor(run, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
     failures = FailureWatch(run, lambda: True, recovery_s=0.1)
-    driver = NemesisDriver(schedule, send_all, addresses, run, monitor, progress, watch=run.watch, failures=failures)
+    driver = NemesisDriver(
+        schedule, send_all, addresses, run, monitor, progress, watch=run.watch, failures=failures, end_by=end_by
+    )
     driver.run()
+    assert (driver.errors, run.phase) == ([], "end")
+    return driver
+
+
+def assert_stopped_after_the_first_fault(run: RunInProgress, driver: NemesisDriver, code: str) -> None:
     assert driver.stopped_early
-    assert (driver.stopped_early.code, driver.errors, run.phase) == ("crash", [], "end")
+    assert driver.stopped_early.code == code
     steps = [
         (op.value["fault"], op.value["step"]) for op in read(run.path) if (op.process, op.type) == ("nemesis", "ok")
     ]
     assert steps == [("f1", "start"), ("f1", "stop")]
     assert [fault.id for fault in parse(driver.cursor.recorded().to_json()).faults] == ["f1"]
+
+
+def pauses(for_s: float) -> list[FaultSpec]:
+    return [FaultSpec(f"f{number}", "pause", 0.0, for_s, "n2", after="converged") for number in (1, 2, 3)]
+
+
+def test_a_run_heals_and_ends_after_the_round_in_which_it_failed(run: RunInProgress) -> None:
+    def crash_once() -> None:
+        if not run.watch.alarms:
+            run.crash()
+
+    assert_stopped_after_the_first_fault(run, drive(run, pauses(0.01), crash_once), "crash")
+
+
+def test_a_failure_during_the_last_fault_is_recorded_as_an_early_stop_because_it_shortens_the_waits(
+    run: RunInProgress, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def crash_once() -> None:
+        if not run.watch.alarms:
+            run.crash()
+
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.LONG_WAIT", 0)  # check during every wait
+    last = FaultSpec("f1", "pause", 0.0, 0.01, "n2", until="converged")
+    assert_stopped_after_the_first_fault(run, drive(run, [last], crash_once), "crash")
+
+
+def test_a_run_that_is_out_of_time_heals_in_the_middle_of_a_fault_and_still_recovers(run: RunInProgress) -> None:
+    driver = drive(run, pauses(3600.0), lambda: None, end_by=time.monotonic() + 0.2)
+    assert_stopped_after_the_first_fault(run, driver, "out-of-time")
+    assert "everyone" in driver.cursor.recorded().waited_s
+
+
+def test_a_run_with_enough_time_skips_nothing(run: RunInProgress) -> None:
+    driver = drive(run, pauses(0.01), lambda: None, end_by=time.monotonic() + 3600)
+    assert (driver.stopped_early, len(driver.cursor.recorded().faults)) == (None, 3)
 
 
 def catching_up(last: Callable[[], bool]) -> Callable[[], bool]:

@@ -1,0 +1,45 @@
+"""Whether a first run that does not boot refuses the campaign, or is the campaign's first failure."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.verdict import check
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.planning.first_runs import CannotStart, FirstRuns
+from onethrone.harness.campaign.planning.plan import from_document
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.folder import create
+from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.series.process import RunProcess
+from onethrone.harness.series.runner import DEADLINES
+from tests.checker.shared_histories import isolated_leader, led
+from tests.support.series import run_in_this_process
+
+
+@pytest.mark.parametrize("violation", ["two leaders", "no leader", "crash"])
+def test_only_a_safety_violation_during_the_first_boot_is_a_failure(
+    violation: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    builder = isolated_leader(elected_s=None) if violation == "no leader" else led()
+    if violation == "two leaders":
+        builder.elect("n1", epoch=1, at=2.0, voters="n1 n2")
+    elif violation == "crash":
+        builder.add("n1", "info", "stopped", {"how": "signal", "code": 11}, at=2.0)
+    builder.end(30.0, complete=False)
+    verdict = check(builder.write(tmp_path / "history.jsonl"))
+    assert verdict.valid is False
+
+    def execute(_: Plan, results: Path, *__: object, **___: object) -> RunOutcome:
+        return RunOutcome(verdict, create(results, "h00001"), "the servers did not agree on a leader")
+
+    run_in_this_process(monkeypatch, execute)
+    process = RunProcess(Plan(hosts=HostsPlan(make="lab:3")), tmp_path, tmp_path, DEADLINES)
+    process.has_timed_out = False
+    first_runs = FirstRuns(from_document({"targets": [{"system": "etcd"}]}), is_new=True)
+    with contextlib.nullcontext() if violation == "two leaders" else pytest.raises(CannotStart):
+        first_runs.check(Job("h00001", "hosts", "lab:5", "etcd"), process, tmp_path, has_exited=True)
