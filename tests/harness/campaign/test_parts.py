@@ -286,18 +286,20 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
 
 
 @pytest.mark.parametrize(
-    ("late_s", "why", "is_killed"), [(5, "", False), (15, "interrupted", False), (30, "interrupted", True)]
+    ("late_s", "why", "is_killed"), [(15, "", False), (26, "interrupted", False), (36, "interrupted", True)]
 )
 def test_a_run_that_outlasts_the_campaign_is_stopped_and_then_killed(
     late_s: float, why: str, is_killed: bool, tmp_path: Path
 ) -> None:
     plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)))
-    controller = Controller(tmp_path, plan, SessionClock(600, time.monotonic() - 600 - late_s), lambda _: None)
+    controller = Controller(tmp_path, plan, SessionClock(600), lambda _: None)
     argv = ["command", "serve", "--port", "0", "--results", str(tmp_path)]
+    controller.workers[0].pending = controller.state.next_run("n1,n2,n3")
     controller.workers[0].child = child = ChildProcess(argv, tmp_path, end_s=600)
     os.kill(child.pid, signal.SIGSTOP)
     os.waitpid(child.pid, os.WUNTRACED)  # from now on it outlives SIGTERM
     try:
+        controller._session = SessionClock(600, time.monotonic() - 600 - late_s)
         controller._check_clock()
         assert child.why == why
         until(lambda: (child.poll() is not None) == is_killed, "it is killed", 20)
