@@ -66,6 +66,8 @@ class ConnectedHosts:
     """Whether every host runs our DNS resolver. `capabilities` may hide that if no fault needs it."""
     services: tuple[str, ...] = ()
     """The hosts of `Profile.services`, in its order."""
+    alike: bool = False
+    """Whether the hosts were just created from the same files, so that checking one of them is enough."""
 
     @property
     def servers(self) -> list[str]:
@@ -157,6 +159,7 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
             keep,
             resolves=resolves,
             services=services,
+            alike=hosts.alike,
         )
 
 

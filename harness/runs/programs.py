@@ -8,6 +8,7 @@
 2.  Programs are checked as the user that runs them. One error lists the problems of all hosts.
 3.  The history records the origin and the hash of every fetched program, never the program itself.
 4.  The plan records the digest of every image from a registry, so a rerun gets the same one even if its tag has moved.
+5.  Of several new hosts that are alike and need the same programs, only the first is asked and checked.
 """
 
 from __future__ import annotations
@@ -16,10 +17,10 @@ import contextlib
 import itertools
 import os
 import shutil
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, TypeVar
 
 import msgspec
 
@@ -52,6 +53,8 @@ VERSION_S = 10.0
 """Maximum seconds for a program to print its version."""
 UNRUNNABLE_CODES = (126, 127)
 """The exit codes of a shell, or of the loader, that cannot run or cannot find a program."""
+
+Answer = TypeVar("Answer")
 
 
 class UnrunnableCommand(UsageError):
@@ -103,6 +106,8 @@ class HostPrograms:
     trees: dict[Program, ProgramTree] = field(default_factory=dict)
     environment: dict[str, str] = field(default_factory=dict)
     """The environment variables with which commands find the programs."""
+    twin: str | None = None
+    """An identical host that answers in place of this one. This host has no links until `link_into` is called."""
 
     @property
     def tree_names(self) -> list[str]:
@@ -133,20 +138,24 @@ def installed(
     directory: str,
     progress: Progress,
     pins: Sequence[str] = (),
+    *,
+    alike: bool = False,
 ) -> Iterator[dict[str, HostPrograms]]:
     """Fetches, uploads and checks the system's programs, and yields them by host for the duration of the block.
 
-    `directory` holds the run folders on each host, and `pins` are the image digests in the plan's `images`. Raises
-    UnavailableProgram and HostError.
+    `directory` holds the run folders on each host, and `pins` are the image digests in the plan's `images`. `alike`
+    says that the hosts were just created from the same files. Raises UnavailableProgram and HostError.
     """
     require_files(system, remotes)
     hosts = {
         host: HostPrograms(ProgramStore(remote, privilege[host], directory), _needed(system.server(host)))
         for host, remote in remotes.items()
     }
+    if alike:
+        _assign_twins(hosts, system)
     with contextlib.ExitStack() as stack:
         fetching = {host: own for host, own in hosts.items() if any(program.is_fetched for program in own.programs)}
-        _fetch(list(fetching.values()), pins, stack)
+        _fetch(fetching, pins, stack)
         _upload(fetching, progress)
         _check(hosts)
         _check_versions(remotes, hosts, system)
@@ -162,7 +171,7 @@ def environment_with(
     hosts = {remote.name: HostPrograms(ProgramStore(remote, privilege, directory), programs)}
     with contextlib.ExitStack() as stack:
         if any(program.is_fetched for program in programs):
-            _fetch(list(hosts.values()), (), stack)
+            _fetch(hosts, (), stack)
             _upload(hosts, Progress(quiet=True))
         _check(hosts)
         yield hosts[remote.name].environment
@@ -176,11 +185,28 @@ def _needed(server: ServerSpec) -> Sequence[Program]:
     return programs
 
 
-def _fetch(hosts: Sequence[HostPrograms], pins: Sequence[str], stack: contextlib.ExitStack) -> None:
+def _assign_twins(hosts: Mapping[str, HostPrograms], system: System) -> None:
+    """Sets the `twin` of each host that needs the same programs and checks as an earlier host."""
+    first_with: dict[object, str] = {}
+    for name, host in hosts.items():
+        server = system.server(name)
+        needs = (tuple(host.programs), tuple(server.version_checks), bool(server.container))
+        if (first := first_with.setdefault(needs, name)) != name:
+            host.twin = first
+
+
+def _ask_each(hosts: Mapping[str, HostPrograms], ask: Callable[[HostPrograms], Answer]) -> dict[str, Answer]:
+    """Calls `ask` for the hosts concurrently, and returns the answers by host. A host with a twin gets its answer."""
+    asked = {name: host for name, host in hosts.items() if host.twin is None}
+    answers = dict(zip(asked, signals.thread_map(ask, asked.values(), CONNECTING_AT_ONCE), strict=True))
+    return {name: answers[host.twin or name] for name, host in hosts.items()}
+
+
+def _fetch(hosts: Mapping[str, HostPrograms], pins: Sequence[str], stack: contextlib.ExitStack) -> None:
     """Fetches each host's programs for its platform into the local cache, and stores them in its `trees`."""
-    platforms = signals.thread_map(lambda host: host.store.platform(), hosts, CONNECTING_AT_ONCE)
+    platforms = _ask_each(hosts, lambda host: host.store.platform())
     trees: dict[tuple[Program | str, program_cache.Platform], ProgramTree] = {}
-    for host, platform in zip(hosts, platforms, strict=True):
+    for host, platform in zip(hosts.values(), platforms.values(), strict=True):
         for program in (program for program in host.programs if program.is_fetched):
             key = (program.image or program, platform)  # one image for all its names, even if its tag moves now
             if key not in trees:
@@ -196,7 +222,10 @@ def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
         absent = host.store.missing(list(trees))
         return [tree for name, tree in trees.items() if name in absent]
 
-    needed = dict(zip(hosts, signals.thread_map(missing, hosts.values(), CONNECTING_AT_ONCE), strict=True))
+    needed = _ask_each(hosts, missing)
+    # Asking also prepares a host's store for the upload, so no twin can do that for it.
+    unprepared = [host for name, host in hosts.items() if host.twin and needed[name]]
+    signals.thread_map(missing, unprepared, CONNECTING_AT_ONCE)
     archives = {tree: program_cache.archive(tree) for trees in needed.values() for tree in trees}
     with progress.working("uploading programs") as work:
         work.total = sum(archives[tree].stat().st_size for trees in needed.values() for tree in trees)
@@ -217,7 +246,7 @@ def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
                 sent = signals.thread_map(lambda upload: next(upload, 0), uploads, CONNECTING_AT_ONCE)
                 uploads = [upload for upload, size in zip(uploads, sent, strict=True) if size]
                 work.count(sum(sent))
-    signals.thread_map(lambda host: host.store.link(host.tree_names, {}), hosts.values(), CONNECTING_AT_ONCE)
+    _ask_each(hosts, lambda host: host.store.link(host.tree_names, {}))
 
 
 def _root(program: Program, tree: ProgramTree) -> str:
@@ -260,7 +289,9 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
         return problems
 
     by_problem: dict[tuple[str, str], list[str]] = {}
-    for name, problems in zip(hosts, signals.thread_map(problems_on, hosts.values(), CONNECTING_AT_ONCE), strict=True):
+    for name, problems in _ask_each(hosts, problems_on).items():
+        if twin := hosts[name].twin:
+            hosts[name].environment = hosts[twin].environment
         for problem in problems:
             by_problem.setdefault(problem, []).append(name)
     if by_problem:
@@ -271,7 +302,8 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
 
 def _check_versions(remotes: Mapping[str, Remote], hosts: Mapping[str, HostPrograms], system: System) -> None:
     """Raises UsageError if an installed or uploaded program reports a version older than the system supports."""
-    checks = [(host, oldest) for host in hosts for oldest in system.server(host).version_checks]
+    asked = [name for name, host in hosts.items() if host.twin is None]
+    checks = [(host, oldest) for host in asked for oldest in system.server(host).version_checks]
 
     def output_of(check: tuple[str, OldestRelease]) -> str:
         host, oldest = check
@@ -288,8 +320,8 @@ def _check_versions(remotes: Mapping[str, Remote], hosts: Mapping[str, HostProgr
 
 def _check_containers(hosts: Mapping[str, HostPrograms]) -> None:
     """Raises UsageError if any of these hosts cannot start containers."""
-    reasons = signals.thread_map(lambda host: host.store.why_no_containers(), hosts.values(), CONNECTING_AT_ONCE)
-    if unable := {name: why for name, why in zip(hosts, reasons, strict=True) if why}:
+    reasons = _ask_each(hosts, lambda host: host.store.why_no_containers())
+    if unable := {name: why for name, why in reasons.items() if why}:
         raise UsageError(
             f"{', '.join(unable)}: cannot start containers: {next(iter(unable.values()))}",
             remedy="Use a lab, or hosts with Linux 5.11 or later on which root has SYS_ADMIN.\n  "

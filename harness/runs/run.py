@@ -394,7 +394,13 @@ class _Run:
             with_services = WithServices(system, cluster.services)
             with (
                 programs.installed(
-                    cluster.remotes, cluster.privilege, with_services, plan.hosts.directory, progress, plan.images or ()
+                    cluster.remotes,
+                    cluster.privilege,
+                    with_services,
+                    plan.hosts.directory,
+                    progress,
+                    plan.images or (),
+                    alike=cluster.alike,
                 ) as installed,
                 Releases(plan, ensemble, cluster, progress) as releases,
             ):

@@ -18,6 +18,7 @@ from typing import IO, Any, ClassVar
 from paramiko import Channel, SSHException, Transport
 
 from onethrone.harness import ConnectionLost, DeadlinePassed, HostError, UsageError
+from onethrone.harness.hosts.ssh.buffered_socket import BufferedSocket
 from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Jump, SshEndpoint, resolve
 from onethrone.harness.hosts.ssh.connection import LOG_CHANNEL, Deadline, SshConnection, end_proxy
 from onethrone.harness.hosts.ssh.host_keys import check_host_key, prefer_known_types
@@ -134,6 +135,9 @@ def _connection_error(
 class _DirectTransport(Transport):
     """paramiko's transport, plus the name `curve25519-sha256`, which hardened configs use but paramiko lacks."""
 
+    # How often an idle connection's thread wakes up, in seconds. Closing the socket wakes it at once, so this only
+    # has to be often enough for keepalives.
+    _active_check_timeout = 1.0
     _kex_info: ClassVar[dict[str, Any]] = {
         "curve25519-sha256": Transport._kex_info["curve25519-sha256@libssh.org"],  # type: ignore[attr-defined]
         **Transport._kex_info,  # type: ignore[attr-defined]
@@ -214,7 +218,7 @@ def _dial(endpoint: SshEndpoint, deadline: Deadline) -> socket.socket:
         (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _TCP_USER_TIMEOUT_MS),
     ):
         sock.setsockopt(level, option, value)
-    return sock
+    return BufferedSocket(sock)
 
 
 def _start_proxy(command: str) -> tuple[socket.socket, subprocess.Popen[bytes], IO[bytes]]:
@@ -239,7 +243,7 @@ def _start_proxy(command: str) -> tuple[socket.socket, subprocess.Popen[bytes], 
         raise
     finally:
         theirs.close()
-    return ours, proxy, errors
+    return BufferedSocket(ours), proxy, errors
 
 
 def _tail(errors: IO[bytes] | None, limit_bytes: int = 2000) -> str:

@@ -78,8 +78,16 @@ OUTPUT_MAX_BYTES = 64 << 20
 BLOCK_BYTES = 1 << 20
 PART_BYTES = 16 * BLOCK_BYTES
 """Maximum bytes of a file that are fetched by one command."""
+SMALL_FILE_BYTES = 64 << 10
+"""A file up to this size is sent without first asking whether the host has it, because the question costs more."""
 
 
+_UNCHANGED = "unchanged"
+# The arguments of both scripts: the path, a temporary path, the mode, the size, the SHA-256 and the parent folder.
+_PREPARE_PUT = f"""
+test -d "$6" || mkdir -p -- "$6" || exit
+if test -f "$1" && test "$(sha256sum < "$1")" = "$5  -"; then chmod "$3" -- "$1" && echo {_UNCHANGED}; exit; fi
+"""
 # An upload whose connection was lost may still be running, so each process has its own temporary file. Such an upload
 # sees EOF too early, and the size check keeps it from replacing the destination.
 PUT = """
@@ -360,17 +368,13 @@ class Remote:
         """
         deadline = Deadline(deadline_s * self.slowness)
         with _open_source(source) as file:
-            digest = hashlib.file_digest(file, "sha256").hexdigest()
-            file.seek(0)
-            quoted, parent = shlex.quote(path), shlex.quote(os.path.dirname(path) or ".")
-            checksum = f"if test -f {quoted}; then sha256sum < {quoted} && chmod {mode:o} -- {quoted}; fi"
-            remote_sum = self._transfer(f"mkdir -p -- {parent} && {checksum}", deadline)
-            if remote_sum.text.split()[:1] == [digest]:
-                return False
             content = file.read()
-            argv = ["sh", "-c", PUT, "sh", path, f"{path}.{digest[:8]}", f"{mode:o}", str(len(content))]
-            self._transfer(shlex.join(argv), deadline, content)
-        return True
+        digest, parent = hashlib.sha256(content).hexdigest(), os.path.dirname(path) or "."
+        arguments = shlex.join([path, f"{path}.{digest[:8]}", f"{mode:o}", str(len(content)), digest, parent])
+        prepare = f"set -- {arguments}{_PREPARE_PUT}"
+        if len(content) > SMALL_FILE_BYTES and self._transfer(prepare, deadline).text == _UNCHANGED:
+            return False
+        return self._transfer(prepare + PUT, deadline, content).text != _UNCHANGED
 
     def get(self, path: str, local: Path | str, *, deadline_s: float = 60.0) -> None:
         """Downloads the host's file at `path` to `local`, which appears only once it is complete."""

@@ -18,6 +18,8 @@ from jinja2 import ChoiceLoader, Environment, PackageLoader, StrictUndefined, Te
 from markupsafe import Markup
 
 from onethrone.checker.plural import plural
+from onethrone.harness.report.outputs.template_cache import TemplateCache
+from onethrone.harness.results import version
 
 
 class StandalonePage:
@@ -48,6 +50,7 @@ class StandalonePage:
             undefined=StrictUndefined,
             trim_blocks=True,
             lstrip_blocks=True,
+            bytecode_cache=TemplateCache(f"{self._package}/{self._name}", version.number()),
         )
         environment.filters.update(self._filters, plural=plural)
         return environment.get_template(self._name)
