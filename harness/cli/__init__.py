@@ -11,6 +11,14 @@ import sys
 # Python would otherwise take every module apart as it exits, which costs a command or a worker up to 0.2 s.
 atexit.register(gc.freeze)
 
+GC_THRESHOLD = 50_000
+"""New objects between two garbage collections. With Python's default, collecting takes a fifth of a run's imports."""
+
+
+def collect_garbage_rarely() -> None:
+    """Tunes the garbage collector for a process that runs only Onethrone. Call it before the large imports."""
+    gc.set_threshold(GC_THRESHOLD)
+
 
 def main(arguments: list[str] | None = None) -> None:
     """Runs the command line, and exits with its exit code.
@@ -20,6 +28,7 @@ def main(arguments: list[str] | None = None) -> None:
     """
     if sys.__stderr__ is not None and not faulthandler.is_enabled():
         faulthandler.enable(sys.__stderr__)
+    collect_garbage_rarely()
     ours = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if ours:
         signal.signal(signal.SIGINT, signal.SIG_DFL)

@@ -15,19 +15,18 @@ Each kind of work imports its own modules, so that a child starts quickly.
 from __future__ import annotations
 
 import ctypes
-import gc
 import os
 import signal
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from onethrone.harness.cli import collect_garbage_rarely
+
 if TYPE_CHECKING:
     from onethrone.checker.verdict import Verdict
 
 _PR_SET_PDEATHSIG = 1
-GC_THRESHOLD = 50_000
-"""New objects between two garbage collections. With Python's default, collecting takes a fifth of a child's imports."""
 
 
 def main(argv: list[str]) -> int:
@@ -35,7 +34,7 @@ def main(argv: list[str]) -> int:
     parent, task, *arguments = argv
     _exit_with_parent(int(parent))
     sys.dont_write_bytecode = False  # container images often set it, and each child would compile for a second or more
-    gc.set_threshold(GC_THRESHOLD)
+    collect_garbage_rarely()
     if task == "command":
         from onethrone.harness.cli.commands import main as onethrone
 

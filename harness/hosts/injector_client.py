@@ -131,12 +131,13 @@ class Injector:
         privilege: str = "",
         on_lines: OnLines | None = None,
         on_event: OnEvent | None = None,
+        heartbeat_s: float = HEARTBEAT_S,
     ) -> None:
         """Creates the client without contacting the host; call `start` next.
 
         `privilege` is the prefix that runs a command as root: "" or "sudo -n ". One background thread calls
         `on_lines(host, stream, lines)` and `on_event(host, event)` in order. If a callback raises, the host counts as
-        lost.
+        lost. `heartbeat_s` is the longest time between two calls of `ping`.
         """
         self.host = remote.name
         self.slowness, self._deadlines = remote.slowness, DeadlineScale(remote.slowness, heal_after_s)
@@ -159,6 +160,7 @@ class Injector:
         """The number of delivered lines that a reboot removed from the file, by stream."""
         self._remote = remote
         self._heal_after_s = heal_after_s
+        self._heartbeat_s = heartbeat_s
         self._directory = directory
         self._archive = f"{directory}/{ARCHIVE}"
         # sudo clears the environment, but the injector needs SSH_CONNECTION so that it never blocks our connection.
@@ -446,7 +448,7 @@ class Injector:
             line: bytes | None = None
             try:
                 if process is not None:
-                    line = process.read_line(0.5)
+                    line = process.read_line(1.5 * self._heartbeat_s)  # an idle host's heartbeat comes sooner
                 if line is not None:
                     self._on_message(line)
             except DeadlinePassed:
@@ -470,7 +472,7 @@ class Injector:
         """
         until = time.monotonic() + 2 * self._heal_after_s
         pause_s, login_s = 0.05, self._deadlines.blocking(self._remote.connect_deadline_s)
-        silent = process is not None and time.monotonic_ns() - self._last_message_ns > 1e9
+        silent = process is not None and time.monotonic_ns() - self._last_message_ns > 2e9 * self._heartbeat_s
         while not self._closing.is_set() and not self.lost:
             if self.offline:
                 self._drop_channel()

@@ -11,10 +11,11 @@ milliseconds in the future.
 
 from __future__ import annotations
 
+import itertools
 import logging
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from onethrone.harness import describe_unexpected
@@ -33,6 +34,8 @@ STEP_DEADLINE_S = 20.0
 """Maximum seconds for one step of a fault on all its hosts. A slow graceful stop becomes a kill before then."""
 AHEAD_MAX_NS = 20_000_000
 """Maximum time between sending a request to several hosts and the instant at which they begin."""
+SERVICE_HEARTBEAT_S = 1.5
+"""Seconds between two heartbeats to a service's host. No state report depends on measuring its clock more often."""
 
 
 class Injectors(Mapping[str, Injector]):
@@ -47,8 +50,12 @@ class Injectors(Mapping[str, Injector]):
         privilege: Mapping[str, str] | None = None,
         on_lines: OnLines | None = None,
         on_event: OnEvent | None = None,
+        services: Collection[str] = (),
     ) -> None:
+        """Creates a client for each host (see `Injector`). `services` are the hosts that run no server under test."""
         self._heartbeat_s = min(HEARTBEAT_S, heal_after_s / 6)
+        self._services = services
+        self._beats_per_service_beat = max(1, int(min(SERVICE_HEARTBEAT_S, heal_after_s / 6) / self._heartbeat_s))
         self._injectors = {
             name: Injector(
                 remote,
@@ -57,6 +64,7 @@ class Injectors(Mapping[str, Injector]):
                 privilege=(privilege or {}).get(name, ""),
                 on_lines=on_lines,
                 on_event=on_event,
+                heartbeat_s=HEARTBEAT_S * (self._beats_per_service_beat if name in services else 1),
             )
             for name, remote in remotes.items()
         }
@@ -166,8 +174,12 @@ class Injectors(Mapping[str, Injector]):
 
     def _send_heartbeats(self) -> None:
         """Pings every injector periodically until shutdown. A host whose ping raises is marked as lost."""
+        beats = itertools.count()
         while not self._stopping.wait(self._heartbeat_s):
+            includes_services = next(beats) % self._beats_per_service_beat == 0
             for injector in self._injectors.values():
+                if injector.host in self._services and not includes_services:
+                    continue
                 try:
                     injector.ping()
                 except Exception as error:  # the others' heartbeats depend on this thread

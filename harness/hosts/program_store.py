@@ -101,7 +101,7 @@ class ProgramStore:
         """Runs an action of `programs_on_host` on the host as root, and returns its reply decoded as `answer_type`."""
         request = shlex.quote(json.dumps({"do": action, **arguments}))
         try:
-            output = self._folder.run(f'python3 -I - "$1" {request}', Path(programs_on_host.__file__).read_bytes())
+            output = self._folder.run(f'python3 -I -S - "$1" {request}', Path(programs_on_host.__file__).read_bytes())
             return msgspec.json.decode(output, type=answer_type)
         except msgspec.DecodeError as error:
             raise HostError(

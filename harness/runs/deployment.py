@@ -110,6 +110,7 @@ class Deployment:
             privilege=cluster.privilege,
             on_lines=self._on_lines,
             on_event=self._on_event,
+            services=cluster.services,
         )
         self.intake = Intake(installation.servers, run, directory, self._injectors, monitor)
         has_store = run.replication is not None and run.replication.holds_lock

@@ -22,7 +22,7 @@ from onethrone.harness.results.recorder import Recorder
 
 LOG = logging.getLogger("onethrone.nemesis")
 
-ROUTINE_SHARE, ALARM_SHARE = 0.015, 0.04
+ROUTINE_SHARE, ALARM_SHARE = 0.005, 0.04
 """The largest part of the run's time that checks may take: without an alarm, and after one."""
 ROUTINE_EVERY_S = 10.0
 """The minimum time between two checks without an alarm."""

@@ -213,6 +213,19 @@ def test_one_host_to_which_no_heartbeat_can_be_sent_is_lost_and_the_others_get_t
     assert "ZeroDivisionError" in hosts["n2"].lost
 
 
+@pytest.mark.parametrize(("heal_after_s", "share"), [(30, 1 / 3), (3, 1)])
+def test_a_service_gets_fewer_heartbeats_unless_its_faults_would_end(
+    heal_after_s: float, share: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    remotes = {name: Remote(name) for name in ("n1", "etcd1")}
+    hosts = Injectors(remotes, "/run/x", heal_after_s=heal_after_s, services=["etcd1"])
+    pinged: list[str] = []
+    monkeypatch.setattr(Injector, "ping", lambda injector: pinged.append(injector.host))
+    monkeypatch.setattr(hosts._stopping, "wait", lambda _: pinged.count("n1") == 12)
+    hosts._send_heartbeats()
+    assert pinged.count("etcd1") == 12 * share
+
+
 def test_a_host_that_is_ready_gets_heartbeats_while_another_still_starts() -> None:
     """It would seem silent otherwise, and lose its connection."""
     hosts = Injectors({name: Remote(name) for name in ("n1", "n2")}, "/run/x")

@@ -51,9 +51,10 @@ def remotes(lab: Lab) -> Iterator[dict[str, Remote]]:
         yield {"n1": n1, "n2": n2}
 
 
-def install(path: Path, remotes: dict[str, Remote]) -> dict[str, programs.HostPrograms]:
+def install(path: Path, remotes: dict[str, Remote], *, alike: bool = False) -> dict[str, programs.HostPrograms]:
     system = registry.create(str(path), None, Ensemble({name: Node(name, 1) for name in remotes}))
-    with programs.installed(remotes, dict.fromkeys(remotes, ""), system, STATE_DIRECTORY, Progress()) as hosts:
+    privilege = dict.fromkeys(remotes, "")
+    with programs.installed(remotes, privilege, system, STATE_DIRECTORY, Progress(), alike=alike) as hosts:
         return hosts
 
 
@@ -81,6 +82,18 @@ def test_an_upload_is_sent_once_and_stays_within_bounds_until_heal(
     on_host(lab, "n1", f"rm -r {STATE_DIRECTORY}/a-run {STORE}/theirs")
     leftovers.clean(remote, STATE_DIRECTORY)
     assert on_host(lab, "n1", f"ls {STATE_DIRECTORY}; ls /run | grep onethrone-programs || true") == ""
+
+
+def test_a_host_that_is_checked_through_its_twin_still_gets_its_programs(
+    lab: Lab, remotes: dict[str, Remote], tmp_path: Path
+) -> None:
+    host = install(write_toy(tmp_path, {"1.1": CORRECT}), remotes, alike=True)["n2"]
+    assert host.twin == "n1"
+    host.link_into(f"{STATE_DIRECTORY}/a-run")
+    assert on_host(lab, "n2", f"PATH={host.environment['PATH']}; command -v thingd").strip().endswith("/thingd")
+    on_host(lab, "n2", f"rm -r {STATE_DIRECTORY}/a-run")
+    for remote in remotes.values():
+        leftovers.clean(remote, STATE_DIRECTORY)
 
 
 def test_one_error_names_what_each_host_cannot_run(lab: Lab, remotes: dict[str, Remote], tmp_path: Path) -> None:
