@@ -91,6 +91,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "shrunk": shrunk,
     "real system": partial(unpack, "real-system"),
     "fast": partial(unpack, "fast"),
+    "stopped early": partial(unpack, "stopped-early"),
     "scenario, low thresholds": partial(unpack, "scenario"),
     "many groups": partial(unpack, "many-groups"),
     "changed members": partial(unpack, "changed-members"),

@@ -149,6 +149,13 @@ def fast() -> None:
     _run("--system pysyncobj@0.3.14 --speedup 5 --seed 1", 1)
 
 
+def stopped_early() -> None:
+    """Its failure is certain before the schedule is over, so the run skips the remaining faults."""
+    _run("--system pysyncobj@0.3.14 --speedup 5 --faults kill --seed 1 --time-limit 90", 1)
+    if "stopped_early" not in Path("results/latest/history.jsonl").read_text():
+        sys.exit("the run did not stop early; try again")
+
+
 def scenario() -> None:
     plan = '[nemesis]\nscenarios = ["stale-voter"]\n'
     _run("--system pysyncobj@0.3.14 --low-thresholds --seed 1 --time-limit 30", 1, plan)
@@ -255,6 +262,7 @@ RECORDINGS = {
         interrupted,
         real_system,
         fast,
+        stopped_early,
         scenario,
         many_groups,
         changed_members,
