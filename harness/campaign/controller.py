@@ -31,9 +31,8 @@ import math
 import os
 import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
-from types import FrameType
 
 import msgspec
 
@@ -82,7 +81,7 @@ from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.process.standstill import RunningClock
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.series import lab_grant
-from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_orphans
+from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_all, stop_orphans
 from onethrone.harness.series.pool import LabPool
 from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.runner import with_schedule
@@ -127,7 +126,8 @@ class Controller:
         self._notifier = Notifier(self.state, _announce)
         self._stop_reason = ""
         """Why no more runs are started. Empty while the session still starts runs."""
-        self._signals = self._signals_seen = 0
+        self._signals: list[int] = []
+        self._signals_seen = 0
         self._disk_full = False
         self._heartbeat_at = self._status_at = self._disk_checked_at = -math.inf
         self._report = ReportProcess(self.state)
@@ -158,7 +158,7 @@ class Controller:
             CannotStart: A target of a new campaign does not start.
             HarnessError: The journal cannot be written.
         """
-        with self._signals_handled():
+        with signals.noted(self._signals):
             try:
                 self._begin_session()
                 self._recover()
@@ -209,8 +209,8 @@ class Controller:
 
     def _handle_signals(self) -> None:
         """Stops all jobs after the first termination signal, and kills them after a later one. Checks continue."""
-        if self._signals > self._signals_seen:
-            again, self._signals_seen = self._signals_seen > 0, self._signals
+        if len(self._signals) > self._signals_seen:
+            again, self._signals_seen = self._signals_seen > 0, len(self._signals)
             self._stop_reason = INTERRUPTED
             progress.current().print("onethrone: stopping; you can continue later with --resume")  # even with --quiet
             for worker in self.workers:
@@ -734,22 +734,8 @@ class Controller:
         self.state.close()
 
     def _stop_all_and_wait(self) -> None:
-        """Stops every worker's child process, and waits until all of them have exited."""
-        children = [worker.child for worker in self.workers if worker.child is not None]
-        for child in children:
-            child.stop(INTERRUPTED)
-        for child in children:
-            child.wait()
-
-    @contextlib.contextmanager
-    def _signals_handled(self) -> Iterator[None]:
-        """Counts SIGINT, SIGTERM and SIGHUP within the `with` block, so that the main loop can react to them."""
-
-        def stop(number: int, _: FrameType | None) -> None:
-            self._signals += 1
-
-        with signals.handled(signals.TERMINATING, stop):
-            yield
+        """Stops the child processes on this machine, and waits for them. Remote jobs end with their machines."""
+        stop_all([worker.child for worker in self.workers if isinstance(worker.child, ChildProcess)])
 
 
 def _announce(text: str) -> None:

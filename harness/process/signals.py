@@ -57,6 +57,21 @@ def interrupt(number: int, _: FrameType | None) -> None:
 
 
 @contextlib.contextmanager
+def noted(received: list[int], on_signal: Callable[[], None] = lambda: None) -> Iterator[None]:
+    """Appends each terminating signal to `received`, instead of letting it interrupt the block.
+
+    A parent of runs uses this, so that it can stop its children and record them. `on_signal` is called after each one.
+    """
+
+    def note(number: int, _: FrameType | None) -> None:
+        received.append(number)
+        on_signal()
+
+    with handled(TERMINATING, note):
+        yield
+
+
+@contextlib.contextmanager
 def time_limit(limit_s: float) -> Iterator[threading.Event]:
     """Interrupts the block after `limit_s` seconds, as Ctrl-C does. The yielded event is set if that happened."""
     has_expired = threading.Event()

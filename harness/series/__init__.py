@@ -15,5 +15,6 @@ The commands `campaign`, `bisect`, `failover` and `shrink` are built on this pac
 The subpackages `bisect`, `failover` and `shrink_on_hosts` each use a series to answer one question.
 
 The caller decides what to run next. A campaign does not use `Series`, because it has several workers and also has jobs
-that are not runs. It polls each `RunProcess` itself, and writes its own kinds of journal entries.
+that are not runs. It polls each `RunProcess` itself, and writes its own kinds of journal entries. Both start, stop and
+reap their children, and those of a dead predecessor, through `child`.
 """

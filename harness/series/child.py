@@ -22,7 +22,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -127,6 +127,15 @@ class ChildProcess:
         """Sends SIGKILL to the child and its whole process group immediately."""
         self.why = self.why or "the process was killed"
         kill_session(self.pid)
+
+
+def stop_all(children: Collection[ChildProcess]) -> None:
+    """Interrupts these children, and waits until each has exited or has been killed for taking too long."""
+    for child in children:
+        child.stop(INTERRUPTED)
+    # Not `any()`, which would stop early: polling a child is what enforces its deadline.
+    while [child for child in children if child.poll() is None]:
+        time.sleep(POLL_S)
 
 
 def kill_session(pid: int) -> None:

@@ -36,7 +36,6 @@ import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from types import FrameType
 from typing import NamedTuple, Self
 
 import msgspec
@@ -59,7 +58,7 @@ from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.scheduling.run_schedule import load_schedule
 from onethrone.harness.series import journal, lab_grant
-from onethrone.harness.series.child import INTERRUPTED, POLL_S, stop_orphans
+from onethrone.harness.series.child import INTERRUPTED, POLL_S, stop_all, stop_orphans
 from onethrone.harness.series.deadlines import RunDeadlines
 from onethrone.harness.series.pool import LabPool
 from onethrone.harness.series.process import RunProcess
@@ -216,11 +215,7 @@ class Series:
         Raises HarnessError if a run leaves a fault on the hosts or cannot be recorded.
         """
         with _signals_noted(ending=True):
-            for started in self._started:
-                started.process.stop(INTERRUPTED)
-            # Not `any()`, which would stop early: polling a process is what enforces its deadline.
-            while [started for started in self._started if started.process.poll() is None]:
-                time.sleep(POLL_S)
+            stop_all([started.process for started in self._started])
             repairs = [_repair_of(self._finish(started)) for started in list(self._started)]
         if any(repairs):
             raise HarnessError("\n".join(filter(None, repairs)))
@@ -360,12 +355,11 @@ def _signals_noted(*, ending: bool = False) -> Iterator[list[int]]:
     """
     signalled: list[int] = []
 
-    def on_signal(number: int, _: FrameType | None) -> None:
-        if signalled or ending:
+    def ask_for_patience() -> None:
+        if len(signalled) > 1 or ending:
             os.write(2, b"onethrone: already shutting down; please wait\n")
-        signalled.append(number)
 
-    with signals.handled(signals.TERMINATING, on_signal):
+    with signals.noted(signalled, ask_for_patience):
         yield signalled
 
 

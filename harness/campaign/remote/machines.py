@@ -13,7 +13,6 @@ import logging
 import os
 import secrets
 import shutil
-import signal
 import socket
 import stat
 import threading
@@ -185,11 +184,6 @@ class RemoteJob:
             plan_file.save(with_schedule_in(Path(), self._run), run / "plan.toml")
         if outcome is not None:
             unpack({_OUTCOME: outcome}, self._folder)
-
-    def wait(self) -> int:
-        """Abandons the job's machine instead of waiting, since only a failing controller calls this."""
-        self._machine.give_up("the run was killed")
-        return -signal.SIGKILL
 
     def stop(self, why: str) -> None:
         """Asks the runner to stop the job, unless it was already asked. Does not wait."""

@@ -28,6 +28,7 @@ from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, Target
 from onethrone.harness.campaign.planning.time_limits import SessionClock
+from onethrone.harness.process import signals
 from onethrone.harness.series.child import ChildProcess
 from onethrone.harness.terminal.printing import printable
 from tests.checker.history_builder import HistoryBuilder
@@ -270,7 +271,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     os.kill(child.pid, signal.SIGSTOP)
     os.waitpid(child.pid, os.WUNTRACED)  # from now on it outlives SIGTERM
     try:
-        with controller._signals_handled():
+        with signals.noted(controller._signals):
             for number in at_once:
                 os.kill(os.getpid(), number)
             controller._handle_signals()

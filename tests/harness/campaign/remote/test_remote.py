@@ -162,9 +162,10 @@ def test_a_run_that_the_controller_kills_is_checked_on_its_worker(cluster: Clust
             return job.finished is not None
 
         job = until(ready_machine, "a worker is ready").run(folder, run, 35.0, time.monotonic() + 60)
+        job.stop(child.INTERRUPTED)
         job.kill()
         until(has_ended, "the run has ended")
-    assert job.poll() == -signal.SIGKILL
+    assert job.poll() in (-signal.SIGTERM, -signal.SIGKILL)
     assert (folder / "outcome.json").exists()
 
 
