@@ -45,6 +45,7 @@ from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.process import signals
 from onethrone.nemesis.injector.deadlines import DeadlineScale
+from onethrone.nemesis.injector.file_streams import READ_PERIOD_S
 from onethrone.nemesis.injector.relay import NO_INJECTOR
 
 LOG = logging.getLogger(__name__)
@@ -176,7 +177,7 @@ class Injector:
         self._pings: deque[int] = deque()
         self._streams: dict[str, tuple[str, int]] = {}
         """By stream: its path, and the offset up to which it was received."""
-        self._coarse_streams: set[str] = set()
+        self._read_periods_s: dict[str, float] = {}
         self._processed: dict[str, int] = {}
         """By stream: the offset up to which it was delivered."""
         self._deliveries = DeliveryQueue(f"injector-{self.host}-deliveries", self._on_failure)
@@ -318,19 +319,20 @@ class Injector:
 
     # ---- streams -----------------------------------------------------------------------------------------------------
 
-    def tail(self, stream: str, path: str, offset: int = 0, deadline_s: float = 10.0, *, coarse: bool = False) -> None:
+    def tail(
+        self, stream: str, path: str, offset: int = 0, deadline_s: float = 10.0, *, period_s: float = READ_PERIOD_S
+    ) -> None:
         """Follows the host's file at `path` from byte `offset`, and passes its lines to `on_lines` under the name
         `stream`.
 
-        A `coarse` stream is read less often, which saves CPU time, but dates its lines only to a tenth of a second.
+        The host reads the file every `period_s` seconds. A longer period saves CPU time, but dates lines less exactly.
         """
         with self._lock:
-            if coarse:
-                self._coarse_streams.add(stream)
+            self._read_periods_s[stream] = period_s
             self._streams[stream] = (path, offset)
             self._processed[stream] = offset
             self.received.setdefault(stream, 0)
-        self.request("tail", deadline_s, stream=stream, path=path, offset=offset, coarse=coarse).expect()
+        self.request("tail", deadline_s, stream=stream, path=path, offset=offset, period_s=period_s).expect()
 
     def catch_up(self, deadline_s: float) -> None:
         """Wait until the lines and events that were received so far have been delivered. Raises HostError."""
@@ -412,7 +414,7 @@ class Injector:
                 waiting = [self._pending[number] for number in sorted(self._pending)]
                 self._process = process
             for stream, (path, offset) in streams.items():
-                fields = {"stream": stream, "path": path, "offset": offset, "coarse": stream in self._coarse_streams}
+                fields = {"stream": stream, "path": path, "offset": offset, "period_s": self._read_periods_s[stream]}
                 self._transmit(process, self.prepare({"do": "tail", **fields}))
             for pending in waiting:
                 self._transmit(process, pending)

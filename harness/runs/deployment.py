@@ -49,6 +49,7 @@ from onethrone.harness.systems.members import REFUSED, ServerAccess
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import Request
 from onethrone.nemesis.injector.actions import STEP_DOWN_S
+from onethrone.nemesis.injector.file_streams import READ_PERIOD_S
 from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S
 
 LOG = logging.getLogger(__name__)
@@ -68,8 +69,26 @@ INIT_GRACE_S = 10.0
 WATCH_HEALTH_S = 1200.0
 """The longest time for which services get extra health checks. A live cluster may stay in full recovery for hours."""
 
+READS_PER_DETECTION = 250
+"""How often a server's log is read in the time that the system needs to detect a failed leader.
+
+A line without a usable timestamp is dated by these reads. A system that takes half a minute to fail over gains nothing
+from fifty reads a second, which would be most of the CPU time of its injectors.
+"""
+LOG_PERIOD_MAX_S = 0.1
+"""The most seconds between two reads of a server's log."""
+SERVICE_LOG_PERIOD_S = 0.25
+"""Seconds between two reads of a service's log, from which no op comes."""
+
 QUOTED_BYTES = 2000
 """How much of the end of a command's standard error is quoted."""
+
+
+def log_period_s(detect_s: float, *, has_candidates: bool) -> float:
+    """Returns the seconds between two reads of a server's log, for a system with this `Timing.detect_s`."""
+    if has_candidates:  # even a short overlap of two lease holders is a violation
+        return READ_PERIOD_S
+    return min(max(READ_PERIOD_S, detect_s / READS_PER_DETECTION), LOG_PERIOD_MAX_S)
 
 
 class Deployment:
@@ -90,6 +109,7 @@ class Deployment:
         self._cluster = cluster
         self._monitor = monitor
         self._candidates = run.candidates
+        self._log_period_s = log_period_s(system.profile().timing.detect_s, has_candidates=bool(run.candidates))
         self._stop_s, step_down_s = (
             max(FAST_WAIT_MIN_S, wait_s / plan.time.speedup) for wait_s in (DEFAULT_STOP_S, STEP_DOWN_S)
         )
@@ -301,12 +321,14 @@ class Deployment:
     def _stream_logs(self) -> None:
         """Tells the injectors to start streaming the logs of servers and services, and candidates' heartbeats."""
         for host, server in self.installation.servers.items():
-            self._injectors[host].tail(EVENTS, self.intake.log_path(host))
+            self._injectors[host].tail(EVENTS, self.intake.log_path(host), period_s=self._log_period_s)
             if heartbeat := server.heartbeat:
                 self._injectors[host].tail(HEARTBEATS, f"{self.installation.directory}/{heartbeat.path}")
         for host in self._cluster.services:
             path = self.installation.specs[host].parser().path
-            self._injectors[host].tail(SERVICE_LOG, f"{self.installation.directory}/{path}", coarse=True)
+            self._injectors[host].tail(
+                SERVICE_LOG, f"{self.installation.directory}/{path}", period_s=SERVICE_LOG_PERIOD_S
+            )
 
     def init(self) -> None:
         """Runs the `ServerSpec.init` commands that form the cluster, if the system has any. Raises HarnessError."""

@@ -63,12 +63,15 @@ class CpuWaitMeter:
 
 def take_sample(pids: Collection[int]) -> Sample:
     """Reads the counters of these processes. Any that exit meanwhile are skipped."""
-    threads = {}
+    threads, process_ticks = {}, []
     for pid in pids:
-        for thread in linux.thread_ids(pid):
+        ticks, thread_count = linux.cpu_ticks_and_threads(pid)
+        process_ticks.append(ticks)
+        thread_ids = linux.thread_ids(pid) if thread_count > 1 else [pid]  # a listing costs more than a read
+        for thread in thread_ids:
             if counters := linux.read_proc_file("/proc/%d/task/%d/schedstat" % (pid, thread)).split():
                 threads[thread] = ThreadTimes(int(counters[0]), int(counters[1]))
-    return Sample(time.monotonic_ns(), threads, [linux.total_cpu_ticks(pid) for pid in pids])
+    return Sample(time.monotonic_ns(), threads, process_ticks)
 
 
 def wait_between(before: Sample, after: Sample) -> dict[str, int] | None:

@@ -34,7 +34,7 @@ from typing import Any, Callable
 from onethrone.nemesis.injector import PROTOCOL, cpu_wait
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
-from onethrone.nemesis.injector.file_streams import FileStream
+from onethrone.nemesis.injector.file_streams import READ_PERIOD_S, FileStream
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.network import net
 from onethrone.nemesis.injector.operations import HostOperations
@@ -53,20 +53,18 @@ UNPROCESSED_MAX_BYTES = 8 << 20
 """Stop reading a stream while the controller has yet to process this much of it."""
 DISCONNECT_BYTES = 16 << 20
 """Close the connection when more than this waits to be sent."""
-TAIL_PERIOD_S = 0.02
-"""Seconds between two reads of the streamed files. A slow host reads less often."""
-COARSE_TAIL_PERIOD_S = 0.1
-"""Replaces TAIL_PERIOD_S while all streams are coarse and no trigger is armed, as on the host of a service."""
-SILENCE_PERIOD_S = 0.1
+SILENCE_PERIOD_S = 0.5
 """Maximum seconds between two checks of whether the controller has gone silent."""
 DISK_PERIOD_S = 0.5
 """Seconds between two scans for new folders with watched files."""
-STARVATION_PERIOD_S = 0.1
-"""Seconds between two checks of whether the host is short of CPU time."""
+STARVATION_PERIOD_S = 0.5
+"""Seconds between two checks of whether the thread that detects CPU starvation is itself overdue."""
 PEERS_PERIOD_S = 1.0
 """Seconds between two scans for new network peers."""
 RESTART_PERIOD_S = 0.1
 """Seconds between two checks for servers that are due to be restarted, or for a health check."""
+IDLE_PERIOD_S = 0.25
+"""Replaces RESTART_PERIOD_S while no server needs such checks, as on the host of a running service."""
 HEAL_AGAIN_S = 1.0
 """Seconds before the next attempt to undo faults that could not be undone."""
 AHEAD_MAX_NS = 1_000_000_000
@@ -121,7 +119,11 @@ class Daemon:
         self.running = True
         self.host = Host(folder, self.notify, self.later, self.update_watchdog)
         self.operations = HostOperations(self.host)
-        self.starvation = StarvationMonitor()
+        self._wakeup_read, self._wakeup_write = socket.socketpair()
+        """A signal or another thread wakes the event loop by writing to this pair of sockets."""
+        for end in (self._wakeup_read, self._wakeup_write):
+            end.setblocking(False)
+        self.starvation = StarvationMonitor(on_event=self._wake_up)
         self._cpu_wait = cpu_wait.CpuWaitMeter()
 
     # ---- the loop --------------------------------------------------------------------------------------------------
@@ -130,15 +132,12 @@ class Daemon:
         """Runs the event loop until the daemon is told to exit. Then undoes all faults and kills our servers."""
         self.listener.setblocking(False)
         self.selector.register(self.listener, selectors.EVENT_READ, self._accept)
-        wakeup_read, wakeup_write = socket.socketpair()
-        for end in (wakeup_read, wakeup_write):
-            end.setblocking(False)
-        signal.set_wakeup_fd(wakeup_write.fileno(), warn_on_full_buffer=False)
+        signal.set_wakeup_fd(self._wakeup_write.fileno(), warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)  # only a signal with a handler writes to the wakeup socket
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self._stop)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
-        self.selector.register(wakeup_read, selectors.EVENT_READ, lambda: self._on_signal(wakeup_read))
+        self.selector.register(self._wakeup_read, selectors.EVENT_READ, self._on_wakeup)
         if self.host.triggers.fd >= 0:
             self.selector.register(self.host.triggers.fd, selectors.EVENT_READ, self.host.triggers.changed)
         if self.host.state_files.fd >= 0:
@@ -149,7 +148,7 @@ class Daemon:
         self._every(DEADLINES.scaled(cpu_wait.SAMPLE_PERIOD_S), self._watch_cpu_wait)
         self._every(DISK_PERIOD_S, self.host.state_files.scan)
         self._every(PEERS_PERIOD_S, self._watch_peers)
-        self._every(RESTART_PERIOD_S, self._restart_servers)
+        self._restart_servers()
         try:
             while self.running:
                 self._run_once()
@@ -195,11 +194,17 @@ class Daemon:
         """Makes the event loop exit. Also serves as the handler for SIGTERM and SIGINT."""
         self.running = False
 
-    def _on_signal(self, wakeup_read: socket.socket) -> None:
-        """Empties the signal wakeup socket, and checks whether a server has exited."""
+    def _wake_up(self) -> None:
+        """Makes the event loop call `_on_wakeup`. Any thread may call this."""
+        with contextlib.suppress(BlockingIOError):  # many wakeups are pending already
+            self._wakeup_write.send(b".")
+
+    def _on_wakeup(self) -> None:
+        """Empties the wakeup socket, and reports a server's exit or CPU starvation, if there is any."""
         with contextlib.suppress(BlockingIOError):
-            wakeup_read.recv(4096)
+            self._wakeup_read.recv(4096)
         self.host.reap()
+        self._report_starvation()
 
     def _watch_silence(self) -> None:
         """Checks periodically for how long the controller has been silent.
@@ -240,6 +245,8 @@ class Daemon:
 
     def _restart_servers(self) -> None:
         """Looks periodically for exited servers and children, runs health checks, and does due restarts."""
+        is_idle = bool(self.host.servers) and all(server.is_idle for server in self.host.servers.values())
+        self._next_period(IDLE_PERIOD_S if is_idle else RESTART_PERIOD_S, self._restart_servers)
         self.host.reap()  # no signal announces the end of a process that has lost its guardian
         for server in self.host.servers.values():
             server.check_health()
@@ -437,13 +444,19 @@ class Daemon:
         return {"protocol": PROTOCOL, "pid": os.getpid(), **self.operations.status()}
 
     def _tail(self, request: dict[str, Any]) -> Operation:
-        """Handles `tail`: starts to stream the file at `path` to the controller, from byte `offset` on."""
+        """Handles `tail`: starts to stream the file at `path` to the controller, from byte `offset` on.
+
+        The file is read every `period_s` seconds, or as often as another stream is. A slow host reads less often.
+        """
         yield from ()
         stream, path, offset = request.get("stream"), request.get("path"), request.get("offset", 0)
         if not isinstance(stream, str) or not isinstance(path, str) or not isinstance(offset, int) or offset < 0:
             raise Refused("a tail request needs a stream, a path and a non-negative offset")
+        period_s = request.get("period_s", READ_PERIOD_S)
+        if not isinstance(period_s, (int, float)) or not READ_PERIOD_S <= period_s <= 1:
+            raise Refused("period_s: %r is not between %g and 1" % (period_s, READ_PERIOD_S))
         if self.connection is not None:
-            self.connection.tails[stream] = FileStream(stream, path, offset, bool(request.get("coarse")))
+            self.connection.tails[stream] = FileStream(stream, path, offset, period_s)
             self.connection.processed.pop(stream, None)
         return {}
 
@@ -592,9 +605,10 @@ class Daemon:
 
     def _read_tails(self) -> None:
         """Polls the triggers and sends the new lines of all streamed files, periodically."""
-        tails = self.connection.tails.values() if self.connection is not None else ()
-        is_coarse = bool(tails) and all(tail.is_coarse for tail in tails) and not self.host.triggers.faults
-        self._next_period(DEADLINES.scaled(COARSE_TAIL_PERIOD_S if is_coarse else TAIL_PERIOD_S), self._read_tails)
+        period_s = READ_PERIOD_S
+        if self.connection is not None and self.connection.tails and not self.host.triggers.faults:
+            period_s = min(tail.period_s for tail in self.connection.tails.values())
+        self._next_period(DEADLINES.scaled(period_s), self._read_tails)
         self.host.triggers.poll()
         self._read_tails_once()
 

@@ -17,6 +17,8 @@ import os
 import time
 from typing import Any, Union
 
+READ_PERIOD_S = 0.02
+"""Seconds between two reads of a stream, unless the controller asks for a longer period."""
 LINE_MAX_BYTES = 256 << 10
 """Maximum length of a line, and number of bytes that are read at once."""
 SEARCHED_MAX_BYTES = 64 << 20
@@ -30,11 +32,11 @@ Line = Union[str, dict[str, str]]
 class FileStream:
     """Reads the lines that are appended to the file at `path`, from byte `offset` on. `stream` is its name.
 
-    A stream that `is_coarse` may be read less often, because nothing depends on exactly when its lines appeared.
+    The stream should be read every `period_s` seconds, which is how precisely we then know when a line appeared.
     """
 
-    def __init__(self, stream: str, path: str, offset: int, is_coarse: bool = False) -> None:
-        self.is_coarse = is_coarse
+    def __init__(self, stream: str, path: str, offset: int, period_s: float = READ_PERIOD_S) -> None:
+        self.period_s = period_s
         self.stream = stream
         self.path = path
         self.offset = offset

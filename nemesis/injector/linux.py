@@ -195,10 +195,15 @@ def cpu_ticks(pid: int, thread: int) -> int:
     return sum(map(int, fields[11:13]))  # utime and stime
 
 
-def total_cpu_ticks(pid: int) -> int:
-    """Returns the CPU time of a process and its reaped children in clock ticks, or 0 if it is gone."""
-    fields = _stat("/proc/%d/stat" % pid) or []
-    return sum(map(int, fields[11:15]))  # utime, stime, cutime and cstime
+def cpu_ticks_and_threads(pid: int) -> tuple[int, int]:
+    """Returns the CPU time of a process and its reaped children in clock ticks, and its number of threads.
+
+    Both are 0 if the process is gone.
+    """
+    fields = _stat("/proc/%d/stat" % pid)
+    if fields is None:
+        return 0, 0
+    return sum(map(int, fields[11:15])), int(fields[17])  # utime, stime, cutime and cstime; num_threads
 
 
 def run(*command: str, deadline_s: float | None = None) -> str:

@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import threading
 import time
-from typing import Any
+from typing import Any, Callable
 
 PERIOD_S = 0.05
 """Seconds between two wakeups. Twenty per second use less than a thousandth of a core."""
@@ -86,9 +86,13 @@ class WakeupTracker:
 
 
 class StarvationMonitor:
-    """Detects CPU starvation in a background thread, from its creation until the process exits."""
+    """Detects CPU starvation in a background thread, from its creation until the process exits.
 
-    def __init__(self) -> None:
+    That thread calls `on_event` whenever it has a new event for `pop_events`.
+    """
+
+    def __init__(self, on_event: Callable[[], None]) -> None:
+        self._on_event = on_event
         self._lock = threading.Lock()
         self._wakes = WakeupTracker(time.monotonic_ns())
         self._events: list[Event] = []
@@ -99,7 +103,10 @@ class StarvationMonitor:
         while True:
             time.sleep(PERIOD_S)
             with self._lock:
-                self._record(self._wakes.wake(time.monotonic_ns()))
+                event = self._wakes.wake(time.monotonic_ns())
+                self._record(event)
+            if event is not None:
+                self._on_event()
 
     def _record(self, event: Event | None) -> None:
         """Queues the event for `pop_events`, unless it is None."""

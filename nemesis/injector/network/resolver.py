@@ -26,13 +26,13 @@ A host runs a copy of this one file as a program, so it must import nothing else
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import socket
 import struct
 import sys
 import time
-import traceback
 from collections.abc import Mapping
 from typing import Any, NamedTuple, NoReturn
 
@@ -130,18 +130,27 @@ def _pack_name(name: str) -> bytes:
 
 
 def read(path: str) -> dict[str, Any]:
-    """Returns the JSON object in one of the resolver's files, or {} if the file is missing or invalid."""
+    """Returns the JSON object in one of the resolver's files, or {} if the file is missing or invalid.
+
+    Do not change the result: it is shared with other calls that find the same content.
+    """
     try:
-        with open(path, encoding="ascii") as file:
-            return dict(json.load(file))
+        with open(path, "rb", buffering=0) as file:
+            return _parse(file.readall())
     except (OSError, ValueError, TypeError):
         return {}
 
 
+@functools.lru_cache(maxsize=32)
+def _parse(content: bytes) -> dict[str, Any]:
+    """Parses a JSON object. The cache helps because a server that cannot connect looks up names all the time."""
+    return dict(json.loads(content))
+
+
 def write(path: str, content: Mapping[str, Any]) -> None:
     """Atomically replaces one of the resolver's files with `content` as JSON. Raises OSError."""
-    with open(path + ".new", "w", encoding="ascii") as file:
-        json.dump(content, file)
+    with open(path + ".new", "wb") as file:
+        file.write(json.dumps(content).encode())
     os.replace(path + ".new", path)
 
 
@@ -232,6 +241,8 @@ class LabResolver:
             try:
                 self.step()
             except Exception:  # noqa: BLE001 - such as a file of a wrong shape
+                import traceback  # imported late, to keep each start of a host fast
+
                 with contextlib.suppress(OSError), open(os.path.join(self._folder, ERROR), "w") as file:
                     traceback.print_exc(file=file)
                 time.sleep(RECHECK_S)

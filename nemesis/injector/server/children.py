@@ -31,6 +31,11 @@ SCAN_S = 0.5
 """Seconds between searches for new children."""
 RECHECK_SCANS = 10
 """After this many searches, sockets that did not serve are looked up again, because one may have begun to listen."""
+YOUNG_SCANS, OLD_EVERY_SCANS = 20, 4
+"""A child that has not served in its first YOUNG_SCANS searches is inspected only in every OLD_EVERY_SCANS-th search.
+
+Most such children are background workers that never serve, and listing their descriptors is most of a search's cost.
+"""
 FOLLOW_S = 3.0
 """Seconds that a wrapper may need to exit after its child."""
 CHILDREN_MAX = 200
@@ -49,6 +54,13 @@ class _Child(NamedTuple):
     pidfd: int | None
 
 
+class _Unwatched(NamedTuple):
+    """A child that does not serve: the number of the search that first found it, and its sockets' inodes."""
+
+    first_scan: int
+    sockets: set[str]
+
+
 class Children:
     """Watches the serving children of a server, from one start of the server to its exit."""
 
@@ -61,6 +73,8 @@ class Children:
         self._looked_up: dict[linux.Identity, set[str]] = {}
         """The unwatched children's sockets when we last read the host's socket tables, which takes milliseconds."""
         self._recheck_at = 0.0
+        self._scans = 0
+        self._unwatched: dict[linux.Identity, _Unwatched] = {}
         self._codes: list[int | None] = []
         self._deaths: list[dict[str, Any]] = []
 
@@ -96,9 +110,11 @@ class Children:
     def _scan(self) -> None:
         """Starts to watch each new child that listens on a port or holds an accepted connection."""
         self._scan_at, self._offsets = time.monotonic() + SCAN_S, (self._offsets[1], self._output_size())
+        self._scans += 1
         members = {process.identity for process in self._tree.observed_members()}
         unwatched = members.difference(self._watched, [self._tree.first])
-        held = {process: inodes for process in unwatched if (inodes := sockets.held_by(process.pid))}
+        self._unwatched = {process: self._inspect(process) for process in unwatched}
+        held = {process: child.sockets for process, child in self._unwatched.items() if child.sockets}
         if not held or (held == self._looked_up and time.monotonic() < self._recheck_at):
             return
         self._looked_up, self._recheck_at = held, time.monotonic() + RECHECK_SCANS * SCAN_S
@@ -111,6 +127,13 @@ class Children:
                 self._watched[process] = _Child(program, bool(inodes & listening), pidfd)
                 if not program and not linux.alive(process):  # it ended during this scan, so its status may be lost
                     self._forget(process)
+
+    def _inspect(self, process: linux.Identity) -> _Unwatched:
+        """Returns an unwatched child with its sockets. For an old child, they may be those of an earlier search."""
+        child = self._unwatched.get(process, _Unwatched(self._scans, set()))
+        if self._scans - child.first_scan > YOUNG_SCANS and self._scans % OLD_EVERY_SCANS:
+            return child
+        return _Unwatched(child.first_scan, sockets.held_by(process.pid))
 
     def _note_death(self, process: linux.Identity) -> None:
         """Stops watching a dead child, and queues a `child-exited` event unless its exit was normal."""

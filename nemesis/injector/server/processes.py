@@ -394,6 +394,12 @@ class ServerProcess:
             return restarts_max <= 0 or self.own_exits <= restarts_max
         return bool(policy != "no")
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether this is a running service with no health check or container to poll."""
+        is_plain_service = bool(self.definition.get("service")) and not self.definition.get("container")
+        return is_plain_service and self.proc is not None and self.health is None
+
     def check_health(self) -> None:
         """Advances the health check, or cancels it if the server is down. Call this several times a second."""
         if self.health is not None and self.proc is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import ipaddress
 import os
 import re
@@ -21,7 +22,9 @@ _NO_OWNER = "0"
 """The inode of a connection that its process has closed."""
 _TCP_OPENED = re.compile(rb"\nTcp:(?: -?\d+){4}( \d+ \d+)")
 """Matches ActiveOpens and PassiveOpens in /proc/net/snmp."""
-_TCP_IN_USE = re.compile(rb"TCP6?: inuse (\d+)")
+_UDP_SENT = re.compile(rb"\nUdp:(?: \d+){3} (\d+)")
+"""Matches OutDatagrams in /proc/net/snmp."""
+_IN_USE = re.compile(rb"(?:TCP|UDP)6?: inuse (\d+)")
 
 
 def rows(protocol: str, folder: str = "/proc/net") -> Iterator[list[str]]:
@@ -37,16 +40,17 @@ def rows(protocol: str, folder: str = "/proc/net") -> Iterator[list[str]]:
                     yield fields
 
 
-def tcp_activity() -> list[bytes] | None:
-    """Returns counters that change when a TCP socket connects, listens or closes, or None if the kernel has none.
+def activity() -> list[bytes] | None:
+    """Returns counters that change when a socket connects, listens or closes, or None if the kernel has none.
 
     They are cheap to read. For `rows`, the kernel searches a hash table of the whole machine, which takes milliseconds.
     """
     counters = b"".join(linux.read_proc_file("/proc/net/" + name) for name in ("snmp", "sockstat", "sockstat6"))
     opened = _TCP_OPENED.search(counters)
-    return [opened[1], *_TCP_IN_USE.findall(counters)] if opened else None
+    return [opened[1], *_UDP_SENT.findall(counters), *_IN_USE.findall(counters)] if opened else None
 
 
+@functools.lru_cache(maxsize=PEERS_MAX)
 def address(end: str) -> ipaddress._BaseAddress:
     """Returns the IP address of an endpoint from /proc/net, such as 127.0.0.1 for "0100007F:1B59"."""
     words = [int(end[at : at + 8], 16) for at in range(0, end.index(":"), 8)]
@@ -103,8 +107,7 @@ class Peers:
         self._ports: set[int] = set()
         """The ports on which somebody has ever listened."""
         self._seen: set[SocketPeer] = set()
-        self._tcp_activity: list[bytes] | None = None
-        self._tcp_rows: list[list[str]] = []
+        self._activity: list[bytes] | None = None
         self._earlier = {(row[_LOCAL], row[_REMOTE]) for row in rows("tcp") if row[_INODE] == _NO_OWNER}
 
     def new(self, client_ports: Collection[int], server_sockets: Callable[[], set[str]]) -> list[SocketPeer]:
@@ -115,10 +118,10 @@ class Peers:
                 be ours, unless the server has it open.
             server_sockets: Returns the inodes of the sockets that the server has open.
         """
-        activity = tcp_activity()
-        if activity is None or activity != self._tcp_activity:
-            self._tcp_activity, self._tcp_rows = activity, list(rows("tcp"))
-        table = [*self._tcp_rows, *rows("udp")]
+        before, self._activity = self._activity, activity()
+        if before is not None and before == self._activity:
+            return []
+        table = [*rows("tcp"), *rows("udp")]
         self._ports.update(port(row[_LOCAL]) for row in table if row[_STATE] == _LISTENING)
         self._earlier &= {(row[_LOCAL], row[_REMOTE]) for row in table}
         of_server = server_sockets() if client_ports else set()

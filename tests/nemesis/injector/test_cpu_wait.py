@@ -72,7 +72,7 @@ def test_a_real_process_beside_busy_loops_waits_whenever_it_does_not_run(script:
         spawn(SPIN)
     pid = spawn(script)
     before = take_sample([pid])
-    wait_for(lambda: linux.total_cpu_ticks(pid) - before.process_ticks[0] >= 10, "it has had some CPU time")
+    wait_for(lambda: linux.cpu_ticks_and_threads(pid)[0] - before.process_ticks[0] >= 10, "it has had some CPU time")
     report = wait_between(before, take_sample([pid]))
     assert report is not None
     # How much CPU time it gets is up to the scheduler.  But it never sleeps, so it has waited for the rest.
@@ -83,6 +83,6 @@ def test_a_stopped_process_does_not_wait_for_a_cpu(spawn: Spawn) -> None:
     rival, pid = spawn(SPIN), spawn(SPIN)
     os.kill(pid, signal.SIGSTOP)
     wait_for(lambda: linux.states_of([pid]) == ["T"], "it has stopped")
-    before, rival_ticks = take_sample([pid]), linux.total_cpu_ticks(rival)
-    wait_for(lambda: linux.total_cpu_ticks(rival) > rival_ticks + 5, "the other one has run")
+    before, rival_ticks = take_sample([pid]), linux.cpu_ticks_and_threads(rival)[0]
+    wait_for(lambda: linux.cpu_ticks_and_threads(rival)[0] > rival_ticks + 5, "the other one has run")
     assert wait_between(before, take_sample([pid])) is None

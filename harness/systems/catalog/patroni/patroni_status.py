@@ -7,7 +7,6 @@ may be frozen.  Nor does it need a connection, of which the server may have none
 
 from __future__ import annotations
 
-import contextlib
 import os
 import sys
 import time
@@ -18,9 +17,9 @@ WAIT_S = 4.0
 
 
 def read(path: str) -> str:
-    """Returns the content of a text file."""
-    with open(path, encoding="utf-8", errors="replace") as file:
-        return file.read()
+    """Returns the content of a text file. Each poll reads dozens, and text mode would take twice as long."""
+    with open(path, "rb", buffering=0) as file:
+        return file.readall().decode(errors="replace")
 
 
 def processes() -> dict[str, str]:
@@ -82,9 +81,10 @@ def role() -> str:
 def answer() -> str:
     """Returns the server's role, trying again if a process exits meanwhile, or "unknown" after three attempts."""
     for _ in range(3):
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        try:
             return role()
-        time.sleep(0.05)
+        except (FileNotFoundError, ProcessLookupError):
+            time.sleep(0.05)
     return "unknown"
 
 

@@ -156,3 +156,29 @@ def test_a_child_that_ends_during_the_scan_is_not_reported(tmp_path: Path, monke
     finally:
         list(server.end("kill"))
     assert "child-exited" not in events
+
+
+def test_a_child_that_begins_to_listen_late_in_its_life_is_watched(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(children, "SCAN_S", 0)
+    waits = "import os, time\nwhile not os.path.exists('listen'):\n    time.sleep(0.01)"
+    child = waits + CHILD.format(listens=True, number=9)
+    definition = {"argv": ["sh", "-c", '"$0" -Sc "$1"; exec sleep 600', sys.executable, child], "cwd": str(tmp_path)}
+    events: list[str] = []
+    server = ServerProcess(str(tmp_path), check_definition(definition), lambda f, **_: events.append(f))
+    list(server.start())
+    try:
+        wait_for(lambda: len(server.pids()) == 2, "the child's start")
+        for _ in range(2 * children.YOUNG_SCANS):
+            server.check_children()
+        (tmp_path / "listen").touch()
+        wait_for((tmp_path / "ready").exists, "the child's listener")
+        for _ in range(children.OLD_EVERY_SCANS):
+            server.check_children()
+        (tmp_path / "go").touch()
+        wait_for(lambda: len(server.pids()) == 1, "the child's death")
+        server.check_children()
+    finally:
+        list(server.end("kill"))
+    assert "child-exited" in events

@@ -28,3 +28,12 @@ def test_a_connection_that_opens_and_closes_between_two_looks_is_found() -> None
         with socket.create_connection(listener.getsockname(), source_address=(address, 0)):
             listener.accept()[0].close()
         assert (address, True, False) in peers.new((), set)
+
+
+def test_a_udp_peer_is_found_although_no_tcp_connection_has_changed() -> None:
+    address = f"127.8.{os.getpid() // 256 % 256}.{os.getpid() % 256}"
+    peers = Peers()
+    peers.new((), set)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.connect((address, 9))
+        assert (address, False, False) in peers.new((), set)
