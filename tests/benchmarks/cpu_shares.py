@@ -82,6 +82,8 @@ class Process:
     parent: Process | None
     counted_reaped_ticks: int = 0
     """The CPU time of its dead children that we have counted, under their own names or as short-lived children."""
+    short_lived_ticks: int = 0
+    """The part of that time that we have counted as short-lived children."""
 
 
 class Meter:
@@ -130,7 +132,9 @@ class Meter:
         program = identify(pid, parent, before)
         process = before or Process(Stat(stat.parent, stat.started, 0, 0), program, parent)
         self.ticks[program.part, program.name] += stat.own_ticks - process.stat.own_ticks
-        unseen_ticks = max(0, stat.reaped_ticks - process.counted_reaped_ticks)
+        # A sample may see a child both alive and reaped. The next sample takes that time back from its parent.
+        unseen_ticks = max(-process.short_lived_ticks, stat.reaped_ticks - process.counted_reaped_ticks)
+        process.short_lived_ticks += unseen_ticks
         self.ticks[program.children_part, f"short-lived children of {program.name}"] += unseen_ticks
         process.stat, process.program, process.parent = stat, program, parent
         process.counted_reaped_ticks += unseen_ticks

@@ -1,7 +1,7 @@
 """The DNS resolver of a lab host. It runs in the host's process 1, listens on loopback, and never forwards a query.
 
 A name maps to hosts, and each host has one address. The lab gives each host two names, `n1` and `n1.lab.internal`. A
-run adds names and faults as JSON files in `FOLDER`, which the resolver reads for each query:
+run adds names and faults as JSON files in `FOLDER`, which the resolver reads again after each change:
 
     records     {"names": {"etcd1": ["n1"], "etcd": ["n1", "n2"]}, "addresses": {"n2": "10.42.0.102"}}
     f3.fault    {"hosts": ["n2"], "answer": "stale", "addresses": {"n2": "10.42.0.2"}}
@@ -26,7 +26,6 @@ A host runs a copy of this one file as a program, so it must import nothing else
 from __future__ import annotations
 
 import contextlib
-import functools
 import json
 import os
 import socket
@@ -54,6 +53,8 @@ WAITING_MAX = 1000
 """Maximum number of slow answers that wait. Further queries get none."""
 RECHECK_S = 0.02
 """Seconds between two checks of whether a slow answer is due."""
+SETTLED_NS = 100_000_000
+"""File timestamps are coarse, so a folder that changed more recently than this may change again unnoticed."""
 
 _HEADER = struct.Struct("!6H")
 _RECORD = struct.Struct("!HHHIH")
@@ -130,27 +131,18 @@ def _pack_name(name: str) -> bytes:
 
 
 def read(path: str) -> dict[str, Any]:
-    """Returns the JSON object in one of the resolver's files, or {} if the file is missing or invalid.
-
-    Do not change the result: it is shared with other calls that find the same content.
-    """
+    """Returns the JSON object in one of the resolver's files, or {} if the file is missing or invalid."""
     try:
-        with open(path, "rb", buffering=0) as file:
-            return _parse(file.readall())
+        with open(path, encoding="ascii") as file:
+            return dict(json.load(file))
     except (OSError, ValueError, TypeError):
         return {}
 
 
-@functools.lru_cache(maxsize=32)
-def _parse(content: bytes) -> dict[str, Any]:
-    """Parses a JSON object. The cache helps because a server that cannot connect looks up names all the time."""
-    return dict(json.loads(content))
-
-
 def write(path: str, content: Mapping[str, Any]) -> None:
     """Atomically replaces one of the resolver's files with `content` as JSON. Raises OSError."""
-    with open(path + ".new", "wb") as file:
-        file.write(json.dumps(content).encode())
+    with open(path + ".new", "w", encoding="ascii") as file:
+        file.write(json.dumps(content))
     os.replace(path + ".new", path)
 
 
@@ -234,6 +226,8 @@ class LabResolver:
         self._socket, self._addresses, self._folder = sock, addresses, folder
         self._waiting: list[tuple[float, DnsQuery, Any]] = []
         """Each query that has no answer yet, with the time at which it came and its sender."""
+        self._cached: tuple[int, Zone] | None = None
+        """The folder's modification time, and the zone that was read from it."""
 
     def serve(self) -> NoReturn:
         """Answers queries forever. Exceptions go to the ERROR file, because an exit would end the whole host."""
@@ -255,7 +249,7 @@ class LabResolver:
         except socket.timeout:
             packet, sender = b"", None
         waiting, self._waiting = self._waiting, []
-        zone, query, now = Zone(self._folder, self._addresses), parse_query(packet), time.monotonic()
+        zone, query, now = self._current_zone(), parse_query(packet), time.monotonic()
         if query is not None:
             waiting.append((now, query, sender))
             if query.type == A and sender[0] != PROBE_ADDRESS:
@@ -268,6 +262,18 @@ class LabResolver:
                 with contextlib.suppress(OSError):  # the sender's address may be gone
                     self._socket.sendto(reply, sender)
         del self._waiting[WAITING_MAX:]
+
+    def _current_zone(self) -> Zone:
+        """Returns the names and faults, reading the files only if one was added, replaced or removed.
+
+        A server that cannot connect to a peer may look up its name hundreds of times a second.
+        """
+        now_ns, modified_ns = time.time_ns(), os.stat(self._folder).st_mtime_ns
+        if self._cached is not None and self._cached[0] == modified_ns:
+            return self._cached[1]
+        zone = Zone(self._folder, self._addresses)
+        self._cached = (modified_ns, zone) if now_ns - modified_ns > SETTLED_NS else None
+        return zone
 
 
 def _count(zone: Zone, name: str) -> None:

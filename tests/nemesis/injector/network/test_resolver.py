@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import struct
 from collections.abc import Iterator
@@ -96,6 +97,18 @@ def test_overlapping_faults_give_the_worst_answer_and_a_slow_one_comes_when_its_
     assert host.ask("n1") == (NOERROR, ["10.42.0.1"])
     (host.folder / "b.fault").unlink()
     assert resolver.parse_reply(host.receive() or b"") == (7, NOERROR, ["10.42.0.254"])
+
+
+@pytest.mark.parametrize("was_quiet", [True, False])
+def test_the_next_lookup_sees_a_change(host: Host, was_quiet: bool) -> None:
+    """A change soon after another one may leave the folder's modification time as it was."""
+    modified_ns = 0 if was_quiet else 2**62
+    os.utime(host.folder, ns=(0, modified_ns))
+    assert host.ask("my_db.1") == (NOERROR, ["10.42.0.2"])
+    host.put("f1.fault", hosts=["n2"], answer="nxdomain")
+    if not was_quiet:
+        os.utime(host.folder, ns=(0, modified_ns))
+    assert host.ask("my_db.1") == (NXDOMAIN, [])
 
 
 def test_a_slow_answer_comes_by_itself(host: Host) -> None:
