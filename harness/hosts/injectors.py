@@ -5,6 +5,7 @@
         injectors.send_all(requests(resolved, addresses), deadline_s=20)      # on all hosts at one instant
 
 A single thread sends the heartbeats to all hosts. They keep the faults active, and measure the hosts' clocks.
+The hosts of supporting services get fewer heartbeats, because each one wakes several processes.
 `send_all` serializes every request before it sends the first, and gives all hosts the same start time, a few
 milliseconds in the future.
 """

@@ -23,8 +23,8 @@ Each of these rules comes from a real failure (paramiko 5.1, OpenSSH 9.2), and i
 7.  An unknown or changed host key is refused.
 8.  Either we follow the OpenSSH config (`config.py`, `login.py`, `host_keys.py`), or `ssh` itself connects
     (`openssh.py`). Everything else is the same for both transports.
-9.  An upload goes to a temporary file, which is synced and renamed. It is skipped if the host already has the file, and
-    retried if the connection is lost.
+9.  An upload goes to a temporary file, which is synced and renamed. A file that the host already has is left in
+    place, and is not even sent unless it is small. An upload is retried if the connection is lost.
 10. What a login shell prints (an `echo` in .bashrc) is not part of a command's output: a marker separates the two, and
     `exec` prevents output afterward. Files are transferred by commands too, because such a shell breaks SFTP.
 11. The timeouts of logins, commands and transfers assume a fast host, and are multiplied by the host's `slowness` once
