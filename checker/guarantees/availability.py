@@ -77,6 +77,11 @@ def deadline_ns(run: RunOp) -> int:
     return max(run.convergence_ns, round((run.deadlines.availability_s or 0) * 1e9)) + run.client_timeout_ns
 
 
+def longest_pause_ns(run: RunOp) -> int:
+    """Returns how long clients may pause after a failed write, and still count as trying."""
+    return max(run.client_timeout_ns, run.convergence_ns // 3)
+
+
 def recent_ns(run: RunOp) -> int:
     """Returns how long before the end of a recovery phase the last acknowledged write may have happened."""
     return max(run.client_timeout_ns, RECENT_NS)
@@ -218,7 +223,7 @@ def _idle_times(table: Table, since: int, until: int) -> Iterator[Uncertainty]:
     for op in members.changes(table).invokes.values():
         if since < op.time < until:
             yield Uncertainty(CHANGING, ("wait",), op.time, op.time + 1)
-    pause_ns = max(table.run.client_timeout_ns, table.run.convergence_ns // 3)
+    pause_ns = longest_pause_ns(table.run)
     failures = _failures(table, since - 1, until)  # a client may try again in the instant of the last acknowledgement
     padded = Intervals((one.since, one.until + pause_ns) for one in failures if one.counts)
     trying = Intervals((start, end - pause_ns) for start, end in padded)

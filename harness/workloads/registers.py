@@ -83,8 +83,6 @@ APPEND_TURNS, APPEND_PERIOD_S_MIN = 5, 0.5
 """The time between an appender's operations, in turns to write, and in seconds at least."""
 RETRY_TURNS = 2.5
 """At a low rate, the tries of a write that fails are this many turns apart: 0.5 s at `GENTLE_RATE_PER_S`."""
-RESTART_PERIOD_S = 0.5
-"""Minimum seconds between the tries of a `CostlyClients` worker whose outcomes are unknown: each needs a new driver."""
 REST_S_MAX = 8.0
 """Maximum number of seconds between a writer's tries, while its server fails and others commit values."""
 NOTABLE_SHARE = 0.8
@@ -337,17 +335,13 @@ class RegisterWorkload(Workload):
             yield from self._try_write(worker)
             if worker.outcome == "ok":
                 return
-            retry_s = max(RECONNECT_PAUSE_S, RETRY_TURNS * self._periods_s()[0], self._restart_period_s(worker))
+            retry_s = max(RECONNECT_PAUSE_S, RETRY_TURNS * self._periods_s()[0])
             worker.sleep(began + retry_s - time.monotonic())
             # Back off while other servers commit values, but retry soon if they stop doing so.
             rest_s = 0.0 if self._newest == newest else min(2 * rest_s + retry_s, REST_S_MAX)
             while self._newest != newest and time.monotonic() < began + rest_s:
                 newest = self._newest
                 worker.sleep(retry_s)
-
-    def _restart_period_s(self, worker: ClientWorker) -> float:
-        """Returns the minimum seconds from a worker's last try to its next, so that restarting drivers stays cheap."""
-        return RESTART_PERIOD_S if self._costly and worker.outcome == "info" else 0.0
 
     def _try_write(self, worker: ClientWorker) -> Steps:
         """Yields one write. If no session could be opened and the server may be to blame, records that failure."""
@@ -530,15 +524,14 @@ class _Reader:
             if not worker.open():
                 worker.sleep(RECONNECT_PAUSE_S)
             elif value := self._await_turn(due, period_s):
-                yield partial(self._read, value)
+                yield partial(self._read, value, worker.backoff.seconds)
                 turns = REFUSED_TURNS if worker.outcome == "fail" else 1
                 if worker.outcome == "ok" and not self._abandoned and worker.random.random() < SECOND_READS:
-                    yield partial(self._read, self._second_value(worker))
+                    yield partial(self._read, self._second_value(worker), 0.0)
                 if self._abandoned:
                     self._abandoned = False
                     worker.drop_session()
-                pause_s = max(turns * period_s, self._workload._restart_period_s(worker))
-                due = max(min(due, time.monotonic()), time.monotonic() - period_s / 2) + pause_s
+                due = max(min(due, time.monotonic()), time.monotonic() - period_s / 2) + turns * period_s
 
     def _await_turn(self, due: float, period_s: float) -> int:
         """Waits until `due`, and then up to `period_s` for a new commit. Returns the newest value, or 0 to skip the
@@ -567,12 +560,16 @@ class _Reader:
             return worker.random.choice(undecided)
         return worker.random.randint(max(1, last - RECENT + 1), last)
 
-    def _read(self, value: int, caller: Caller) -> OpType:
-        """Performs and records a read of `value` that `abandon_if_overdue` can abort, and returns its outcome."""
+    def _read(self, value: int, backoff_s: float, caller: Caller) -> OpType:
+        """Performs and records a read of `value` that `abandon_if_overdue` can abort, and returns its outcome.
+
+        The worker's backoff extends the timeout, so that a read is always waiting when the server comes back.
+        """
         client: RegisterClient = caller.client
+        timeout_s = self._workload.options.deadline_s + backoff_s
 
         def call(value: int) -> int | None:
-            self._overdue_at, self._reading = time.monotonic() + self._workload.options.deadline_s, client
+            self._overdue_at, self._reading = time.monotonic() + timeout_s, client
             try:
                 return client.read(value)
             except OutcomeUnknown:

@@ -6,7 +6,8 @@ most one session, on one server at a time. The *generator* decides what happens 
 
 The rules:
 
-1.  A worker opens a session when a step needs one, and drops it once it is unusable.
+1.  A worker opens a session when a step needs one, and drops it once it is unusable. If that restarts a driver,
+    the worker may back off first (`driver_restarts`).
 2.  A worker pauses while its server is not a member of the cluster.
 3.  A worker that raises makes the run inconclusive (`errors`). If it died silently, the run would look healthy.
 
@@ -30,6 +31,7 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.history import OpType
 from onethrone.harness import UsageError, describe_unexpected
+from onethrone.harness.workloads.driver_restarts import BACKOFF_S_MAX, DriverSession, RestartBackoff
 from onethrone.harness.workloads.interface import BurstLimits, SocketLike
 from onethrone.harness.workloads.operations import NO_SESSION, Caller, ClientOperations
 
@@ -56,6 +58,7 @@ class WorkloadOptions(NamedTuple):
         rate_per_s: Operations a second, of all workers together. None: the workload decides.
         deadline_s: An operation without an answer becomes `info` after this long.
         is_member: Whether a host's server is a member now.
+        backoff_limit_s: Maximum number of seconds that a worker backs off before its driver is restarted.
     """
 
     workers: int = 3
@@ -63,6 +66,7 @@ class WorkloadOptions(NamedTuple):
     deadline_s: float = 2.0
     seed: int = 0
     is_member: Callable[[str], bool] = lambda _: True
+    backoff_limit_s: float = BACKOFF_S_MAX
 
 
 class Turns:
@@ -179,6 +183,7 @@ class ClientWorker(threading.Thread):
         deadline_s: The timeout for each operation of its next session.
         in_burst: Whether it belongs to a burst.
         via: How it finds the primary, if it is the application's client.
+        backoff: How long it waits before its driver is restarted, if its sessions have drivers.
         interrupt: Ends the call in progress, from any thread. `Workload.open` sets it, if the client can do that.
     """
 
@@ -198,6 +203,7 @@ class ClientWorker(threading.Thread):
         self.deadline_s = workload.options.deadline_s
         self.in_burst = False
         self.via: str | None = None
+        self.backoff = RestartBackoff(workload.options.backoff_limit_s)
         self.interrupt: Callable[[], None] = lambda: None
 
     def run(self) -> None:
@@ -206,10 +212,14 @@ class ClientWorker(threading.Thread):
         """
         try:
             for step in self._generator(self):
+                began = time.monotonic()
                 self.outcome = step(Caller(self.host, self.session, self.via)) if self.open() else None
                 if self.stopping.is_set():
                     break
+                if self.outcome in ("ok", "fail"):
+                    self.backoff.reset()
                 if self.session is not None and not self.session.usable:
+                    self._back_off(began)
                     self.drop_session()
         except Exception as error:
             LOG.exception("%s crashed", self.name)
@@ -218,6 +228,25 @@ class ClientWorker(threading.Thread):
                 self._workload.errors.append(text)
         finally:
             self.drop_session()
+
+    def _back_off(self, step_began: float) -> None:
+        """Waits before an unusable session is dropped, if that would restart a driver (see `driver_restarts`).
+
+        `step_began` is when the last step began, by `time.monotonic`.
+        """
+        session = self.session
+        # The application's client measures the outage that users see, so it must move to the next host at once.
+        if self.via or not isinstance(session, DriverSession):
+            return
+        self.backoff.count_unknown(session.start_cpu_s)
+        if not session.has_timed_out:
+            # Nothing ends this pause when the server recovers, so it must not hide more than a timeout would.
+            pause_s = min(self.backoff.seconds, self._workload.options.deadline_s)
+            self.sleep(step_began + pause_s - time.monotonic())
+        elif self.in_burst:  # it would not write again anyway until its server has recovered
+            session.await_late_answer(self.backoff.longest_s(session.start_cpu_s))
+        else:
+            session.await_late_answer(self.backoff.seconds)
 
     def sleep(self, seconds: float) -> bool:
         """Sleeps for `seconds`, and returns True. Returns False as soon as the workload is stopping."""

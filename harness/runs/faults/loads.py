@@ -14,7 +14,7 @@ from onethrone.nemesis.fault_types.load import IN_FLIGHT
 from onethrone.nemesis.faults import FAULT_TYPES, Request
 from onethrone.nemesis.schedule_cursor import ScheduleCursor
 
-AHEAD_S, PREPARE_PERIOD_S = 5.0, 0.3
+AHEAD_S, PREPARE_PERIOD_S = 3.0, 0.3
 """How long before a burst its sessions are opened, and how often lost sessions are replaced, in seconds."""
 
 

@@ -10,6 +10,7 @@ from onethrone.harness.plan import custom
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.workloads.custom import CustomOperations
+from onethrone.harness.workloads.driver_restarts import backoff_limit_s
 from onethrone.harness.workloads.interface import SocketLike
 from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
 from onethrone.harness.workloads.workers import GENTLE_RATE_PER_S, Workload, WorkloadOptions
@@ -30,6 +31,7 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
         deadline_s=context.run_op.client_timeout_ns / 1e9,
         seed=plan.seed,
         is_member=context.monitor.members.is_member,
+        backoff_limit_s=backoff_limit_s(context.run_op.at_fast_deadlines().convergence_ns / 1e9),
     )
     return RegisterWorkload(
         [host for host in context.host_names if host not in context.run_op.without_data],

@@ -16,6 +16,7 @@ counts as a result. Anything else has an unknown outcome, because a misread answ
 
 from __future__ import annotations
 
+import contextlib
 import json
 import math
 import re
@@ -27,6 +28,7 @@ import msgspec
 from onethrone.harness.systems.toml_system.clients_on_host import QUOTED_MAX, READ_ALL_MAX
 from onethrone.harness.workloads.connections import ClientSession, describe_error
 from onethrone.harness.workloads.driver_protocol import NUMBER, excerpt, parse_answer
+from onethrone.harness.workloads.driver_restarts import BACKOFF_S_MAX
 from onethrone.harness.workloads.interface import (
     BurstLimits,
     ClientError,
@@ -48,7 +50,7 @@ _TRANSIT_S = 0.5
 """Extra seconds that the host gets to report that a driver is still starting."""
 _TIMED_OPENS = 8
 """How many sessions must have opened before we trust the measured start time of a driver."""
-_BURST_CPU_S = 2.0
+_BURST_CPU_S = 1.0
 """A host gets as many drivers for bursts as it can start in this much CPU time. This also limits their memory."""
 _BURST_CORES = 0.5
 """The CPU that the clients may use during a burst, unless that leaves less than the rate of `_LEAST_BURSTS`."""
@@ -133,6 +135,8 @@ class CommandClients:
         if opened.start_s and opened.cpu_s:
             self._start_cpu_s = min(self._start_cpu_s, opened.cpu_s)
             self._starts_s = sorted([*self._starts_s, opened.start_s])[:_TIMED_OPENS]
+        if self._starts_s:
+            session.start_cpu_s = self._start_cpu_s
         return session
 
     def connect_for_burst(self, connect: Connect, deadline_s: float) -> DriverRegisters | CommandRegisters:
@@ -171,20 +175,23 @@ class _HostSession(ClientSession):
     def __init__(self, connection: SocketLike, deadline_s: float, cost: OperationCost) -> None:
         super().__init__(connection, deadline_s)
         self._cost = cost
+        self.has_timed_out = False
 
     def _exchange(
-        self, operation: str, value: int, within_s: float, transit_s: float = 0.0, key: int = 0, **fields: float
+        self, operation: str, value: int, deadline_s: float, *, within_s: float, key: int = 0, **fields: float
     ) -> Response:
         """Sends one request to the host, and returns its response. Raises `OperationFailed` or `OutcomeUnknown`.
 
-        The host may take `within_s` seconds, and we wait `transit_s` longer. `fields` are added to the request.
+        We wait for `deadline_s` seconds. The host gives up after `within_s` seconds, or when we close the session.
+        `fields` are added to the request.
         """
         self._check_usable()
         request = json.dumps({"do": operation, "key": key, "value": value, "within_s": within_s, **fields}).encode()
         try:
-            line = self._exchange_line(request, within_s + transit_s, _RESPONSE_BYTES_MAX)
+            line = self._exchange_line(request, deadline_s, _RESPONSE_BYTES_MAX)
             response = msgspec.convert(json.loads(line), Response)
         except (OSError, EOFError, ValueError, RecursionError, msgspec.ValidationError) as error:
+            self.has_timed_out = isinstance(error, TimeoutError)
             raise self._fail(describe_error(error)) from None
         if response.operation_cpu_s is not None:
             self._cost.add(response.operation_cpu_s)
@@ -192,7 +199,9 @@ class _HostSession(ClientSession):
 
 
 class DriverRegisters(_HostSession):
-    """A session whose operations are answered by a long-running driver. Implements `ListClient`."""
+    """A session whose operations are answered by a long-running driver. Implements `ListClient` and `DriverSession`."""
+
+    start_cpu_s = 0.0
 
     def open(self, *, burst: bool, via: bool, start_s: float) -> Response:
         """Asks the host to assign a started driver to this session, and returns the host's response.
@@ -200,7 +209,10 @@ class DriverRegisters(_HostSession):
         `burst` and `via` select the pool of drivers. `start_s` is the known start time of a driver, or 0.
         Raises `ClientError` if the driver failed to start, and TimeoutError if it is still starting.
         """
-        response = self._exchange("open", 0, self._deadline_s, _TRANSIT_S, burst=burst, via=via, start_s=start_s)
+        deadline_s = self._deadline_s + _TRANSIT_S
+        response = self._exchange(
+            "open", 0, deadline_s, within_s=self._deadline_s, burst=burst, via=via, start_s=start_s
+        )
         if response.error:
             raise ClientNotStarted(f"[clients] command: {excerpt(response.error, 2 * QUOTED_MAX)}")
         if response.starting:
@@ -223,12 +235,21 @@ class DriverRegisters(_HostSession):
         """Appends `value` to the list `key`, and returns the list that the driver reports. A value of 0 only reads."""
         return self._call("append", value, self._deadline_s, key)
 
+    def await_late_answer(self, within_s: float) -> None:
+        """Waits up to `within_s` seconds for the answer to the operation that has timed out, and ignores it.
+
+        The session stays unusable. But if the answer was `ok` or `fail`, the host gives the driver to another session.
+        """
+        with contextlib.suppress(OSError, EOFError):
+            self._connection.settimeout(max(0.001, within_s))
+            self._connection.recv(1 << 16)  # the host responds only after it has decided what becomes of the driver
+
     def _call(self, operation: str, value: int, deadline_s: float, key: int = 0) -> list[int]:
         """Sends one operation to the driver, and returns the numbers after `ok` in its answer.
 
         Raises `OperationFailed` if the driver answers `fail`, and `OutcomeUnknown` for `info` or an unexpected answer.
         """
-        response = self._exchange(operation, value, deadline_s, key=key)
+        response = self._exchange(operation, value, deadline_s, within_s=deadline_s + BACKOFF_S_MAX, key=key)
         if response.error:
             raise self._fail(excerpt(response.error, 2 * QUOTED_MAX))
         try:
@@ -311,7 +332,7 @@ class CommandRegisters(_HostSession):
 
         Raises `OperationFailed` if the exit code shows that the request was rejected, and `OutcomeUnknown` otherwise.
         """
-        response = self._exchange(operation, value, deadline_s, key=key)
+        response = self._exchange(operation, value, deadline_s, within_s=deadline_s, key=key)
         if response.code == 0:
             return response
         reason = excerpt(response.error or response.stderr or response.stdout) or f"exit code {response.code}"

@@ -16,13 +16,15 @@ The rules:
 1.  A driver counts as started once it has answered `read 0`. Nobody writes that value. One driver is kept in reserve,
     so that a session seldom waits for a start. But a server without a quorum answers no read. So once the controller
     has seen that drivers start quickly, it sends their `start_s`, and a driver counts as started after that time.
-2.  A driver has one session at a time. It gets another request only if it answered the last one in time, with `ok` or
-    `fail`, and has printed nothing since. Otherwise it is killed: its late answer could be mistaken for the next one.
+2.  A driver has one session at a time. It gets another request only if it answered the last one with `ok` or `fail`,
+    before `within_s` passed or its session was closed, and has printed nothing since. Otherwise it is killed: its
+    late answer could be mistaken for the next one.
 3.  What clients print on stderr goes to ours, up to STDERR_MAX bytes. It is never part of an answer.
 4.  This program kills its clients and exits when its stdin is closed, which happens when its parent exits.
 5.  Only root and the owner of this program's folder, the controller's SSH user, may open a session.
-6.  Bursts of load have their own pool of drivers, so they never delay other sessions. The client for a proxy also
-    has its own pool, whose drivers get the variable ONETHRONE_VIA.
+6.  Bursts of load have their own pool of drivers, so they never delay other sessions. It has no reserve, because
+    a burst opens its sessions in advance. The client for a proxy also has its own pool, whose drivers get the variable
+    ONETHRONE_VIA.
 7.  Now and then a response has `operation_cpu_s`, the mean CPU time of the latest operations. The controller derives
     the rate of operations from it.
 """
@@ -251,9 +253,15 @@ class ClientProcess:
 
 
 class DriverPool:
-    """Keeps started drivers ready for new sessions. A background thread starts another one when none is idle."""
+    """Keeps started drivers ready for new sessions. A background thread starts another one when none is idle.
 
-    def __init__(self, commands: Commands, command: str) -> None:
+    Without `has_reserve`, a driver is only started while a session is waiting for one.
+    """
+
+    def __init__(self, commands: Commands, command: str, has_reserve: bool = True) -> None:
+        self._has_reserve = has_reserve
+        self._waiting = 0
+        """The number of sessions that are waiting in `take`."""
         self._commands = commands
         self._command = f"export PYTHONUNBUFFERED=1; {command}"  # a missing flush is the most common mistake
         self._idle: list[ClientProcess] = []
@@ -274,13 +282,16 @@ class DriverPool:
         with self._changed:
             self._wanted = True
             self._changed.notify_all()
-            if not self._changed.wait_for(lambda: self._idle or (self._failure and not self._wanted), within_s):
+            self._waiting += 1
+            is_in_time = self._changed.wait_for(lambda: self._idle or (self._failure and not self._wanted), within_s)
+            self._waiting -= 1
+            if not is_in_time:
                 if self._failure:
                     raise NoAnswer(self._failure)
                 raise TimeoutError
             if not self._idle:
                 raise NoAnswer(self._failure)
-            self._wanted = True  # so that another driver is started as the reserve
+            self._wanted = self._has_reserve or self._waiting > 0
             self._changed.notify_all()
             return self._idle.pop()
 
@@ -488,6 +499,18 @@ def bind(address: str, port: int) -> socket.socket:
     return socket.create_server((address, port))
 
 
+def _create_pools(commands: Commands) -> list[DriverPool]:
+    """Returns the default pool, the pool for bursts and the proxy's pool, or no pool if the system has no driver."""
+    config = commands.config["clients"]
+    if not (command := config.get("command")):
+        return []
+    return [
+        DriverPool(commands, command),
+        DriverPool(commands, command, has_reserve=False),
+        DriverPool(commands, f"export ONETHRONE_VIA={shlex.quote(config.get('via', ''))}; {command}"),
+    ]
+
+
 def listen(commands: Commands) -> None:
     """Accepts connections forever, and serves each in its own thread.
 
@@ -495,9 +518,7 @@ def listen(commands: Commands) -> None:
     folder.
     """
     config = commands.config["clients"]
-    # One prefix for each pool of drivers: the default pool, the pool for bursts, and the proxy's pool.
-    prefixes = ("", "", f"export ONETHRONE_VIA={shlex.quote(config.get('via', ''))}; ")
-    pools = [DriverPool(commands, prefix + config["command"]) for prefix in prefixes if config.get("command")]
+    pools = _create_pools(commands)
     sessions: list[threading.Thread] = []
     with bind(config["address"], config["port"]) as listener:
         while True:

@@ -16,6 +16,7 @@ import pytest
 from onethrone.harness.systems.toml_system.clients import CommandClients, parse_values
 from onethrone.harness.systems.toml_system.clients_on_host import SAMPLE_OPERATIONS, ClientProcess
 from onethrone.harness.systems.toml_system.commands_on_host import Commands
+from onethrone.harness.workloads.driver_restarts import DriverSession
 from onethrone.harness.workloads.interface import (
     BurstLimits,
     ClientNotStarted,
@@ -117,8 +118,8 @@ def test_a_burst_gets_its_own_drivers_although_the_server_answers_no_read() -> N
         ):
             in_burst.write(1)
             usual.write(2)
-            # Each pool has one in reserve.  The sessions are still open, since a driver that is handed back is one too.
-            server.wait(lambda: len(drivers(server)) == 4)
+            # The usual pool has one in reserve. The sessions are still open, since a driver that is handed back is one.
+            server.wait(lambda: len(drivers(server)) == 3)
 
 
 @pytest.mark.parametrize(
@@ -128,7 +129,7 @@ def test_a_burst_has_few_drivers_if_their_start_takes_much_cpu_time(start: str, 
     address, clients = f"{network()}.1", CommandClients(PORT, driver=True)
     with sessions(command=f"{sys.executable} -Sc 'import time\n{start}'; {DRIVER}", address=address):
         clients.connect(lambda port: socket.create_connection((address, port), 60), 60).close()
-    assert (clients.burst_limits().sessions < 10) is is_costly
+    assert (clients.burst_limits().sessions < 5) is is_costly
 
 
 SPIN = "i=0; while test $i -lt 15000; do i=$((i + 1)); done"
@@ -201,6 +202,24 @@ def test_a_late_answer_is_not_taken_for_the_next_one() -> None:
         server.wait((server.folder / "data/said").exists)
         with pytest.raises(OutcomeUnknown, match="a line without being sent a request"):
             client.write(4)
+
+
+def test_a_driver_whose_late_answer_was_awaited_is_not_killed() -> None:
+    address, clients = f"{network()}.1", CommandClients(PORT, driver=True)
+    with sessions(command=DRIVER, address=address) as (server, session):
+        client = clients.connect(lambda port: socket.create_connection((address, port), 60), 60)
+        assert isinstance(client, DriverSession)
+        client._deadline_s = 0.05
+        with pytest.raises(OutcomeUnknown, match="no answer in time"):
+            client.write(6)
+        assert (client.has_timed_out, client.usable) == (True, False)
+        assert client.start_cpu_s > 0
+        (server.folder / "data/go").touch()
+        client.await_late_answer(60)
+        client.close()
+        with pytest.raises(OperationFailed, match="not primary"):  # the late `ok` is not taken for this answer
+            session().write(4)
+        assert not is_gone(drivers(server)[0])
 
 
 @pytest.mark.parametrize(
