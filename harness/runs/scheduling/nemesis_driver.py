@@ -213,7 +213,7 @@ class NemesisDriver:
                 continue
             is_calm &= entry.step != START
             if entry.awaited_trigger:
-                self._wait_while(partial(self._scheduler.is_armed, entry.awaited_trigger), EVENT_POLL_S)
+                self._wait_while(partial(self._awaits_trigger, entry.awaited_trigger), EVENT_POLL_S)
                 cursor.advance(max(0.0, time.monotonic() - started - entry.at_s))
             elif entry.step == WAIT:
                 needs_replicas = not cursor.precedes_another_wait()
@@ -224,6 +224,10 @@ class NemesisDriver:
                 lost_s = self._await_answers(entry, started + entry.at_s, cursor.next)
                 started += lost_s
                 cursor.shorten(lost_s)
+
+    def _awaits_trigger(self, fault_id: str) -> bool:
+        """Returns True if the fault is still waiting for its trigger, unless the run stops early."""
+        return self._scheduler.is_armed(fault_id) and not self._is_stopping()
 
     def _stop_at(self) -> float:
         """Returns the `time.monotonic` value from which the run has to stop early. It may be infinite."""
@@ -514,7 +518,7 @@ class NemesisDriver:
                 released = broken(on_members(op.resolved.effects, view), view.dependents)
                 self._unconfirmed_until |= dict.fromkeys(released, time.monotonic() + self._detect_s)
         failures = self._scheduler.undo_failures
-        if failures or self._finished.is_set():
+        if failures or self.stopped_early or self._finished.is_set():
             self._disarm.set()
         else:
             self._disarm.clear()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -18,9 +19,10 @@ from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.terminal.progress import Progress
-from onethrone.nemesis.faults import FaultSpec, Request
+from onethrone.nemesis.faults import FaultSpec, Request, When
 from onethrone.nemesis.schedule import Schedule, parse
 from tests.checker.shared_histories import led
+from tests.support.deadlines import SLACK_S
 
 HOSTS = ("n1", "n2", "n3")
 
@@ -60,6 +62,10 @@ def drive(
         on_request()
         return {host: InjectorAnswer(ok=True, verified={"paused": True}) for host in requests}
 
+    def arm(requests: Mapping[str, Request], _: When, disarmed: threading.Event) -> dict[str, InjectorAnswer]:
+        assert disarmed.wait(SLACK_S)
+        return dict.fromkeys(requests, InjectorAnswer(ok=False, error="it was disarmed"))
+
     schedule = Schedule.in_sequence(
         faults, servers=3, warm_up_s=0.0, rest_s=0.01, majority_recovery_s=0.01, full_recovery_s=0.01, until="converged"
     )
@@ -67,7 +73,7 @@ def drive(
     monitor, addresses = ClusterMonitor(run, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
     failures = FailureWatch(run, lambda: True, recovery_s=0.1)
     driver = NemesisDriver(
-        schedule, send_all, addresses, run, monitor, progress, watch=run.watch, failures=failures, end_by=end_by
+        schedule, send_all, addresses, run, monitor, progress, arm, watch=run.watch, failures=failures, end_by=end_by
     )
     driver.run()
     assert (driver.errors, run.phase) == ([], "end")
@@ -112,6 +118,14 @@ def test_a_run_that_is_out_of_time_heals_in_the_middle_of_a_fault_and_still_reco
     driver = drive(run, pauses(3600.0), lambda: None, end_by=time.monotonic() + 0.2)
     assert_stopped_after_the_first_fault(run, driver, "out-of-time")
     assert "everyone" in driver.cursor.recorded().waited_s
+
+
+@pytest.mark.parametrize("blocks", [False, True])
+def test_a_run_that_is_out_of_time_stops_waiting_for_a_trigger(run: RunInProgress, blocks: bool) -> None:
+    triggered = FaultSpec("f1", "kill", 0.0, 1.0, "reporter", when=When("elected", within_s=600.0, blocks=blocks))
+    driver = drive(run, [triggered, *pauses(3600.0)[1:]], lambda: None, end_by=time.monotonic() + 0.2)
+    assert driver.stopped_early
+    assert [op.type for op in read(run.path) if op.process == "nemesis"] == ["invoke", "fail"]
 
 
 def test_a_run_with_enough_time_skips_nothing(run: RunInProgress) -> None:
