@@ -8,6 +8,7 @@ damaged or inaccessible only means that its template is compiled again.
 from __future__ import annotations
 
 import contextlib
+import os
 import pickle
 from pathlib import Path
 
@@ -42,7 +43,9 @@ class TemplateCache(jinja2.BytecodeCache):
         """Loads the compiled template into `bucket`, unless the cache has no usable copy."""
         unusable = (OSError, UsageError, EOFError, pickle.UnpicklingError)
         with contextlib.suppress(*unusable), _path(bucket).open("rb") as file:
-            bucket.load_bytecode(file)
+            # The file holds code, and sudo may have left us with another user's home directory.
+            if os.fstat(file.fileno()).st_uid == os.geteuid():
+                bucket.load_bytecode(file)
 
     def dump_bytecode(self, bucket: Bucket) -> None:
         """Saves the compiled template in `bucket`, unless the cache folder is not writable."""
