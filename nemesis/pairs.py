@@ -325,7 +325,7 @@ def _hold_second(script: ScenarioScript, pair: FaultPair) -> None:
     if aim.family == "crash" and script.rng.random() < 0.25:
         script.sleep(script.rng.uniform(BRIEF, 0.4))
         return
-    if aim.role in (OTHERS, COORDINATORS) and not script.context.lease:
+    if aim.role in (OTHERS, COORDINATORS) and aim.family != "latency" and not script.context.lease:
         script.sleep(DETECTED)  # no failover is required, so the wait below may end before anybody has noticed
     _await_reaction(script, aim)
 
@@ -333,7 +333,10 @@ def _hold_second(script: ScenarioScript, pair: FaultPair) -> None:
 def _await_reaction(script: ScenarioScript, aim: Aim) -> None:
     """Makes the next step wait until the cluster has dealt with the active fault of this aim."""
     if not script.context.lease:
-        script.converge()
+        if aim.family == "latency":
+            script.sleep(DETECTED)  # slow links may leave no leader, and a wait for one would take four timeouts
+        else:
+            script.converge()
     elif aim.family not in _LEAVE_SERVER_BEHIND:
         script.sleep(OUTLASTS_LEASE)  # a degraded holder may keep its lease, so there is no failover to wait for
     elif aim == Aim("crash", LEADER):
