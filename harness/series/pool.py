@@ -15,7 +15,8 @@ The rules:
 1.  There is always room for one lab. The pool never stops a run.
 2.  Another lab starts if that brings the load closer to the *CPU budget*, and there is enough memory. So at least half
     of the lab must fit into the budget, which begins at `BUSY` of the cores.
-3.  The cost of a lab is the machine's load per lab in the last `HISTORY_S`. Times in which a lab was booting count
+3.  The cost of a lab is the machine's load per lab in the last `HISTORY_S`, or in the last `LONG_HISTORY_S` if that is
+    more. A slow system is cheap for a minute, until its servers have to rejoin. Times in which a lab was booting count
     very little, because a system that mostly waits may still need all cores to boot.
 4.  Averages lag, so there must also have been room since the last start, and in the last `RECENT_S`. Starts are spaced
     out. A lab that costs more than the earlier ones is thus noticed before the next one starts, and a boot does not
@@ -62,7 +63,7 @@ LABS_PER_CORE_MAX = 6
 # ---- how to measure ----
 
 SAMPLE_S = 0.25
-RECENT_S, HISTORY_S = 3.0, 40.0
+RECENT_S, HISTORY_S, LONG_HISTORY_S = 3.0, 40.0, 120.0
 ADJUST_S = 30.0
 """Seconds between two adjustments of the budget to the run queue, in which excess labs can finish."""
 SPACING_CORE_S = 12.0
@@ -192,7 +193,7 @@ class LabPool:
         self._measured_at = now
         while self._boots and now - self._boots[0] >= BOOT_S:
             self._boots.popleft()
-        while self._samples and now - self._samples[0].at_s >= HISTORY_S:
+        while self._samples and now - self._samples[0].at_s >= LONG_HISTORY_S:
             self._samples.popleft()
         if running and length_s <= RECENT_S:  # after a longer gap, we do not know how many labs caused this load
             self._samples.append(_Sample(now, length_s, running, bool(self._boots), load))
@@ -221,20 +222,26 @@ class LabPool:
         progress.current().log(line)
 
 
-def _averages_of(samples: Sequence[_Sample], now: float) -> _Averages | None:
+def _averages_of(all_samples: Sequence[_Sample], now: float) -> _Averages | None:
     """Returns the averages of these samples, or None if they cover less than half of the last `RECENT_S`."""
+    samples = [sample for sample in all_samples if now - sample.at_s < HISTORY_S]
     recent = [sample for sample in samples if now - sample.at_s < RECENT_S]
     if sum(sample.length_s for sample in recent) < RECENT_S / 2:
         return None
     of_present_labs = list(takewhile(lambda sample: sample.labs == samples[-1].labs, reversed(samples)))
     return _Averages(
-        lab_cores=_mean(samples, lambda sample: sample.load.busy_cores / sample.labs),
+        lab_cores=max(_lab_cores(samples), _lab_cores(all_samples)),
         queue_per_core=_mean(samples, lambda sample: sample.load.queue_per_core),
         used_cores=max(
             fmean(sample.load.busy_cores for sample in recent),
             _mean(of_present_labs, lambda sample: sample.load.busy_cores),
         ),
     )
+
+
+def _lab_cores(samples: Sequence[_Sample]) -> float:
+    """Returns the cores in use per lab. A time with more labs counts more, since other load matters less in it."""
+    return _mean(samples, lambda sample: sample.load.busy_cores) / _mean(samples, lambda sample: sample.labs)
 
 
 def _mean(samples: Sequence[_Sample], value_of: Callable[[_Sample], float]) -> float:

@@ -32,6 +32,15 @@ def test_a_system_that_mostly_waits_gets_its_labs_as_fast_as_they_can_boot() -> 
     assert Model(WAITING).labs_for(90)[-1] >= 4
 
 
+def test_a_quiet_minute_does_not_admit_more_labs() -> None:
+    machine = Model(WAITING._replace(run_s=3600))
+    labs = machine.labs_for(300)[-1]
+    for lab in machine.labs:
+        lab.system = lab.system._replace(cores=0.8 * lab.system.cores)
+    assert machine.labs_for(45)[-1] == labs
+    assert machine.labs_for(200)[-1] > labs, "unless the labs stay cheap"
+
+
 def test_systems_of_very_different_costs_lose_few_runs() -> None:
     machine = Model(QUICK, HEAVY, WAITING, QUICK, HEAVY, QUICK, HEAVY)
     labs = machine.labs_for(3600)
