@@ -69,6 +69,7 @@ from onethrone.harness.campaign.workers import (
     EnsembleState,
     Worker,
     are_shrinks_owed_a_lab,
+    being_rerun,
     labs_in_use,
     shrink_with_fewest_labs,
     workers_of,
@@ -288,8 +289,14 @@ class Controller:
         for worker in sorted(idle, key=lambda each: each.started_at):
             if worker.pool is None:
                 self._assign(worker)
-            elif worker.pool.has_room(labs_in_use(self.workers)) or self._starts_at_once(worker.name):
+            elif self._has_room(worker.pool) or self._starts_at_once(worker.name):
                 self._use_free_lab(worker, worker.pool)
+
+    def _has_room(self, pool: LabPool) -> bool:
+        """Returns True if the pool allows another lab beside those that are running."""
+        repeats = self.state.totals.repeats
+        has_starved_rerun = any(name in repeats and repeats[name].was_starved for name in being_rerun(self.workers))
+        return pool.has_room(labs_in_use(self.workers), has_starved_rerun=has_starved_rerun)
 
     def _starts_at_once(self, ensemble: str) -> bool:
         """Returns True if the ensemble's next run checks that a target starts, and so must not wait for the pool."""

@@ -108,6 +108,12 @@ def labs_in_use(workers: Collection[Worker]) -> int:
     return sum(worker.labs for worker in workers if worker.pool is not None and worker.child is not None)
 
 
+def being_rerun(workers: Collection[Worker]) -> list[str]:
+    """Returns the ids of the discarded runs that labs on this machine are rerunning."""
+    jobs = (worker.pending.job for worker in workers if worker.pool and worker.child and worker.pending)
+    return [job.repeats for job in jobs if job.repeats]
+
+
 def shrink_with_fewest_labs(workers: Collection[Worker]) -> Worker | None:
     """Returns the worker that would get the next lab for its shrink, or None if no shrink uses labs."""
     return min(_shrinking_in_labs(workers), key=lambda worker: worker.labs, default=None)

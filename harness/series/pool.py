@@ -25,7 +25,9 @@ The rules:
     until another lab has started or ended, because a smaller budget cannot relieve the machine before then.
 6.  The budget also shrinks when a run is lost to CPU starvation. It takes `GOOD_RUNS_PER_LOSS` good runs to undo that,
     so in the long term, only about one run in that many is lost.
-7.  If the user gave a number with `--jobs`, that is the limit, regardless of the load.
+7.  While a run that was lost to starvation is rerun, a whole core of the budget stays free. A busy machine can hide a
+    real outage behind the servers' waits for a CPU, and a rerun under the same load would hide it again.
+8.  If the user gave a number with `--jobs`, that is the limit, regardless of the load.
 
 Example: two cores give a budget of 1.7. Three labs use 1.2 cores, so a fourth starts. Four use 1.6, so a fifth waits.
 
@@ -56,6 +58,7 @@ OVERLOAD_FACTOR, CALM_FACTOR = 0.85, 1.03
 """What the budget is multiplied by after each `ADJUST_S` with an overload, and without one."""
 LOSS_FACTOR, GOOD_RUNS_PER_LOSS = 0.9, 30
 """What the budget is multiplied by after each lost run, and how many good runs restore it."""
+RERUN_SPARE_CORES = 1.0
 FACTOR_MIN = 0.5
 """Neither overloads nor losses shrink the budget to less than this share, since the labs may not be their cause."""
 LABS_PER_CORE_MAX = 6
@@ -143,8 +146,11 @@ class LabPool:
         """How many cores the machine may keep busy at present."""
         return BUSY * self._machine.cores * self._overload_factor * self._loss_factor
 
-    def has_room(self, running: int) -> bool:
-        """Returns True if another lab may start while `running` labs are already running."""
+    def has_room(self, running: int, *, has_starved_rerun: bool = False) -> bool:
+        """Returns True if another lab may start while `running` labs are already running.
+
+        `has_starved_rerun` says that one of them repeats a run that was lost for lack of CPU time.
+        """
         if self._is_fixed:
             return running < self.maximum
         now = self._clock()
@@ -154,7 +160,8 @@ class LabPool:
         if not running:
             return True
         is_spaced = now - self._started_at >= SPACING_CORE_S / self._machine.cores
-        return running < self.maximum and is_spaced and self._has_cores(running) and self._has_memory()
+        budget_cores = self.budget_cores - (RERUN_SPARE_CORES if has_starved_rerun else 0.0)
+        return running < self.maximum and is_spaced and self._has_cores(running, budget_cores) and self._has_memory()
 
     def started(self) -> None:
         """Records that a lab has started, so that the next start is delayed and memory is reserved."""
@@ -175,13 +182,13 @@ class LabPool:
         else:
             self._loss_factor = min(1.0, self._loss_factor / LOSS_FACTOR ** (1 / GOOD_RUNS_PER_LOSS))
 
-    def _has_cores(self, running: int) -> bool:
+    def _has_cores(self, running: int, budget_cores: float) -> bool:
         """Returns True if the CPU budget has room for at least half of one more lab of the average cost."""
         averages = self._averages
         if averages is None or averages.queue_per_core > QUEUE_MAX:
             return False
         used_cores = max(averages.used_cores, running * averages.lab_cores)
-        return comes_closer(used_cores, averages.lab_cores, self.budget_cores)
+        return comes_closer(used_cores, averages.lab_cores, budget_cores)
 
     def _has_memory(self) -> bool:
         """Returns True if there is enough memory for one more lab, and for the labs that are still booting."""

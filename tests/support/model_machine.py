@@ -51,14 +51,15 @@ class Model(LocalMachine):
         """Lets time pass, and returns the number of labs in each second."""
         counts = []
         for _ in range(seconds):
-            self._step()
+            self.step()
             while self.pool.has_room(len(self.labs)):
                 self.labs.append(ModelLab(next(self._systems)))
                 self.pool.started()
             counts.append(len(self.labs))
         return counts
 
-    def _step(self) -> None:
+    def step(self) -> None:
+        """Lets one second pass, without starting a lab."""
         self.now += STEP_S
         wanted = [
             BOOT_CORES if lab.boot_left_s > 0 else lab.system.cores * self._rng.uniform(0.4, 1.6) for lab in self.labs

@@ -20,6 +20,8 @@ from onethrone.harness.campaign.analysis.run_list import CampaignRun
 from onethrone.harness.campaign.journal import Job
 
 ATTEMPTS_MAX = 3
+STARVED_CAUSE = "the machine was too busy to tell whether the servers met their deadlines"
+"""The common cause of all starved runs, whose own messages differ in their times."""
 
 
 class RepeatedRun(NamedTuple):
@@ -27,6 +29,8 @@ class RepeatedRun(NamedTuple):
 
     job: Job
     why: str
+    was_starved: bool = False
+    """Whether the run was discarded for lack of CPU time."""
     by: str = ""
     """The id of the rerun. Empty until the rerun is counted."""
     word: str = ""
@@ -53,7 +57,9 @@ def needs_rerun(run: CampaignRun) -> bool:
 
 def repeated_runs(runs: Sequence[CampaignRun]) -> dict[str, RepeatedRun]:
     """Returns the discarded runs that were or will be rerun, by id."""
-    repeated = {run.job.id: RepeatedRun(run.job, run.outcome.error) for run in runs if needs_rerun(run)}
+    repeated = {
+        run.job.id: RepeatedRun(run.job, run.outcome.error, run.outcome.starved) for run in runs if needs_rerun(run)
+    }
     for job, outcome, *_ in runs:
         if job.repeats in repeated and outcome.verdict != "aborted":
             repeated[job.repeats] = repeated[job.repeats]._replace(by=job.id, word=outcome.word)
@@ -80,7 +86,7 @@ class DiscardedRuns(NamedTuple):
                 if run.runs_before > latest_occasion:
                     occasions, latest_occasion = occasions + 1, position
         return cls(
-            Counter(run.outcome.error for run in discarded),
+            Counter(STARVED_CAUSE if run.outcome.starved else run.outcome.error for run in discarded),
             Counter(run.job.target for run in discarded),
             occasions,
             [run for run in discarded if not needs_rerun(run)],

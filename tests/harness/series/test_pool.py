@@ -85,6 +85,16 @@ def test_it_takes_more_than_twenty_good_runs_to_make_up_for_a_lost_one() -> None
     assert budgets[20] < budgets[-1] == pytest.approx(2 * BUSY)
 
 
+def test_the_rerun_of_a_starved_run_gets_a_quieter_machine() -> None:
+    machine = Model(QUICK._replace(run_s=3600))
+    machine.labs_for(200)
+    del machine.labs[1:]
+    for _ in range(60):
+        machine.step()
+        assert not machine.pool.has_room(len(machine.labs), has_starved_rerun=True)
+    assert machine.pool.has_room(len(machine.labs))
+
+
 def test_labs_that_still_boot_count_against_the_memory() -> None:
     assert max(Model(WAITING, cores=64, memory_gb=3.5).labs_for(300)) == 3
 
