@@ -4,7 +4,8 @@ It renews the lease every quarter of a lease, and waits up to 0.6 leases for the
 for 0.8 leases, counted from when it sent the request.
 
 The bug `deadline-from-reply` counts from the answer instead.  With a lease of 5 s and an answer that is 2.7 s late, the
-holder then works until 6.7 s after etcd renewed the lease, unless a later renewal gets through.
+holder then works until 6.7 s after etcd renewed the lease, unless a later renewal gets through.  bugs.toml lists the
+other bugs.
 """
 
 import base64
@@ -21,6 +22,15 @@ TIMEOUT_S = 0.6 * LEASE_S
 WORK_FOR_S = 0.8 * LEASE_S
 POLL_S = 0.2
 KEY = base64.b64encode(b"leader").decode()
+NAME = base64.b64encode(os.environ["ONETHRONE_NAME"].encode()).decode()
+
+
+def differs(bug):
+    """Whether this bug is on.  Call it where correct code would do something else, because it logs that."""
+    is_on = os.environ["MUTANT"] == bug
+    if is_on:
+        print("MUTANT made a difference", flush=True)
+    return is_on
 
 
 class Etcd:
@@ -34,8 +44,10 @@ class Etcd:
         try:
             self._connection.request("POST", f"/v3/{path}", json.dumps(request).encode())
             answer = json.load(self._connection.getresponse())
-        except (OSError, ValueError, http.client.HTTPException):
-            self._connection.close()
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            awaits_answer = isinstance(error, (TimeoutError, http.client.CannotSendRequest))
+            if not (awaits_answer and differs("no-reconnect-after-timeout")):
+                self._connection.close()
             return None
         return None if "error" in answer else answer
 
@@ -54,7 +66,8 @@ class Holder:
             sent = time.monotonic()
             if grant := self._etcd.call("lease/grant", TTL=math.ceil(LEASE_S)):
                 self._use_lease(grant["ID"], (sent, time.monotonic()))
-                self._renewal = None
+                if self._renewal and not differs("key-outlives-lease"):
+                    self._renewal = None
             time.sleep(POLL_S)
 
     def _use_lease(self, lease, renewal):
@@ -75,10 +88,13 @@ class Holder:
     def _take_key(self, lease):
         """Creates the key if it is free, and returns whether it belongs to this lease."""
         get = {"request_range": {"key": KEY}}
-        put = {"request_put": {"key": KEY, "lease": lease}}
+        put = {"request_put": {"key": KEY, "value": NAME, "lease": lease}}
         is_free = {"key": KEY, "target": "CREATE", "create_revision": 0}
         answer = self._etcd.call("kv/txn", compare=[is_free], success=[put, get], failure=[get])
-        return bool(answer) and answer["responses"][-1]["response_range"]["kvs"][0].get("lease") == lease
+        if not answer:
+            return False
+        key = answer["responses"][-1]["response_range"]["kvs"][0]
+        return key.get("lease") == lease or (key.get("value") == NAME and differs("trusts-own-name"))
 
     def work(self):
         """Prints ACT five times a second while we are leader, and LEAD when that begins."""
@@ -98,10 +114,7 @@ class Holder:
         now = time.monotonic()
         if now < sent + WORK_FOR_S:
             return True
-        if os.environ["MUTANT"] == "deadline-from-reply" and now < answered + WORK_FOR_S:
-            print("MUTANT made a difference", flush=True)
-            return True
-        return False
+        return now < answered + WORK_FOR_S and differs("deadline-from-reply")
 
 
 holder = Holder()
