@@ -12,6 +12,10 @@ So we count a wait only as far as the server got less than one whole CPU:
     one thread competes with busy loops           100 ms          400 ms          400 ms
     a booting JVM competes with busy loops        100 ms         1400 ms          400 ms
 
+Even on an idle machine, a thread that wakes up waits for a moment. Five Go servers with a heartbeat every 10 ms wake up
+so often that these moments add up to most of the time, although no message is later than it would be on a LAN. So the
+first `WAKE_UP_NS` of each wait do not count.
+
 `checker.facts.cpu_waits` decides which delays these waits explain. A kernel without these counters reports nothing, and
 then only `nemesis.injector.starvation` notices a busy host.
 """
@@ -29,14 +33,17 @@ SAMPLE_PERIOD_S = 0.5
 """Seconds between two samples. One sample of a JVM with 60 threads takes about a millisecond."""
 REPORTED_SHARE_MIN = 0.05
 """A wait for less than this share of the time is normal, and is not reported."""
+WAKE_UP_NS = 250_000
+"""The normal wait of a thread that wakes up. With two labs on two cores, we measured averages of up to 0.15 ms."""
 TICK_NS = 10**9 // os.sysconf("SC_CLK_TCK")
 
 
 class ThreadTimes(NamedTuple):
-    """How long a thread has run, and how long it has waited for a CPU."""
+    """How long a thread has run, how long it has waited for a CPU, and how often it has been given one."""
 
     ran_ns: int
     waited_ns: int
+    timeslices: int
 
 
 class Sample(NamedTuple):
@@ -70,7 +77,7 @@ def take_sample(pids: Collection[int]) -> Sample:
         thread_ids = linux.thread_ids(pid) if thread_count > 1 else [pid]  # a listing costs more than a read
         for thread in thread_ids:
             if counters := linux.read_proc_file("/proc/%d/task/%d/schedstat" % (pid, thread)).split():
-                threads[thread] = ThreadTimes(int(counters[0]), int(counters[1]))
+                threads[thread] = ThreadTimes(int(counters[0]), int(counters[1]), int(counters[2]))
     return Sample(time.monotonic_ns(), threads, process_ticks)
 
 
@@ -81,12 +88,13 @@ def wait_between(before: Sample, after: Sample) -> dict[str, int] | None:
     for thread, now in after.threads.items():
         earlier = before.threads.get(thread)
         if earlier is None or earlier.ran_ns > now.ran_ns:  # a new thread, perhaps with the id of an old one
-            earlier = ThreadTimes(0, 0)
+            earlier = ThreadTimes(0, 0, 0)
         else:
             # Linux counts a wait only when it ends, so a long one may have begun before the previous sample.
             span_ns = max(span_ns, now.waited_ns - earlier.waited_ns)
         ran_ns += now.ran_ns - earlier.ran_ns
-        waited_ns += now.waited_ns - earlier.waited_ns
+        normal_ns = WAKE_UP_NS * (now.timeslices - earlier.timeslices)
+        waited_ns += max(0, now.waited_ns - earlier.waited_ns - normal_ns)
 
     # Threads and children that have exited left only their CPU time behind. Assume that they waited as the others did.
     exited_ns = (sum(after.process_ticks) - sum(before.process_ticks)) * TICK_NS - ran_ns

@@ -18,9 +18,11 @@ MS = 1_000_000
 Spawn = Callable[[str], int]
 
 
-def sample(time_ms: int, threads_ms: list[tuple[int, int]], exited_ms: int = 0) -> Sample:
+def sample(time_ms: int, threads_ms: list[tuple[int, int]], exited_ms: int = 0, timeslices: int = 0) -> Sample:
     """One process.  Each thread has its time on a CPU and its time waiting for one."""
-    threads = {number: ThreadTimes(ran * MS, waited * MS) for number, (ran, waited) in enumerate(threads_ms)}
+    threads = {
+        number: ThreadTimes(ran * MS, waited * MS, timeslices) for number, (ran, waited) in enumerate(threads_ms)
+    }
     total_ms = sum(ran for ran, _ in threads_ms) + exited_ms
     return Sample(time_ms * MS, threads, [total_ms * MS // TICK_NS])
 
@@ -33,6 +35,8 @@ def sample(time_ms: int, threads_ms: list[tuple[int, int]], exited_ms: int = 0) 
         pytest.param(sample(500, [(62, 438)] * 8), None, id="eight threads spin on one core"),
         pytest.param(sample(500, [(100, 400)]), (500, 100, 400), id="one thread beside busy loops"),
         pytest.param(sample(500, [(25, 350)] * 4), (500, 100, 400), id="threads that wait at the same time"),
+        pytest.param(sample(500, [(7, 30)] * 4, timeslices=200), None, id="many wake-ups with a normal wait"),
+        pytest.param(sample(500, [(7, 400)], timeslices=200), (500, 7, 350), id="many wake-ups on a busy machine"),
         pytest.param(sample(500, [(5, 20)], exited_ms=95), (500, 100, 400), id="short-lived children"),
         pytest.param(sample(500, [(1, 10)], exited_ms=10), None, id="the rounding of clock ticks"),
         pytest.param(sample(500, [(10, 2000)]), (2000, 10, 1990), id="a wait that began earlier"),
