@@ -84,7 +84,7 @@ def take_sample(pids: Collection[int]) -> Sample:
 def wait_between(before: Sample, after: Sample) -> dict[str, int] | None:
     """Returns the fields of a `cpu-wait` event for the time between two samples, or None if the wait was short."""
     span_ns = after.time_ns - before.time_ns
-    ran_ns = waited_ns = 0
+    ran_ns = waited_ns = normal_ns = 0
     for thread, now in after.threads.items():
         earlier = before.threads.get(thread)
         if earlier is None or earlier.ran_ns > now.ran_ns:  # a new thread, perhaps with the id of an old one
@@ -93,8 +93,8 @@ def wait_between(before: Sample, after: Sample) -> dict[str, int] | None:
             # Linux counts a wait only when it ends, so a long one may have begun before the previous sample.
             span_ns = max(span_ns, now.waited_ns - earlier.waited_ns)
         ran_ns += now.ran_ns - earlier.ran_ns
-        normal_ns = WAKE_UP_NS * (now.timeslices - earlier.timeslices)
-        waited_ns += max(0, now.waited_ns - earlier.waited_ns - normal_ns)
+        waited_ns += now.waited_ns - earlier.waited_ns
+        normal_ns += min(now.waited_ns - earlier.waited_ns, WAKE_UP_NS * (now.timeslices - earlier.timeslices))
 
     # Threads and children that have exited left only their CPU time behind. Assume that they waited as the others did.
     exited_ns = (sum(after.process_ticks) - sum(before.process_ticks)) * TICK_NS - ran_ns
@@ -103,7 +103,7 @@ def wait_between(before: Sample, after: Sample) -> dict[str, int] | None:
         waited_ns += waited_ns * exited_ns // ran_ns
         ran_ns += exited_ns
 
-    waited_ns = min(waited_ns, span_ns - ran_ns)
+    waited_ns = min(waited_ns - normal_ns, span_ns - ran_ns)
     if waited_ns <= REPORTED_SHARE_MIN * span_ns:
         return None
     return {"span_ns": span_ns, "ran_ns": ran_ns, "waited_ns": waited_ns}
