@@ -280,9 +280,10 @@ class ConvergenceWatch(Watch):
     def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
         """Returns (table, duty, shortened deadline in ns) for each unmet duty to elect, step down or accept writes."""
         live = self._live
-        # After a timeout, a client may back off for as long as `availability` allows.
-        pause_ns = run.client_timeout_ns + availability.longest_pause_ns(run)
-        is_trying = now_ns - max(live.tried_at.values(), default=-FOREVER) <= pause_ns
+        # After a failed write, a client may back off for as long as `availability` allows.
+        tried_at = max(live.tried_at.values(), default=-FOREVER)
+        pause_ns = availability.longest_pause_ns(run) if tried_at > live.written_at else run.client_timeout_ns
+        is_trying = now_ns - tried_at <= run.client_timeout_ns + pause_ns
         duties = [
             (group, *pair)
             for group in live.table.groups.values()

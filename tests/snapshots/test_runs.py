@@ -16,7 +16,7 @@ from tests.snapshots.transcript import (
 
 RUNS = sorted(path for path in RECORDED.glob("*.tar.xz") if not path.name.startswith("campaign"))
 
-NEED_A_DOWNLOAD = ("changed-members", "fast", "many-groups", "real-system", "scenario")
+NEED_A_DOWNLOAD = ("changed-members", "fast", "many-groups", "real-system", "scenario", "stopped-early")
 """A dry run of these would download a release of their system."""
 
 
