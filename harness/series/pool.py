@@ -53,7 +53,9 @@ from onethrone.harness.terminal import progress
 BUSY = 0.85
 """The largest CPU budget, as a share of the cores."""
 QUEUE_MAX = 5.0
-"""The machine is overloaded if it has more runnable threads per core, on average. At `BUSY`, it has about 3.5."""
+"""No lab starts while the machine has more runnable threads per core, on average. At `BUSY`, Patroni has about 3.5."""
+OVERLOAD_QUEUE = 10.0
+"""With more runnable threads per core, the machine is overloaded. JVMs and Go servers reach 9 without harming a run."""
 OVERLOAD_FACTOR, CALM_FACTOR = 0.85, 1.03
 """What the budget is multiplied by after each `ADJUST_S` with an overload, and without one."""
 LOSS_FACTOR, GOOD_RUNS_PER_LOSS = 0.9, 30
@@ -211,7 +213,7 @@ class LabPool:
         if self._averages is None or now - self._adjusted_at < ADJUST_S:
             return
         self._adjusted_at = now
-        if self._averages.queue_per_core <= QUEUE_MAX:
+        if self._averages.queue_per_core <= OVERLOAD_QUEUE:
             self._overload_factor = min(1.0, self._overload_factor * CALM_FACTOR)
         elif running > 1 and self._have_labs_changed:  # no budget would have prevented the overload of a single lab
             self._have_labs_changed = False

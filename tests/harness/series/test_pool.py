@@ -10,7 +10,7 @@ import pytest
 
 from onethrone.harness.series import machine_load
 from onethrone.harness.series.machine_load import LocalMachine
-from onethrone.harness.series.pool import BUSY, OVERLOAD_FACTOR
+from onethrone.harness.series.pool import BUSY, OVERLOAD_FACTOR, QUEUE_MAX
 from tests.support.model_machine import Model, System
 
 WAITING, QUICK, HEAVY = System(25, 0.3, 420), System(8, 0.7, 60), System(15, 1.5, 80, threads=6)
@@ -43,7 +43,7 @@ def test_a_quiet_minute_does_not_admit_more_labs() -> None:
 
 def test_systems_of_very_different_costs_lose_few_runs() -> None:
     machine = Model(QUICK, HEAVY, WAITING, QUICK, HEAVY, QUICK, HEAVY)
-    labs = machine.labs_for(3600)
+    labs = machine.labs_for(4 * 3600)  # about 200 runs, so that a single loss does not decide the test
     assert fmean(machine.lost) <= 1 / 20
     assert fmean(labs) > 1.5
     assert median(load.queue_per_core for load in machine.loads) < 5
@@ -65,6 +65,13 @@ def test_a_long_run_queue_lowers_the_budget_and_a_short_one_raises_it_again() ->
     assert machine.labs_for(400)[-1] == 1
     machine.other_cores = 0
     assert machine.labs_for(900)[-1] >= 4
+
+
+def test_servers_with_many_threads_do_not_shrink_the_budget_of_a_machine_that_is_merely_full() -> None:
+    machine = Model(System(2, 0.8, 60, threads=8), starves_at=999)
+    machine.labs_for(600)
+    assert max(load.queue_per_core for load in machine.loads) > QUEUE_MAX
+    assert machine.pool.budget_cores == pytest.approx(BUSY * machine.cores)
 
 
 def test_an_overload_shrinks_the_budget_only_once_while_the_same_labs_keep_running() -> None:
