@@ -220,7 +220,7 @@ class Findings:
             message = (
                 f"a possible violation was not counted, because {uncertainty.message}. Observed: {finding.message}"
             )
-            result.inconclusive.append(Reason(uncertainty.code, message, tuple(finding.servers)))
+            result.inconclusive.append(Reason(uncertainty.code, message, tuple(finding.servers), time=finding.time))
             result.needs_proof |= finding.is_promoted or (finding.level == "failure" and not result.checked)
         if finding.level == "warning":
             message = f"{finding.message} (not counted, because {uncertainty.message})"

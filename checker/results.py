@@ -112,6 +112,8 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
     guarantee: str | None = None
     """The guarantee that this reason belongs to, or None if it concerns the whole run."""
     groups: tuple[str, ...] = ()
+    time: int | None = None
+    """When a possible violation happened or its deadline passed, in ns since the start of the run, if there was one."""
 
 
 class Result(msgspec.Struct):

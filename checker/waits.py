@@ -143,6 +143,7 @@ class WaitMeasurement(NamedTuple):
                 f"{', '.join(sorted(wait.duty.hosts))} {predicate} for {seconds(wait.counted.length_ns)} s starting at "
                 f"{seconds(wait.since)} s (deadline {seconds(wait.deadline_ns)} s), but {uncertainty.message}",
                 uncertainty.servers or tuple(sorted(wait.duty.hosts)),
+                time=wait.since + wait.deadline_ns,
             )
             for wait, uncertainty in self.unclear
         ]

@@ -100,7 +100,7 @@ def _undecided(application: TestedApplication, wait: DutyWait, why: Reason) -> R
         f"{application.via} was down for {wait.describe_length()} starting at {seconds(wait.since)} s "
         f"(deadline {seconds(wait.deadline_ns)} s), but {why.message}"
     )
-    return Reason(why.code, message, why.servers)
+    return Reason(why.code, message, why.servers, time=wait.since + wait.deadline_ns)
 
 
 def _why_unfinished(table: Table, application: TestedApplication) -> Iterator[Reason]:

@@ -29,6 +29,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from onethrone.checker import dns_outages, forwarding, gray_faults
 from onethrone.checker.facts import clients, dns, members, writes
 from onethrone.checker.facts.conditions import (
@@ -106,7 +108,7 @@ def check(table: Table) -> Result:
         *_missing_recoveries(table),
     ]
     reasons = [
-        Reason(reason.code, reason.message + _describe_error(_failures(table, *span)), reason.servers)
+        replace(reason, message=reason.message + _describe_error(_failures(table, *span)))
         for reason, span in uncertainties
         if _has_tried(table, *span)
     ]

@@ -15,7 +15,8 @@ The rules:
     are stopped. The session waits for space until its time is up, unless it had no space to begin with.
 4.  Every target gets its first run before a discarded run is rerun. The last runs are shortened to finish in time, and
     skip faults if they fall behind. Whatever is still going later is stopped (`harness.campaign.planning.time_limits`).
-5.  A discarded run (`harness.campaign.jobs.host_run`) is rerun with the same seed. The rerun counts instead.
+5.  A discarded run (`harness.campaign.jobs.host_run`) is rerun with the same seed. The rerun counts instead. If the
+    run may have had a violation, the rerun repeats the faults that led to it (`planning.confirmation`).
 6.  A run that the campaign aborted does not count, and is the first run of the next session.
 7.  Some runs that found an unconfirmed violation with shortened timeouts are rerun with normal timeouts
     (`harness.campaign.jobs.fast_findings`).
@@ -31,13 +32,14 @@ import math
 import os
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import host_shrink
+from onethrone.harness.campaign.analysis.run_list import CampaignRun
 from onethrone.harness.campaign.analysis.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs import outcome as outcomes
@@ -48,7 +50,7 @@ from onethrone.harness.campaign.journal import SIMULATOR, SPEC, Job, JobSpec
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import Notifier
 from onethrone.harness.campaign.planning import confirmation, forecast
-from onethrone.harness.campaign.planning.first_runs import CannotStart, FirstRuns, labs_at_start
+from onethrone.harness.campaign.planning.first_runs import CannotStart, FailedBoot, FirstRuns, labs_at_start
 from onethrone.harness.campaign.planning.job_plan import LONG_S, extra_s, pairs_by_target, plan_of
 from onethrone.harness.campaign.planning.plan import (
     CampaignPlan,
@@ -88,6 +90,7 @@ from onethrone.harness.series.process import RunProcess
 from onethrone.harness.series.runner import with_schedule
 from onethrone.harness.systems import registry
 from onethrone.harness.terminal import progress
+from onethrone.nemesis.schedule import Schedule
 
 POLL_S = 0.1
 STATUS_S = 0.5
@@ -113,13 +116,18 @@ class Controller:
         scheduler: str = "",
         *,
         is_new: bool = False,
+        failed_boots: Sequence[FailedBoot] = (),
     ) -> None:
-        """Locks the campaign for one session. Raises UsageError if another controller has it."""
+        """Locks the campaign for one session. Raises UsageError if another controller has it.
+
+        `failed_boots` count as the first runs of a new campaign.
+        """
         self.folder = folder
         self.plan = plan
         self._log = log
         self._session = session
         self._first_runs = FirstRuns(plan, is_new=is_new)
+        self._failed_boots = failed_boots
         self._launcher = JobLauncher(folder, plan)
         self._machines = Machines(scheduler, folder, plan, self._on_machine_change)
         self.state = CampaignState(folder, plan, log, trust)
@@ -162,6 +170,8 @@ class Controller:
         with signals.noted(self._signals):
             try:
                 self._begin_session()
+                for boot in self._failed_boots:
+                    self.state.add_failed_boot(boot)
                 self._recover()
                 if no_room := self._no_room():  # fail at once instead of waiting: the user is still watching
                     self._halt(no_room)
@@ -505,6 +515,8 @@ class Controller:
         run, spec = plan_of(self.plan, job), JobSpec(job)
         if job.confirms:
             run, worker.limit_s = self._confirmation_plan(run, spec, folder)
+        elif job.repeats and self._counted(job.repeats).outcome.last_suspect_fault:
+            run, worker.limit_s = self._rerun_plan(run, spec, folder)
         else:
             length, more_s = worker.shared.lengths[job.target], extra_s(self.plan, job)
             worker.limit_s = length.limit_s(self._session.left_s(), self._turns_to_share(worker), more_s)
@@ -534,23 +546,43 @@ class Controller:
         child.allow(deadline_s, step)
         return child
 
+    def _counted(self, job_id: str) -> CampaignRun:
+        """Returns the record of the finished run with this id."""
+        return next(run for run in reversed(self.state.totals.runs) if run.job.id == job_id)
+
     def _confirmation_plan(self, run: Plan, spec: JobSpec, folder: Path) -> tuple[Plan, float]:
         """Returns the plan and length in seconds of a rerun that confirms a violation with normal timeouts.
 
-        Saves its schedule in `folder`, and notes in `spec` whether that had to be shortened. Raises OSError.
+        Raises OSError.
         """
-        job, normal = spec.job, run.with_key(speedup.KEY, 1.0)
-        original = next(each for each in reversed(self.state.totals.runs) if each.job.id == job.confirms)
+        original = self._counted(spec.job.confirms)
         fast = run.with_key(speedup.KEY, self.plan.target(original.job.target).speedup or 1.0)
-        try:
-            whole = speedup.stretched(written_schedule.load(self.folder / job.run / "schedule.json"), fast, 1.0)
-        except UsageError as error:
-            raise OSError(errno.EINVAL, error.message) from None
-        available_s, lease = self._session.left_s() - OVERHEAD_S, system_of(normal).profile().lease
+        with _as_os_error():
+            whole = speedup.stretched(written_schedule.load(self.folder / spec.job.run / "schedule.json"), fast, 1.0)
+        return self._with_faults_that_fit(run.with_key(speedup.KEY, 1.0), whole, original, spec, folder)
+
+    def _rerun_plan(self, run: Plan, spec: JobSpec, folder: Path) -> tuple[Plan, float]:
+        """Returns the plan and length in seconds of the rerun of a discarded run that may have had a violation.
+
+        The same seed is not enough, because a shorter run would end before the suspect faults. Raises OSError.
+        """
+        original = self._counted(spec.job.repeats)
+        with _as_os_error():
+            whole = written_schedule.load(self.folder / original.outcome.folder / "schedule.json")
+        return self._with_faults_that_fit(run, whole, original, spec, folder)
+
+    def _with_faults_that_fit(
+        self, run: Plan, whole: Schedule, original: CampaignRun, spec: JobSpec, folder: Path
+    ) -> tuple[Plan, float]:
+        """Returns `run` with as much of the original run's schedule as there is time for, and its length in seconds.
+
+        Saves that schedule in `folder`, and notes in `spec` whether it had to be shortened. Raises OSError.
+        """
+        available_s, lease = self._session.left_s() - OVERHEAD_S, system_of(run).profile().lease
         schedule = confirmation.shortened(whole, original.outcome.last_suspect_fault, available_s, lease)
         spec.is_shortened = schedule is not whole
         schedule.save(file := folder.absolute() / "schedule.json")
-        return with_schedule(normal, str(file)), schedule.expected_s
+        return with_schedule(run, str(file)), schedule.expected_s
 
     def _failed_to_start(self, worker: Worker, pending: PendingJob, error: OSError) -> None:
         """Counts a job whose process could not be started as a harness failure, or requeues it if the disk is full."""
@@ -604,7 +636,7 @@ class Controller:
         """Remembers how long a run took, unless it ended early or was held up by a failure."""
         if outcome.seconds:
             worker.shared.prepared.add(job.target)
-        if outcome.verdict in ("passed", "unconfirmed") and outcome.seconds and not job.confirms:
+        if outcome.verdict in ("passed", "unconfirmed") and outcome.seconds and not job.is_repeat:
             took_s = self._clock.now() - worker.started_at
             worker.shared.lengths[job.target].record(worker.limit_s, outcome.seconds, took_s)
 
@@ -743,6 +775,15 @@ class Controller:
     def _stop_all_and_wait(self) -> None:
         """Stops the child processes on this machine, and waits for them. Remote jobs end with their machines."""
         stop_all([worker.child for worker in self.workers if isinstance(worker.child, ChildProcess)])
+
+
+@contextlib.contextmanager
+def _as_os_error() -> Iterator[None]:
+    """Turns the UsageError of an unreadable schedule into an OSError, so that it costs one job and not the campaign."""
+    try:
+        yield
+    except UsageError as error:
+        raise OSError(errno.EINVAL, error.message) from None
 
 
 def _announce(text: str) -> None:

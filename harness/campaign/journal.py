@@ -86,6 +86,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     system: str = ""
     bug: str = ""
     canary: bool = False
+    is_boot_check: bool = False
+    """Whether this is a run without faults from before the campaign began (`harness.campaign.planning.host_check`)."""
     group: _Name = ""
     """For a follow-up: the id of the failure group."""
     run: RelativePath = ""
@@ -109,6 +111,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     @property
     def faults(self) -> str:
         """A description of the run's scenarios or fault set, for logs and reports."""
+        if self.is_boot_check:
+            return "no faults"
         selection = ", ".join(self.scenarios) or f"fault set {self.fault_set}"
         if self.pairs:
             selection += f" and {len(self.pairs)} fault pairs"

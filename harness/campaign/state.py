@@ -26,11 +26,13 @@ from onethrone.harness.campaign.analysis.totals import PendingJob, Totals, read_
 from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
+from onethrone.harness.campaign.planning.first_runs import FailedBoot
 from onethrone.harness.campaign.planning.job_plan import can_lower_thresholds, possible_pairs, possible_scenarios
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.campaign.planning.rotation import Combination, combinations, nth_combination, targets_on
 from onethrone.harness.campaign.planning.swarm import takes_long
 from onethrone.harness.plan.trust import NO_TRUST, Trust
+from onethrone.harness.process import exit_codes
 from onethrone.harness.series.journal import lock
 from onethrone.harness.systems import registry
 from onethrone.harness.terminal import progress
@@ -169,6 +171,19 @@ class CampaignState:
             job = self._new_run(Job(name, "hosts", worker), count, too_long, hurried)
         self.append("plan", job=msgspec.to_builtins(job))
         return self.totals.pending[job.id]
+
+    def add_failed_boot(self, boot: FailedBoot) -> None:
+        """Moves a run from before the campaign began into its folder, and records it as a job that awaits its check."""
+        job = msgspec.structs.replace(boot.job, id=f"h{self.totals.planned + 1:05}")
+        try:
+            (boot.folder / journal.SPEC).write_bytes(msgspec.json.encode(journal.JobSpec(job)))
+            shutil.move(boot.folder, self.folder / "runs" / job.id)
+        except OSError as error:
+            problem = f"{job.target} violated a guarantee during its first boot, but its run cannot be moved"
+            raise HarnessError(f"{boot.folder}: {problem}: {error.strerror}") from None
+        self.append("plan", job=msgspec.to_builtins(job))
+        self.append("begin", id=job.id)
+        self.append("end", id=job.id, code=exit_codes.FAILED, why="")
 
     def _new_run(self, job: Job, count: int, too_long: Collection[str], hurried: Collection[str]) -> Job:
         """Fills in the job's target, size, faults and seed, and returns the job. `count` is the run's number."""

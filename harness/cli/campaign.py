@@ -33,7 +33,7 @@ from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import url_of
 from onethrone.harness.campaign.planning import fast_targets, forecast, hints, time_limits
 from onethrone.harness.campaign.planning import plan as plans
-from onethrone.harness.campaign.planning.first_runs import CannotStart
+from onethrone.harness.campaign.planning.first_runs import CannotStart, FailedBoot
 from onethrone.harness.campaign.planning.plan import PLAN
 from onethrone.harness.campaign.planning.plan_template import TEMPLATE, short_plan
 from onethrone.harness.campaign.remote import mirror
@@ -317,9 +317,9 @@ def _start(options: _Options) -> int:
     for target in expected.targets:
         progress.log(forecast.summary(target))
     with progress.as_current(), _ending_in_time(plan.length_s, options.started_at):
-        plan = _checked_on_hosts(plan, options.results, progress.log)
+        plan, failed_boots = _checked_on_hosts(plan, options.results, progress.log)
     folder, plan = _create_folder(plan, options.results)
-    return _run_session(folder, plan, plan.length_s, False, options)
+    return _run_session(folder, plan, plan.length_s, False, options, failed_boots)
 
 
 @contextlib.contextmanager
@@ -375,9 +375,12 @@ def _speedup(plan: plans.CampaignPlan, options: _Options) -> float | None:
     return None
 
 
-def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]) -> plans.CampaignPlan:
-    """Checks what the first runs cannot check in time, and returns the plan without unsupported fault types.
+def _checked_on_hosts(
+    plan: plans.CampaignPlan, results: Path, log: Callable[[str], None]
+) -> tuple[plans.CampaignPlan, list[FailedBoot]]:
+    """Checks what the first runs cannot check in time.
 
+    Returns the plan without unsupported fault types, and the checks in which a system violated a safety guarantee.
     Raises UsageError if the campaign cannot run on these hosts.
     """
     from onethrone.harness.campaign.planning import host_check
@@ -388,8 +391,7 @@ def _checked_on_hosts(plan: plans.CampaignPlan, results: Path, log: Callable[[st
         for why in others:
             log(why)
         plan = plans.with_hosts(plan, unsupported_faults=(*plan.hosts.unsupported_faults, *lacking))
-    host_check.start_systems(plan, results, log)
-    return plan
+    return plan, host_check.start_systems(plan, results, log)
 
 
 def _resume(options: _Options) -> int:
@@ -548,7 +550,14 @@ def _with_copy(target: plans.Target, folder: Path) -> plans.Target:
     )
 
 
-def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resumed: bool, options: _Options) -> int:
+def _run_session(
+    folder: Path,
+    plan: plans.CampaignPlan,
+    length_s: float,
+    resumed: bool,
+    options: _Options,
+    failed_boots: Sequence[FailedBoot] = (),
+) -> int:
     """Runs the campaign in `folder` for `length_s` seconds, prints its verdict, and returns the exit code."""
     from onethrone.harness.results import folder as folders
 
@@ -557,7 +566,8 @@ def _run_session(folder: Path, plan: plans.CampaignPlan, length_s: float, resume
     run_folder = folders.reopen(folder)
     clock = time_limits.SessionClock(length_s, options.started_at)
     trusted = trust.Trust("trust" in options.run_options)
-    session = Controller(folder, plan, clock, log, trusted, options.scheduler or "", is_new=not resumed)
+    scheduler = options.scheduler or ""
+    session = Controller(folder, plan, clock, log, trusted, scheduler, is_new=not resumed, failed_boots=failed_boots)
     progress.announce(f"live report: {folders.resolve(folder) / 'report.html'}")
     if resumed and length_s:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)

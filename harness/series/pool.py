@@ -61,6 +61,7 @@ OVERLOAD_FACTOR, CALM_FACTOR = 0.85, 1.03
 LOSS_FACTOR, GOOD_RUNS_PER_LOSS = 0.9, 30
 """What the budget is multiplied by after each lost run, and how many good runs restore it."""
 RERUN_SPARE_CORES = 1.0
+"""How much of the budget stays free while a run that was lost to CPU starvation is rerun."""
 FACTOR_MIN = 0.5
 """Neither overloads nor losses shrink the budget to less than this share, since the labs may not be their cause."""
 LABS_PER_CORE_MAX = 6

@@ -204,7 +204,7 @@ class JournalState:
         if job.is_run:
             self.planned += 1
             self.aborted.pop(job.replaces, None)
-            if not (job.canary or job.is_repeat or job.replaces):
+            if not (job.canary or job.is_boot_check or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
                 self.swarms[job.target].plan(job)
 

@@ -6,7 +6,7 @@ separate check process.
 A run is *discarded* if it has no verdict through no fault of the system: its process was killed or
 hung, the harness or the hosts failed, the disk was full, or the machine was suspended. The rules:
 
-1.  A discarded run adds to no statistic, and its seed runs again (`harness.campaign.analysis.reruns`).
+1.  A discarded run adds to no statistic, and is rerun (`harness.campaign.analysis.reruns`).
 2.  A violation counts, however its run ended. The timings of a disturbed run do not count.
 3.  A run that is inconclusive because of the system itself is not discarded, since a successful rerun would hide the
     problem. The exception is a suspended run: a suspension makes boots slow and reports late, and makes hosts stop
@@ -192,8 +192,8 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
         outcome.applications = {one.name: ApplicationTotals.of(one) for one in verdict.applications}
     with warn_on_error(f"{run}: cannot compute the run's coverage"):
         outcome.system = system_and_version(run)
-        if verdict.unconfirmed:
-            outcome.last_suspect_fault = _last_fault_before(run, min(each.time for each in verdict.unconfirmed))
+        if times_ns := _suspect_times_ns(verdict, outcome):
+            outcome.last_suspect_fault = _last_fault_before(run, min(times_ns))
         if has_statistics:
             outcome.coverage = coverage.read_history(run)
             outcome.coverage.scenarios, outcome.coverage.snapshots = verdict.scenarios, verdict.snapshots
@@ -210,6 +210,13 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     if passed:
         with warn_on_error(f"{run}: cannot compress the run's files"):
             compact(run)
+
+
+def _suspect_times_ns(verdict: Verdict, outcome: JobOutcome) -> list[int]:
+    """Returns the times of the possible violations that the run's confirmation or rerun has to settle."""
+    if outcome.verdict == "discarded":
+        return [reason.time for reason in verdict.inconclusive if reason.time is not None]
+    return [violation.time for violation in verdict.unconfirmed]
 
 
 def _last_fault_before(run: Path, time_ns: int) -> str:

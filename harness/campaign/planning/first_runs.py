@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import NamedTuple
 
 from onethrone.checker import catalog
 from onethrone.checker.guarantees import no_crash
@@ -35,6 +36,15 @@ class CannotStart(UsageError):
 
     job_id = ""
     """The id of that run."""
+
+
+class FailedBoot(NamedTuple):
+    """A run that violated a safety guarantee while it checked that a target starts. It counts as a campaign's run."""
+
+    job: Job
+    """The run's settings. Its id is still empty."""
+    folder: Path
+    """A temporary folder that is laid out like a job's folder, and contains the run."""
 
 
 def labs_at_start(plan: CampaignPlan, ensemble: str) -> int:

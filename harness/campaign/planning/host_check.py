@@ -18,8 +18,10 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from pathlib import Path
 
 from onethrone.harness import HarnessError, HostError, UsageError
+from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning import first_runs
 from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.first_runs import FailedBoot
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, fault_sets_of, hosts_of, run_plan, runs_on
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan.options import NemesisPlan
@@ -92,33 +94,41 @@ def _unsupported_fault_types(fault_types: Sequence[str], capabilities: Capabilit
                 yield fault_type, f"{host} does not support {fault_type} faults: {why}"
 
 
-def start_systems(plan: CampaignPlan, results: Path, log: Callable[[str], None], *, all_targets: bool = False) -> None:
+def start_systems(
+    plan: CampaignPlan, results: Path, log: Callable[[str], None], *, all_targets: bool = False
+) -> list[FailedBoot]:
     """Checks with a run without faults that the targets start whose first runs have to wait, or `all_targets`.
 
-    Raises UsageError with every target whose servers do not start.  Only the folders of such runs stay in `results`.
+    Returns the runs that violated a safety guarantee. Raises UsageError with every target whose servers do not start.
+    Only the folders of these two kinds of run stay in `results`.
     """
-    errors = []
+    errors, failed_boots = [], []
     for ensemble in dict.fromkeys(plan.hosts.ensembles):
         for target in first_runs.in_doubt(plan, ensemble):
             if all_targets or target not in first_runs.starting_at_once(plan, ensemble):
                 log(f"checking that {target.name} starts on {ensemble}")
                 try:
                     with _scratch_folder(results) as folder, working("checking that the servers start"):
-                        _start(plan, target, ensemble, folder)
+                        if failed_boot := _start(plan, target, ensemble, folder):
+                            failed_boots.append(failed_boot)
                 except (UsageError, HarnessError) as error:
                     errors.append(first_runs.with_location(f"{target.name} cannot run on {ensemble}", error))
+    if errors:  # no campaign will report them
+        for job, folder in failed_boots:
+            current().announce(f"{job.target} violated a guarantee during its first boot; the run is in {folder}")
     _raise_combined(errors)
+    return failed_boots
 
 
-def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> None:
+def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> FailedBoot | None:
     """Runs the target once without faults, and raises UsageError or HarnessError unless its servers elect a leader.
 
-    Never electing a leader may violate a guarantee too, but every run of the campaign would end the same way. A
-    violation in a cluster that does start is not an error here, because the campaign will report it. Nor is a safety
-    violation that keeps it from starting. Such a run is kept, since the violation may be too rare to occur again.
+    Never electing a leader may violate a guarantee too, but every run of the campaign would end the same way. A safety
+    violation is not an error, even if it keeps the cluster from starting. Such a run is kept and returned, since the
+    violation may be too rare to occur again.
     """
-    hosts = hosts_of(plan, ensemble, max(plans.sizes_on(plan, target, ensemble)))
-    run = run_plan(plan, hosts, target, fault_sets_of(plan, target)[0], 0, "check")
+    servers, fault_set = max(plans.sizes_on(plan, target, ensemble)), fault_sets_of(plan, target)[0]
+    run = run_plan(plan, hosts_of(plan, ensemble, servers), target, fault_set, 0, "check")
     no_faults = Schedule(
         seed=0,
         servers=len(host_names(run)),
@@ -131,10 +141,11 @@ def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> N
     with Series(folder, "check", Progress(quiet=True)) as series:
         record = series.run(run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s)), no_faults)
     if first_runs.found_a_bug(record):
-        kept = (folder / record.run).rename(folder.with_name(f"{folder.name}-{target.name}"))
-        current().announce(f"{target.name} violated a guarantee during its first boot; see `onethrone check {kept}`")
-    elif error := first_runs.start_error(record, folder):
+        job = Job("", "hosts", ensemble, target.name, servers, fault_set, system=target.system_name, is_boot_check=True)
+        return FailedBoot(job, (folder / RUNS).rename(folder.with_name(f"{folder.name}-{target.name}")))
+    if error := first_runs.start_error(record, folder):
         raise error
+    return None
 
 
 @contextlib.contextmanager

@@ -50,6 +50,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
+from onethrone.harness.runs.scheduling.rejoins import Rejoins
 from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.faults import (
     FAULT_TYPES,
@@ -160,12 +161,7 @@ class NemesisDriver:
         self._disarm = threading.Event()
         """Set while hosts must not start triggered faults."""
         self._detect_s = detect_s
-        self._rejoin_s = rejoin_s
-        self._wait_budget_s = rejoin_s + schedule.duration_s
-        self._unconfirmed_until: dict[str, float] = {}
-        """For each server whose fault has ended, the `time.monotonic` from which its reports are trusted again."""
-        self._overdue: set[str] = set()
-        """The servers that did not rejoin in time."""
+        self._rejoins = Rejoins(detect_s, rejoin_s, schedule.duration_s)
         self._slow: set[str] = set()
         """The faults whose answers have already been waited for without success, such as a graceful stop."""
         self._addresses = addresses
@@ -208,7 +204,7 @@ class NemesisDriver:
             if is_calm and entry.fault and (objection := self._objection()):
                 self._progress.announce(f"{objection}, so no faults will be injected")
                 break
-            if self._is_stopping() and cursor.may_skip:
+            if self._stop_if_due() and cursor.may_skip:
                 cursor.skip_to_full_recovery(time.monotonic() - started)
                 continue
             is_calm &= entry.step != START
@@ -227,7 +223,7 @@ class NemesisDriver:
 
     def _awaits_trigger(self, fault_id: str) -> bool:
         """Returns True if the fault is still waiting for its trigger, unless the run stops early."""
-        return self._scheduler.is_armed(fault_id) and not self._is_stopping()
+        return self._scheduler.is_armed(fault_id) and not self._stop_if_due()
 
     def _stop_at(self) -> float:
         """Returns the `time.monotonic` value from which the run has to stop early. It may be infinite."""
@@ -241,10 +237,11 @@ class NemesisDriver:
         """Returns the `time.monotonic` value at which full recovery has to begin, if it is to end in time."""
         return self._end_by - max(self.cursor.expected_recovery_s, self._detect_s)
 
-    def _is_stopping(self) -> bool:
-        """Returns True if the run stops early, and sets `stopped_early` the first time. Only for the main thread.
+    def _stop_if_due(self) -> bool:
+        """Begins the early stop and announces it, if it is due. Returns True from then on.
 
-        Every wait that is cut short goes through this method, so that the history always says so.
+        Every wait that is cut short goes through this method, so that the history always says so. Only the main thread
+        may call it.
         """
         if self.stopped_early is None and time.monotonic() >= self._stop_at():
             failure = self._failures and self._failures.failure
@@ -261,7 +258,7 @@ class NemesisDriver:
 
     def _is_wait_needless(self, entry: TimelineEntry, waited_s: float) -> bool:
         """Returns True if the run stops early, and the wait `entry` need not last longer than `waited_s`."""
-        if not self._is_stopping():
+        if not self._stop_if_due():
             return False
         if not (self._failures and self._failures.failure):
             return entry.wait != "everyone"
@@ -308,14 +305,14 @@ class NemesisDriver:
         if self._settle_s is not None and entry.step not in (STOP, WAIT):
             lost_s += self._await_settled(self._settle_s)
         is_aborted = self._ends_within(min(due + lost_s, self._stop_at()) - time.monotonic())
-        if entry.step == START and not (is_aborted or self._is_stopping()):
+        if entry.step == START and not (is_aborted or self._stop_if_due()):
             lost_s += self._await_leader(entry) + self._await_servers()
         if entry.phase in RECOVERY_PHASES or entry.step == WAIT:
             lost_s += self._wait_while(lambda: self._scheduler.has_overdue_trigger)
         if entry.phase in RECOVERY_PHASES:
             lost_s += self._wait_while(lambda: self._scheduler.changes_members)
         began = time.monotonic()
-        if entry.step != WAIT and self._hold_while_late(self._is_stopping):
+        if entry.step != WAIT and self._hold_while_late(self._stop_if_due):
             self._check_for_failure(entry)
             lost_s += time.monotonic() - began
         return lost_s
@@ -416,25 +413,25 @@ class NemesisDriver:
         if not (awaited := self._awaited()):
             return 0.0
         self._progress.log(f"waiting for {join_names(sorted(awaited))} to rejoin before the next fault")
-        started, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_budget_s)
-        while (awaited := self._awaited()) and not (self._is_stopping() or self._ends_within(POLL_S)):
+        started, deadline_s = time.monotonic(), self._rejoins.deadline_s
+        while (awaited := self._awaited()) and not (self._stop_if_due() or self._ends_within(POLL_S)):
             if time.monotonic() - started > deadline_s:
-                self._overdue |= awaited
+                self._rejoins.overdue |= awaited
                 late = join_names(sorted(awaited))
                 self._progress.log(
                     f"{late} did not rejoin within {deadline_s:.0f} s; skipping faults that would take too many "
                     "servers down"
                 )
         waited_s = time.monotonic() - started
-        self._wait_budget_s = max(0.0, self._wait_budget_s - waited_s)
+        self._rejoins.note_wait(waited_s)
         return waited_s
 
     def _awaited(self) -> set[str]:
         """Returns the servers that must rejoin before the next fault, except those that are already overdue."""
         with self._lock:
             view = self._view()
-            self._overdue &= view.absent.union(self._scheduler.servers_to_await(view))
-            return self._scheduler.servers_to_await(view) - self._overdue
+            self._rejoins.overdue &= view.absent.union(self._scheduler.servers_to_await(view))
+            return self._scheduler.servers_to_await(view) - self._rejoins.overdue
 
     def _await_settled(self, deadline_s: float) -> float:
         """Waits up to `deadline_s` seconds until every server follows one leader. Returns the seconds waited."""
@@ -473,8 +470,7 @@ class NemesisDriver:
 
     def _view(self) -> ClusterView:
         """Returns a snapshot of the cluster in which servers also count as absent shortly after their fault ended."""
-        now = time.monotonic()
-        unconfirmed = {server for server, until in self._unconfirmed_until.items() if now < until}
+        unconfirmed = self._rejoins.unconfirmed()
         view = self._monitor.view(self._scheduler.broken)
         return msgspec.structs.replace(view, absent=frozenset(self._monitor.absent() | unconfirmed) - {*view.removed})
 
@@ -515,8 +511,7 @@ class NemesisDriver:
         for op in ops:
             if op.resolved is not None and op.type != "invoke" and op.value["step"] == STOP:
                 view = self._monitor.view()
-                released = broken(on_members(op.resolved.effects, view), view.dependents)
-                self._unconfirmed_until |= dict.fromkeys(released, time.monotonic() + self._detect_s)
+                self._rejoins.note_healed(broken(on_members(op.resolved.effects, view), view.dependents))
         failures = self._scheduler.undo_failures
         if failures or self.stopped_early or self._finished.is_set():
             self._disarm.set()

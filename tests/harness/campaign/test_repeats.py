@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,11 +19,15 @@ from onethrone.harness.campaign.analysis.totals import TIME_UP, read_totals
 from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs import coverage
+from onethrone.harness.campaign.jobs.launcher import JobLauncher
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.outputs import markdown, report
 from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.campaign.state import CampaignState
-from tests.checker.history_builder import HistoryBuilder
+from onethrone.harness.plan import written_schedule
+from onethrone.harness.plan.schema import Plan
+from tests.checker.history_builder import HistoryBuilder, partition
+from tests.checker.shared_histories import led
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, finish_run, first_run
 from tests.support.paths import HISTORIES
 
@@ -228,6 +234,43 @@ def test_a_resumed_campaign_makes_the_repeat_while_it_has_time(
         assert not controller._is_ready(repeat, controller.workers[0], 1.0)
     finally:
         controller.state.close()
+
+
+def starved_after_the_third_fault() -> str:
+    """A history in which an election after f3 may have missed its deadline, while the servers waited for a CPU."""
+    builder = led()
+    for number in (1, 2, 3, 4):
+        begin_s = 20.0 if number == 4 else 2 + number / 5
+        builder.fault(f"f{number}", "partition", partition("n1", "n2 n3"), begin=begin_s, end=begin_s + 0.1)
+    for host in builder.hosts:
+        builder.state(host, at=3)
+    builder.elect("n3", epoch=2, at=6.5)
+    builder.wait_for_cpu("n1 n2 n3", 0, 10)
+    builder.end(30.0)
+    return b"".join(map(encode, builder.ops)).decode()
+
+
+@pytest.mark.parametrize(("left_s", "kept"), [(3600, "f1 f2 f3 f4"), (160, "f2 f3")])
+def test_the_rerun_of_a_starved_run_has_the_faults_before_the_outage_however_short_it_is(
+    state: CampaignState, left_s: float, kept: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    outcome = finish_run(state, first_run(state), starved_after_the_third_fault())
+    assert (outcome.verdict, outcome.starved) == ("discarded", True)
+    faults = [{"id": f"f{n}", "type": "pause", "targets": "leader", "at_s": 100 * n, "for_s": 50} for n in range(1, 5)]
+    recorded = written_schedule.complete({"faults": faults}, servers=3, seed=1)
+    recorded.save(state.folder / outcome.folder / "schedule.json")
+    copy = shutil.copytree(state.folder, state.folder.with_name("resumed"))
+    started: list[Plan] = []
+    monkeypatch.setattr(JobLauncher, "run", lambda _, folder, run, *__, **___: started.append(run))
+
+    controller = Controller(copy, PLAN_OF_ONE, SessionClock(left_s), lambda _: None)
+    with contextlib.closing(controller.state):
+        (rerun,) = controller.state.totals.pending.values()
+        (folder := copy / "runs" / rerun.job.id).mkdir()
+        controller._child(controller.workers[0], rerun.job, folder)
+
+    schedule = written_schedule.load(Path(str(started[0].nemesis.schedule)))
+    assert [fault.id for fault in schedule.faults] == kept.split()
 
 
 @pytest.mark.parametrize(

@@ -74,7 +74,7 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
         servers=["n1"], capabilities={"n1": {"netem": "its kernel has no netem", "delay-line": "too old"}}
     )
     monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
-    monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
+    monkeypatch.setattr(host_check, "start_systems", lambda *_: [])
     monkeypatch.setattr(Controller, "_poll", lambda _: False)
     _, out, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--speedup", "1", "-v")
     assert "n1 does not support delay faults: its kernel has no netem" in err
@@ -94,7 +94,7 @@ def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_fault_type(
 ) -> None:
     hosts = SimpleNamespace(servers=["n1"], capabilities={"n1": {"vdso": why}})
     monkeypatch.setattr(host_check, "open_cluster", lambda *_: contextlib.nullcontext(hosts))
-    monkeypatch.setattr(host_check, "start_systems", lambda *_: None)
+    monkeypatch.setattr(host_check, "start_systems", lambda *_: [])
     monkeypatch.setattr(Controller, "_poll", lambda _: False)
     _, _, err = command(capsys, "campaign", "--system", "etcd", "--hosts", "lab:3", "--for", "8h")
     assert ("n1 does not support clock faults" in err) is bool(why)

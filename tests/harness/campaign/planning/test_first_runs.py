@@ -8,9 +8,12 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.verdict import check
+from onethrone.harness.campaign.analysis.verdict import decide
+from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.planning.first_runs import CannotStart, FirstRuns
-from onethrone.harness.campaign.planning.plan import from_document
+from onethrone.harness.campaign.planning.first_runs import CannotStart, FailedBoot, FirstRuns
+from onethrone.harness.campaign.planning.plan import PLAN, from_document
+from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.folder import create
@@ -43,3 +46,26 @@ def test_only_a_safety_violation_during_the_first_boot_is_a_failure(
     first_runs = FirstRuns(from_document({"targets": [{"system": "etcd"}]}), is_new=True)
     with contextlib.nullcontext() if violation == "two leaders" else pytest.raises(CannotStart):
         first_runs.check(Job("h00001", "hosts", "lab:5", "etcd"), process, tmp_path, has_exited=True)
+
+
+@pytest.mark.slow
+def test_a_safety_violation_in_the_boot_check_of_a_waiting_target_fails_the_campaign(tmp_path: Path) -> None:
+    run = tmp_path / "check-etcd" / "check" / "20261201T210000Z"
+    run.mkdir(parents=True)
+    builder = led()
+    builder.elect("n1", epoch=1, at=2.0, voters="n1 n2")
+    builder.end(30.0, complete=False)
+    builder.write(run / "history.jsonl")
+    plan = from_document({"targets": [{"system": "etcd"}], "shrink": {"share": 0}})
+    campaign = tmp_path / "campaign"
+    (campaign / "runs").mkdir(parents=True)
+    (campaign / PLAN).write_text(plan.to_toml())
+    job = Job("", "hosts", "lab:5", "etcd", 3, "all", system="etcd", is_boot_check=True)
+
+    boot = FailedBoot(job, tmp_path / "check-etcd")
+    totals = Controller(campaign, plan, SessionClock(0.0), lambda _: None, failed_boots=[boot]).run()
+
+    (group,) = totals.groups.values()
+    assert (campaign / group.failure.folder / "history.jsonl").exists()
+    assert decide(plan, totals).valid is False
+    assert not totals.assigned, "the check must not take the first target's turn"
