@@ -75,16 +75,31 @@ def delay_of_only(table: Table, hosts: frozenset[str], times: Intervals) -> CpuD
 
 def _overlapping(table: Table, since: int, until: int) -> list[Op]:
     """Returns the `cpu-wait` reports whose spans overlap the period from `since` to `until`."""
-    reports, longest_span_ns = _by_time(table.root)
+    reports, longest_span_ns = _index(table.root).of(table.record.cpu_waits)
     first, end = (bisect_right(reports, time, key=attrgetter("time")) for time in (since, until + longest_span_ns))
     return [op for op in reports[first:end] if op.time - op.value.span_ns < until]
 
 
+class _ReportIndex:
+    """Keeps the `cpu-wait` reports sorted by time. During a run, new reports arrive while the table stays the same."""
+
+    def __init__(self) -> None:
+        self._last: Op | None = None
+        self._by_time: list[Op] = []
+        self._longest_span_ns = 0
+
+    def of(self, reports: list[Op]) -> tuple[list[Op], int]:
+        """Returns these reports sorted by time, and the longest span that any of them covers, in ns."""
+        if len(reports) != len(self._by_time) or reports[-1] is not self._last:
+            self._last, self._by_time = reports[-1], sorted(reports, key=attrgetter("time"))
+            self._longest_span_ns = max(op.value.span_ns for op in reports)
+        return self._by_time, self._longest_span_ns
+
+
 @derived
-def _by_time(table: Table) -> tuple[list[Op], int]:
-    """Returns all `cpu-wait` reports sorted by time, and the longest span that any of them covers, in ns."""
-    reports = sorted(table.record.cpu_waits, key=attrgetter("time"))
-    return reports, max(op.value.span_ns for op in reports)
+def _index(table: Table) -> _ReportIndex:
+    """Returns the table's own index of reports."""
+    return _ReportIndex()
 
 
 def _severe_losses(periods: list[_Period]) -> Iterator[float]:

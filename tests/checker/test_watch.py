@@ -122,6 +122,12 @@ def test_servers_that_wait_for_a_cpu_get_more_time_so_that_a_stuck_cluster_still
     assert ending(builder, 2.0) == (DEADLINE_PASSED, about(2.02 + 4 / 3 * CONVERGENCE_S + 1))
 
 
+def test_waits_for_a_cpu_that_are_reported_after_the_deadline_also_give_more_time() -> None:
+    builder = isolated_leader(elected_s=None)
+    builder.wait_for_cpu("n1 n2", 3, 7.5, ran=1 / 2, waited=1 / 2)
+    assert ending(builder, 2.0) == (DEADLINE_PASSED, about(2.02 + 4 / 3 * CONVERGENCE_S + 2.25))
+
+
 def test_a_host_that_is_starved_for_ever_does_not_hold_the_run_for_ever() -> None:
     builder = isolated_leader(elected_s=None, bounds={"boot_s": 3.0})
     builder.add("n1", "info", "starved", {}, at=3.0)

@@ -11,8 +11,11 @@ Example: an overlap followed the 7th of 12 bursts, which would take 9 minutes. W
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from onethrone.checker.schema import LeaseTerms
 from onethrone.harness.series.shrink_on_hosts.suspects import bursts, condensed
+from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
 
@@ -26,9 +29,26 @@ def shortened(schedule: Schedule, last_fault: str, available_s: float, lease: Le
         return schedule
     groups = list(bursts(schedule))
     end = next(number for number, burst in enumerate(groups, 1) if last in burst)
+    following = groups[end][0] if end < len(groups) else None
     part = schedule
     for start in range(end):
         part = condensed(schedule.only(fault for burst in groups[start:end] for fault in burst), lease)
+        part = _with_expected_waits(part, schedule, following)
         if part.expected_s <= available_s:
             break
     return part if part.faults else schedule
+
+
+def _with_expected_waits(part: Schedule, whole: Schedule, following: FaultSpec | None) -> Schedule:
+    """Returns `part` with the recorded waits that it will have again, which can take far longer than its faults.
+
+    `following` is the first fault after the part, if there is one. The wait before that fault may be the very outage
+    that the rerun has to show, so it moves to the part's recovery.
+    """
+    dropped = {fault.id for fault in whole.faults} - {fault.id for fault in part.faults}
+    waited_s = {wait: length_s for wait, length_s in whole.waited_s.items() if wait.partition(".")[0] not in dropped}
+    if part.faults:
+        waited_s.pop(f"{part.faults[0].id}.start", None)
+    if following is not None:
+        waited_s["everyone"] = waited_s.get("everyone", 0.0) + whole.waited_s.get(f"{following.id}.start", 0.0)
+    return replace(part, waited_s=waited_s)

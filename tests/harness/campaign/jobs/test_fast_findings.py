@@ -123,6 +123,15 @@ def test_a_confirmation_without_enough_time_repeats_the_last_faults_before_the_v
     assert [fault.id for fault in schedule.faults] == kept.split()
 
 
+def test_a_shortened_rerun_leaves_time_for_the_recorded_waits_and_for_the_outage() -> None:
+    faults = [{"id": f"f{n}", "type": "pause", "targets": "leader", "at_s": 10 * n, "for_s": 2} for n in range(1, 5)]
+    whole = written_schedule.complete({"faults": faults}, servers=3, seed=1)
+    whole = replace(whole, waited_s={"f2.start": 40.0, "f3.start": 5.0, "f4.start": 60.0})
+    schedule = confirmation.shortened(whole, "f3", 90, None)
+    assert [fault.id for fault in schedule.faults] == ["f2", "f3"]
+    assert schedule.expected_s == schedule.duration_s + 65
+
+
 def test_a_wait_that_missed_only_a_fast_deadline_is_listed_and_not_repeated(state: CampaignState) -> None:
     for elected_s in (5, 8, 2):
         assert finish_run(state, replace(first_run(state), target="fast"), text(outage(elected_s))).word == "passed"
