@@ -112,6 +112,14 @@ def level_of(code: str, is_ruled_out: bool, policy: WarningPolicy = NO_POLICY) -
     return policy.level_of_warning(code) if level == "warning" else level
 
 
+def saved_violation_fails(code: str, *, is_enforced: bool, is_promoted: bool) -> bool:
+    """Returns True if a finding that `results.json` lists under `violations` fails its run.
+
+    Releases before 0.6 also listed the harmless findings of guarantees that were not enforced there.
+    """
+    return is_enforced or is_promoted or level_of(code, is_ruled_out=False) == "failure"
+
+
 def can_be_warning(code: str) -> bool:
     """Returns True if a finding with this code is a warning in some runs, so that a policy may name it."""
     return "warning" in LEVELS.get(code, VIOLATION)

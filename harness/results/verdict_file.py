@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.levels import WarningPolicy, level_of
+from onethrone.checker.levels import WarningPolicy, level_of, saved_violation_fails
 from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.filesystem import files
@@ -40,7 +40,10 @@ def read(file: Path) -> Verdict | None:
 
 def _demote_unenforced(result: Result) -> None:
     """Turns an unenforced guarantee's violations into warnings or statistics. Releases before 0.6 had no levels."""
-    if result.checked or not result.violations or any(finding.is_promoted for finding in result.violations):
+    if not result.violations or any(
+        saved_violation_fails(finding.code, is_enforced=result.checked, is_promoted=finding.is_promoted)
+        for finding in result.violations
+    ):
         return
     for finding in result.violations:
         finding.level = level_of(finding.code, is_ruled_out=False)

@@ -27,6 +27,7 @@ import msgspec
 
 from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
+from onethrone.checker.levels import saved_violation_fails
 from onethrone.harness.formats.toml import DOTS_MAX
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
 from onethrone.harness.series.bisect.bisection import Bisection
@@ -118,6 +119,7 @@ class _Violation(msgspec.Struct):
 
     message: str = ""
     time: int = 0
+    code: str = ""
     is_promoted: bool = False
 
 
@@ -412,8 +414,11 @@ def _verdict(valid: bool | str, has_warnings: bool) -> str:
 
 
 def _fails_run(result: _Result) -> bool:
-    """Returns True if the guarantee was violated, and is enforced or has a warning that `--fail-on` names."""
-    return result.valid is False and (result.checked or any(each.is_promoted for each in result.violations))
+    """Returns True if the guarantee was violated in a way that fails the run."""
+    return result.valid is False and any(
+        saved_violation_fails(each.code, is_enforced=result.checked, is_promoted=each.is_promoted)
+        for each in result.violations
+    )
 
 
 def _results_fields(text: bytes) -> dict[str, Any]:
