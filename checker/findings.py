@@ -163,7 +163,7 @@ class Findings:
             self._add_fault_impact(finding, causes)
         elif uncertainty:
             self._add_unproven(finding, uncertainty)
-        elif self._may_be_too_fast and (is_ruled_out or finding.is_promoted):
+        elif self._may_be_too_fast and (is_ruled_out or finding.level == "failure"):
             self._add_unconfirmed(finding)
         else:
             if result.checked and gray_faults.apply_limits(finding, table.run):

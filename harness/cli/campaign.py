@@ -575,7 +575,7 @@ def _run_session(
         with run_folder.in_progress(), progress.task(round(length_s) or None):
             session.run()
     except CannotStart as error:
-        if not session.state.totals.overall.completed:
+        if not (session.state.totals.overall.completed or failed_boots):
             _remove_refused(run_folder, error.job_id)
         raise
     return print_results(folder, options.as_json, _summary(folder))

@@ -42,7 +42,7 @@ class PhaseTimer:
     """Follows a run's history, and calls `allow(seconds, step)` to set a new deadline whenever a phase begins.
 
     Each step of the nemesis renews the deadline, because a schedule that waits for a slow cluster takes longer than
-    planned. A run with shortened timeouts gets extra time, since it may wait for as long as the normal deadlines allow.
+    planned. The deadline also leaves time for the longest wait that a stuck cluster can cause.
     """
 
     def __init__(self, plan: Plan, deadlines: RunDeadlines, allow: Callable[[float, str], None]) -> None:
@@ -121,8 +121,8 @@ class PhaseTimer:
 def _extra_wait_s(history: Path) -> float:
     """Returns the extra seconds that a run's schedule may spend waiting for the cluster.
 
-    This covers slow restarts, recovery from DNS faults, applications, and a run with shortened timeouts that waits for
-    the normal deadline after missing the short one.
+    This covers slow restarts, recovery from DNS faults, applications, and the wait that proves a missed deadline. That
+    wait can be much longer than the schedule of a short run, or of a run with shortened timeouts.
     """
     if (run := run_of(history)) is None:
         return 0.0
@@ -130,7 +130,5 @@ def _extra_wait_s(history: Path) -> float:
     hold_s += 2 * PAST_DEADLINE * max(0.0, run.boot_ns / 1e9 - BOOT_S)  # one restart in each recovery phase
     if run.applications:
         hold_s += 2 * longest_application_wait_ns(run) / 1e9  # the recovery phases may have no step between them
-    if run.fast_deadlines is None:
-        return hold_s
     lease_wait_s = 3 * PAST_DEADLINE * run.lease.failover_deadline_s if run.lease else 0.0
     return hold_s + longest_wait_ns(run) / 1e9 + lease_wait_s

@@ -12,7 +12,8 @@ hung, the harness or the hosts failed, the disk was full, or the machine was sus
     problem. The exception is a suspended run: a suspension makes boots slow and reports late, and makes hosts stop
     their servers.
 4.  A run that the campaign shortened, or that ran out of time, counts as aborted if it was too short to test anything.
-    Such a confirmation counts only if it fails, because it left out faults that the violation may need.
+    Such a confirmation counts only if it fails, because it left out faults that the violation may need. So does a rerun
+    that ran out of time.
 5.  A run with an unconfirmed violation is neither aborted nor discarded, so that the violation is confirmed.
 6.  The warnings of an aborted run count, except for those that the rest of the run could have explained.
 
@@ -152,9 +153,9 @@ def _why_discarded(failure: str, reported: Ending, reasons: Sequence[Reason]) ->
 
 def _tested_too_little(verdict: Verdict, job: Job) -> bool:
     """Returns True if a shortened run shows nothing, because too little happened in it."""
-    if job.confirms:
-        return verdict.valid is not False
     codes = {reason.code for reason in verdict.inconclusive}
+    if job.confirms or (job.repeats and OUT_OF_TIME in codes):
+        return verdict.valid is not False
     return verdict.valid_in_campaign == "unknown" and codes <= TOO_SHORT_REASONS
 
 
@@ -192,8 +193,8 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
         outcome.applications = {one.name: ApplicationTotals.of(one) for one in verdict.applications}
     with warn_on_error(f"{run}: cannot compute the run's coverage"):
         outcome.system = system_and_version(run)
-        if times_ns := _suspect_times_ns(verdict, outcome):
-            outcome.last_suspect_fault = _last_fault_before(run, min(times_ns))
+        if (suspect_ns := _suspect_time_ns(verdict, outcome)) is not None:
+            outcome.last_suspect_fault = _last_fault_before(run, suspect_ns)
         if has_statistics:
             outcome.coverage = coverage.read_history(run)
             outcome.coverage.scenarios, outcome.coverage.snapshots = verdict.scenarios, verdict.snapshots
@@ -205,18 +206,21 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
             verdict_file.write(verdict, run / "results.json")
     # A run with warnings keeps its logs, because somebody may want to investigate or pack it.
     passed = outcome.word == "passed" and not (job.bug or outcome.reported_errors)
-    if passed or not (run / "report.html").exists():
+    if passed or job.is_boot_check or not (run / "report.html").exists():  # a boot check was moved after its report
         report_run(run, verdict, INCIDENTS, link_logs=not passed)
     if passed:
         with warn_on_error(f"{run}: cannot compress the run's files"):
             compact(run)
 
 
-def _suspect_times_ns(verdict: Verdict, outcome: JobOutcome) -> list[int]:
-    """Returns the times of the possible violations that the run's confirmation or rerun has to settle."""
+def _suspect_time_ns(verdict: Verdict, outcome: JobOutcome) -> int | None:
+    """Returns the time of the possible violation that the run's confirmation or rerun has to reach, if there is one.
+
+    Any one violation confirms a run, but a rerun has to clear all that were possible.
+    """
     if outcome.verdict == "discarded":
-        return [reason.time for reason in verdict.inconclusive if reason.time is not None]
-    return [violation.time for violation in verdict.unconfirmed]
+        return max((reason.time for reason in verdict.inconclusive if reason.time is not None), default=None)
+    return min((violation.time for violation in verdict.unconfirmed), default=None)
 
 
 def _last_fault_before(run: Path, time_ns: int) -> str:

@@ -179,7 +179,7 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     misses: Misses = Misses()
     suspected: Suspected = Suspected()
     last_suspect_fault: str = ""
-    """The id of the last fault before the first possible violation that a rerun has to settle, if there was one."""
+    """The id of the last fault before the possible violation that a rerun has to reach, if there was one."""
     dns_outage: str = ""
     """The fault type and DNS answer of the worst outage that a DNS fault explains, if there was one."""
 

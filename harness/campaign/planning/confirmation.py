@@ -4,7 +4,8 @@ A confirmation repeats the whole schedule, stretched to the normal timeouts. Tha
 has left. It then repeats only the last bursts of faults before the violation, as many as fit. Such a rerun can confirm
 the violation, but cannot clear it (`harness.campaign.jobs.host_run`).
 
-The rerun of a discarded run is shortened in the same way, if that run missed a deadline on a busy machine.
+The rerun of a discarded run is shortened in the same way, if that run missed a deadline on a busy machine. It does
+count if it passes, since a lack of CPU time is the likely cause of such an outage.
 
 Example: an overlap followed the 7th of 12 bursts, which would take 9 minutes. With 2 minutes left, bursts 6 and 7 run.
 """

@@ -113,9 +113,6 @@ def start_systems(
                             failed_boots.append(failed_boot)
                 except (UsageError, HarnessError) as error:
                     errors.append(first_runs.with_location(f"{target.name} cannot run on {ensemble}", error))
-    if errors:  # no campaign will report them
-        for job, folder in failed_boots:
-            current().announce(f"{job.target} violated a guarantee during its first boot; the run is in {folder}")
     _raise_combined(errors)
     return failed_boots
 
@@ -142,7 +139,11 @@ def _start(plan: CampaignPlan, target: Target, ensemble: str, folder: Path) -> F
         record = series.run(run.replace(nemesis=NemesisPlan(heal_after_s=plan.heal_after_s)), no_faults)
     if first_runs.found_a_bug(record):
         job = Job("", "hosts", ensemble, target.name, servers, fault_set, system=target.system_name, is_boot_check=True)
-        return FailedBoot(job, (folder / RUNS).rename(folder.with_name(f"{folder.name}-{target.name}")))
+        kept = (folder / RUNS).rename(folder.with_name(f"{folder.name}-{target.name}"))
+        current().announce(
+            f"{target.name} violated a guarantee during its first boot; the run is in {kept} until the campaign begins"
+        )
+        return FailedBoot(job, kept)
     if error := first_runs.start_error(record, folder):
         raise error
     return None

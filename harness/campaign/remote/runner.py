@@ -259,7 +259,8 @@ def check(campaign: Path) -> int:
                 raise UsageError(
                     why, remedy="To skip this fault type on all workers, add it to [hosts] unsupported_faults."
                 )
-        host_check.start_systems(plan, campaign / "check", lambda _: None, all_targets=True)
+        if failed := host_check.start_systems(plan, campaign / "check", lambda _: None, all_targets=True):
+            raise HarnessError(f"{failed[0].job.target} violated a safety guarantee during its first boot there")
     except (UsageError, HarnessError) as error:
         problem = str(error)
     except OSError as error:

@@ -179,6 +179,18 @@ def test_only_one_replica_wins_an_undisturbed_race_for_the_lock(
     assert ("unique-leader" in builder.finish().check(tmp_path).violated) == is_violated
 
 
+def test_two_promotions_with_shortened_timeouts_have_to_be_confirmed(tmp_path: Path) -> None:
+    fast = {"speedup": 4, "fast_bounds": {"convergence_s": 5, "stepping_down_s": 5}}
+    builder = PrimaryHistoryBuilder(3, fast, ttl_s=10, **LOCK)
+    builder.kill("n1", 25, 40)
+    builder.promote("n2", 30)
+    builder.promote("n3", 30.1)
+    builder.streams("n2", "n3", 31)
+    builder.streams("n1", "n3", 41)
+    verdict = builder.finish().check(tmp_path)
+    assert (verdict.valid, [finding.code for finding in verdict.unconfirmed]) == ("unknown", ["two-promotions"])
+
+
 def test_the_loser_of_a_race_is_not_the_primary_after_it_has_stepped_down() -> None:
     verdict = check(HISTORIES / "same-timeline.jsonl.gz")
     (result,) = (result for result in verdict.results if result.name == "unique-leader")

@@ -273,6 +273,13 @@ def test_the_rerun_of_a_starved_run_has_the_faults_before_the_outage_however_sho
     assert [fault.id for fault in schedule.faults] == kept.split()
 
 
+def test_a_rerun_that_ran_out_of_time_does_not_replace_the_discarded_run(state: CampaignState) -> None:
+    out_of_time = history(stopped_early={"time": 1, "code": "out-of-time"})
+    assert finish_run(state, first_run(state), out_of_time).word == "passed"
+    finish_run(state, first_run(state), BLOCKED)
+    assert finish_run(state, state.waiting.pop().job, out_of_time).word == "aborted"
+
+
 @pytest.mark.parametrize(
     ("is_shortened", "has_faults", "word"),
     [(True, False, "aborted"), (False, False, "inconclusive"), (True, True, "passed")],

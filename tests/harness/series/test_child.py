@@ -94,7 +94,7 @@ def test_each_step_of_the_nemesis_renews_the_deadline_of_the_schedule(tmp_path: 
 
 
 @pytest.mark.parametrize("is_fast", [False, True])
-def test_the_schedule_of_a_fast_run_has_time_for_the_users_own_deadlines(tmp_path: Path, is_fast: bool) -> None:
+def test_a_short_schedule_has_time_to_wait_for_the_users_own_deadlines(tmp_path: Path, is_fast: bool) -> None:
     allowed_s: list[float] = []
     timer = PhaseTimer(Plan(), DEADLINES, lambda seconds, _: allowed_s.append(seconds))
     run = {"ensemble": {}, "settings": {}, "bounds": {"convergence_s": 9000, "stepping_down_s": 1}}
@@ -103,4 +103,4 @@ def test_the_schedule_of_a_fast_run_has_time_for_the_users_own_deadlines(tmp_pat
         history.append("controller", "info", "run", run | fast, time=0)
         history.append("controller", "info", "phase", {"phase": "calm"}, time=0)
         timer.read(tmp_path / "history.jsonl")
-    assert (allowed_s[-1] > 4 * 9000) is is_fast
+    assert allowed_s[-1] > 4 * 9000
