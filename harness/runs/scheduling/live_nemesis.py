@@ -328,7 +328,7 @@ class LiveNemesis(NemesisDriver):
         if not words:
             return
         of_store = bool(self._candidates) and not {"leader", WORKING}.intersection(words)
-        for _ in range(round(self._rejoin_s / POLL_S)):
+        for _ in range(round(self._rejoins.rejoin_s / POLL_S)):
             has_leader = bool(self._monitor.view().leader) if of_store else self._has_leader(self._monitor)
             if has_leader:
                 self.waited()
@@ -336,7 +336,7 @@ class LiveNemesis(NemesisDriver):
             if self._ends_within(POLL_S):
                 return
         raise HarnessError(
-            f"cannot inject {request.type} on the target {words[0]}: there was no leader for {self._rejoin_s:g} s"
+            f"cannot inject {request.type} on the target {words[0]}: there was no leader for {self._rejoins.rejoin_s:g} s"
         )
 
     def _start(self, request: FaultSpec) -> _Tracked:

@@ -15,13 +15,14 @@ class Rejoins:
 
     Attributes:
         overdue: The servers that did not rejoin in time. The driver does not wait for them again.
+        rejoin_s: How long a server may take to rejoin, once it has noticed that it has to.
     """
 
     def __init__(self, detect_s: float, rejoin_s: float, schedule_s: float) -> None:
         """Each wait may take `detect_s` + `rejoin_s`, and all waits together `rejoin_s` + `schedule_s`."""
         self.overdue: set[str] = set()
         self._detect_s = detect_s
-        self._rejoin_s = rejoin_s
+        self.rejoin_s = rejoin_s
         self._budget_s = rejoin_s + schedule_s
         self._unconfirmed_until: dict[str, float] = {}
         """For each server whose fault has ended, the `time.monotonic` from which its reports are trusted again."""
@@ -29,7 +30,7 @@ class Rejoins:
     @property
     def deadline_s(self) -> float:
         """The seconds that the next wait may take."""
-        return min(self._rejoin_s + self._detect_s, self._budget_s)
+        return min(self.rejoin_s + self._detect_s, self._budget_s)
 
     def note_wait(self, waited_s: float) -> None:
         """Subtracts a finished wait from the time that is left for all waits."""
