@@ -266,6 +266,7 @@ class CampaignState:
     def _plan_confirmation(self, fast: Job, folder: str) -> None:
         """Plans a rerun with normal timeouts of the run `fast`, which had shortened timeouts and is in `folder`."""
         target = self.plan.target(fast.target).original
+        progress.current().announce(f"{fast.id}  possible failure in {fast.target}; rerunning with normal timeouts")
         job = msgspec.structs.replace(fast, target=target, confirms=fast.id, run=folder, repeats="", replaces="")
         self._plan(msgspec.structs.replace(job, id=f"h{self.totals.planned + 1:05}", attempt=1))
 

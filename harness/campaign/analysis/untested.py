@@ -130,6 +130,14 @@ def _untested_items(
     yield from (("guarantee", name, _UNTRIED) for name in untried if name not in _tested_guarantees(rows, verdict))
 
 
+def _why_only_shortened(target: Target, totals: Totals) -> str:
+    """Returns why a system had no ordinary run with its normal timeouts."""
+    confirmations = (run for run in totals.runs if run.job.confirms and run.outcome.is_undisturbed)
+    if any(run.job.system == target.system_name for run in confirmations):
+        return "except in the reruns that checked a violation"
+    return TOO_SHORT if target.fast_variant_of else "not in the plan"
+
+
 def _untested_setups(
     plan: CampaignPlan, target: Target, rows: Sequence[SystemResult], totals: Totals
 ) -> Iterator[_Item]:
@@ -140,7 +148,7 @@ def _untested_setups(
         if not row.counts.completed
     )
     if all(row.speedup > 1 for row in rows):
-        yield "timeouts", "your normal", TOO_SHORT if target.fast_variant_of else "not in the plan"
+        yield "timeouts", "your normal", _why_only_shortened(target, totals)
     ran = {size for row in rows for size in row.counts.sizes}
     fitting = {size for ensemble in plan.hosts.ensembles for size in plans.sizes_on(plan, target, ensemble)}
     for size in sorted(set(target.servers) - ran):

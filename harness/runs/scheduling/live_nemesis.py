@@ -335,8 +335,9 @@ class LiveNemesis(NemesisDriver):
                 return
             if self._ends_within(POLL_S):
                 return
+        waited_s = self._rejoins.rejoin_s
         raise HarnessError(
-            f"cannot inject {request.type} on the target {words[0]}: there was no leader for {self._rejoins.rejoin_s:g} s"
+            f"cannot inject {request.type} on the target {words[0]}: there was no leader for {waited_s:g} s"
         )
 
     def _start(self, request: FaultSpec) -> _Tracked:

@@ -12,6 +12,7 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from onethrone.checker.history import encode
+from onethrone.harness.campaign.analysis.results import read as read_results
 from onethrone.harness.campaign.analysis.totals import TIME_UP, read_totals
 from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.jobs.fast_findings import Confirmations, Suspected
@@ -188,6 +189,8 @@ def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
         finish_run(state, job, text(FAST_OVERLAP))
         finish_run(state, state.waiting.pop().job, text(OVERLAP))
         verdict = decide(plan, state.totals)
+    reasons = [gap.why for gap in read_results(folder).gaps]
+    assert "except in the reruns that checked a violation" in reasons
     assert [failure.rate for failure in verdict.failures] == ["the only run"]
     assert (verdict.valid, verdict.inconclusive) == (expect == "violation", ())
     report.write(folder)
