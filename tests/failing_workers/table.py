@@ -35,10 +35,18 @@ class Ending:
     """Whether it counts as failed in the harness."""
     why: str = ""
     """A pattern that the reason has to match, where the campaign gives one."""
+    may_leave_faults: bool = False
+    """Whether the run may exit with 255 instead, because it could not undo a fault on a host that does not answer."""
+
+    def allows(self, code: int, why: str) -> bool:
+        """Returns True if the run may exit with this code, for this reason."""
+        return code == self.code or (self.may_leave_faults and code == 255 and "STILL BROKEN" in why)
 
 
 PASSED = Ending(0, "passed")
 LOST = Ending(2, "inconclusive", harness=True)
+UNREACHABLE = Ending(2, "inconclusive", harness=True, may_leave_faults=True)
+SUSPENDED = Ending(255, "inconclusive", harness=True, why="suspended or paused")
 
 
 @dataclass(frozen=True)
@@ -91,7 +99,7 @@ MODES = (
     FailureMode("healthy", "nothing fails", None),
     FailureMode(
         "shut", "sshd ended and its port closed",
-        lambda worker, hit: worker.close_port(), LOST, refusal("refused"),
+        lambda worker, hit: worker.close_port(), UNREACHABLE, refusal("refused"),
         LabWorker.open_port, refused="shut2: .*refused",
     ),
     FailureMode(
@@ -111,7 +119,7 @@ MODES = (
     ),
     FailureMode(
         "vanished", "a host is removed permanently",
-        lambda worker, hit: worker.remove_host(), LOST, refusal("vanished2"), refused="vanished2",
+        lambda worker, hit: worker.remove_host(), UNREACHABLE, refusal("vanished2"), refused="vanished2",
     ),
     FailureMode(
         "full", "a small disk of a host is full",
@@ -120,10 +128,10 @@ MODES = (
     ),
     FailureMode(
         "frozen", "every process of a host is stopped, until a run was refused",
-        lambda worker, hit: worker.freeze(), LOST, refusal("frozen2"), LabWorker.thaw, refused="frozen2",
+        lambda worker, hit: worker.freeze(), UNREACHABLE, refusal("frozen2"), LabWorker.thaw, refused="frozen2",
     ),
     FailureMode("paused", "every process of a host is stopped briefly", pause_host, PASSED),
-    FailureMode("stalled", "the controller of a run is stopped until the hosts heal", stop_controller, LOST),
+    FailureMode("stalled", "the controller of a run is stopped until the hosts heal", stop_controller, SUSPENDED),
     FailureMode(
         "injector", "the injector of a host is killed",
         lambda worker, hit: worker.kill_injectors(hit.folder), LOST,
@@ -212,7 +220,7 @@ def deviations(mode: FailureMode, runs: Sequence[ObservedRun], broken: Outage) -
             problems.append(f"{run.id}: invalid, though nobody is to blame: {run.why}")
         elif goal is None:
             continue
-        elif (run.code, run.word, run.harness) != (goal.code, goal.word, goal.harness):
+        elif not goal.allows(run.code, run.why) or (run.word, run.harness) != (goal.word, goal.harness):
             problems.append(f"{run.id}: {_describe(run.code, run.word, run.harness)}: {run.why}; "
                          f"it should be {_describe(goal.code, goal.word, goal.harness)}")  # fmt: skip
         elif goal.why and not re.search(goal.why, run.why):
