@@ -16,7 +16,6 @@ import msgspec
 
 from onethrone.checker import catalog, synonyms
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.levels import saved_violation_fails
 from onethrone.harness import Option, UsageError, joined
 from onethrone.harness.filesystem import files
 from onethrone.harness.formats import toml
@@ -206,12 +205,8 @@ def violated_guarantees(path: Path) -> tuple[str, ...] | None:
 
 
 def _can_fail_run(result: dict[str, Any]) -> bool:
-    """Returns True if a result in results.json has a violation that fails the run."""
-    is_enforced = result.get("checked", True)
-    return any(
-        saved_violation_fails(each.get("code", ""), is_enforced=is_enforced, is_promoted=each.get("is_promoted", False))
-        for each in result.get("violations", ())
-    )
+    """Returns True if a result in results.json is enforced, or has a warning that `--fail-on` made a failure."""
+    return result.get("checked", True) or any(each.get("is_promoted") for each in result.get("violations", ()))
 
 
 def check_ensemble(servers: int, settings: SimulatorSettings) -> None:

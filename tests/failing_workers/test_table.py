@@ -24,6 +24,7 @@ def as_written(mode: FailureMode) -> list[ObservedRun]:
         "wrongkey": "wrongkey2: the host key is",
         "cutoff": "x cannot reach cutoff2",
         "killed": "the process was killed by SIGKILL",
+        "stalled": "the run was suspended or paused for 9.1 s",
     }
     why = reasons.get(mode.name, f"{mode.name}2: only 1 MB of disk space is free")
     runs = [
