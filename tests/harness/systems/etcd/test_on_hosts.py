@@ -18,6 +18,8 @@ from tests.support.lab_runs import uncertain_reasons
 PLAN = """
 name = "etcd"
 seed = 5
+# Heartbeats that trickle through a slow link can delay an election until just after the deadline.
+known_limits = [{ type = "slow", role = "leader", shape = "isolate" }]
 hosts.make = "lab:3"
 # Without pre-vote, a member behind a slow link can keep the others from electing, and rightly fails the run.
 system.etcd = { heartbeat_ms = 50, election_ms = 500, pre_vote = true, config = "max-wals: 3" }
