@@ -138,7 +138,7 @@ def _numeric_settings(plan: Plan, system: System) -> Iterator[NumericSetting]:
     """Yields each numeric setting of the system, with a function that creates the system with another value for it."""
     if isinstance(own := unwrapped(system), HasOtherSettings):
         yield from own.other_settings()
-    if plan.attach.enabled:  # the servers' own settings have replaced the plan's
+    if plan.is_attached:  # the servers' own settings have replaced the plan's
         return
     settings = own_settings(plan)
 

@@ -42,6 +42,7 @@ from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.generated_schedule import primary_of
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of, spares_of
+from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.options import (
     DeadlinesPlan,
     EnsemblePlan,
@@ -92,12 +93,18 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The user's applications, which get requests throughout the run (`harness.plan.application`)."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
+    kubernetes: KubernetesPlan = KubernetesPlan()
     ensemble: EnsemblePlan = EnsemblePlan()
     time: TimePlan = TimePlan()
     nemesis: NemesisPlan = NemesisPlan()
     workload: WorkloadPlan = WorkloadPlan()
     deadlines: DeadlinesPlan = DeadlinesPlan()
     limits: LimitsPlan = LimitsPlan()
+
+    @property
+    def is_attached(self) -> bool:
+        """True if something other than Onethrone starts the servers: their owner, or the kubelet."""
+        return self.attach.enabled or self.kubernetes.enabled
 
     def replace(self, **changes: Any) -> Plan:
         """Returns a copy of the plan with these fields changed."""
@@ -211,7 +218,7 @@ def hosts_of_applications(plan: Plan) -> dict[str, str]:
 
 def service_hosts(plan: Plan, system: System) -> dict[str, str]:
     """Maps the name of each of the system's supporting services to its host. Empty with `[attach]`."""
-    services = () if plan.attach.enabled else system.profile().services
+    services = () if plan.is_attached else system.profile().services
     return {service.startup.name: host_of(service.startup.name) for service in services}
 
 

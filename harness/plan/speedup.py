@@ -34,13 +34,13 @@ CLIENT_TIMEOUT_MIN_S = 1.0
 
 def fastest(plan: Plan) -> float:
     """Returns the highest speedup that the plan's system allows, which is 1 if its timeouts cannot be shortened."""
-    return 1.0 if plan.attach.enabled else timeouts.fastest(own_settings(plan))
+    return 1.0 if plan.is_attached else timeouts.fastest(own_settings(plan))
 
 
 def why_no_faster(plan: Plan) -> str:
     """Returns the reason why the speedup cannot be higher than `fastest(plan)`."""
     settings = own_settings(plan)
-    if plan.attach.enabled:
+    if plan.is_attached:
         return "[attach] cannot reconfigure running servers"
     if shortest := timeouts.shortest_values(settings):
         name = min(shortest, key=lambda name: getattr(settings, name) / shortest[name])

@@ -19,7 +19,7 @@ KEY = "nemesis.low_thresholds"
 def why_cannot_lower(plan: Plan) -> str | None:
     """Returns the reason why none of the system's snapshot or batch thresholds can be lowered, or None if one can."""
     settings = own_settings(plan)
-    if plan.attach.enabled:
+    if plan.is_attached:
         return "[attach] cannot reconfigure running servers"
     if lowered(settings):
         return None

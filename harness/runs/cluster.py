@@ -128,10 +128,10 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
         remotes, privilege = stack.enter_context(connected(hosts.names, hosts.ssh_config, plan.hosts.ssh))
         # Attached servers already use their ports. A new lab has no firewall and no other programs. Its network is
         # still checked after the run, before the system is blamed for anything.
-        ports = () if plan.attach.enabled or is_new_lab else system_of(plan).profile().ports
+        ports = () if plan.is_attached or is_new_lab else system_of(plan).profile().ports
         reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
         reachable.refuse()
-        containers = {} if plan.attach.enabled else containers_by_host(system_of(plan), hosts.names, services)
+        containers = {} if plan.is_attached else containers_by_host(system_of(plan), hosts.names, services)
         static = {host: container.addresses for host, container in containers.items() if registry.is_lab(spec)}
         static_addresses.assign(remotes, static)
         _set_sysctls(remotes, containers, progress, is_lab=registry.is_lab(spec))
@@ -169,7 +169,7 @@ def spec_with_services(plan: Plan) -> HostSpec:
     Raises UsageError if the system needs something that only a lab provides, and the hosts are not a lab.
     """
     spec = spec_with_spares(plan.hosts)
-    if plan.attach.enabled:
+    if plan.is_attached:
         _refuse_commands(plan)
         return spec
     system = system_of(plan)

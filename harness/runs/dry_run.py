@@ -72,7 +72,7 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     run_length.refuse_if_too_slow(plan, system)
     if fixed_schedule is not None:
         generated_schedule.check_events(fixed_schedule, events_of(plan, system), plan.nemesis.schedule)
-    if isinstance(system, AttachedSystem) or not plan.attach.enabled:
+    if isinstance(system, AttachedSystem) or not plan.is_attached:
         programs.require_files(system, ensemble.nodes)
     fault_types = plan.nemesis.faults if fixed_schedule is None else [fault.type for fault in fixed_schedule.faults]
     # What these hosts really have shows only when a run tries.
@@ -143,7 +143,7 @@ def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[
     If the plan attaches to running servers and `connect` is True, this connects to their hosts to find them.
     """
     spec = host_spec(plan.hosts)
-    if not (plan.attach.enabled and connect):
+    if not (plan.is_attached and connect):
         has_names = spec.scheme == PROVISIONER.scheme
         nodes = ensemble_of(plan).nodes.values()
         ensemble = ensemble_of(
@@ -162,7 +162,7 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_command
     if spec.provisioned:
         spares = f", with {plural(len(ensemble.spares), 'spare host')}" if ensemble.spares else ""
         yield f"Creates {spec.text} on this machine{spares}, and removes the hosts at the end."
-    if plan.attach.enabled:
+    if plan.is_attached:
         return
     for service in system.profile().services:
         command = " ".join(service.shell_commands.get("start", "").replace("\\\n", "").split())
@@ -192,11 +192,11 @@ def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, director
         yield f"  creates the folder {directory}, and removes it at the end"
         silence_s = plan.nemesis.heal_after_s
         yield f"  runs a fault injector as root, which undoes all faults if it loses contact for {silence_s:g} s"
-        if isinstance(system, AttachedSystem) or not plan.attach.enabled:
+        if isinstance(system, AttachedSystem) or not plan.is_attached:
             yield from (f"  {programs.describe(program)}" for program in system.server(name).needed_programs)
         if isinstance(system, AttachedSystem):
             yield from _describe_attached(system, name)
-        elif plan.attach.enabled:
+        elif plan.is_attached:
             yield "  finds the server described under [attach], follows its log, and restarts it after each fault"
         else:
             if name in ensemble.spares:

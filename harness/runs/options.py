@@ -605,7 +605,7 @@ def _checked(plan: plans.Plan, where: Path | str, options: Options) -> plans.Pla
     """Validates the plan, and returns it with its default name and time limit filled in. Raises UsageError."""
     system = plans.system_of(checks.check(plan, where, _plan_overrides(options)))
     # The timeouts of attached servers are not known yet.  And a limit of hours must not look like the user's choice.
-    if not (plan.attach.enabled or run_length.is_too_slow(plan, system)):
+    if not (plan.is_attached or run_length.is_too_slow(plan, system)):
         plan = plan.with_key("time.limit_s", plans.time_limit_s(plan, system))
     return checks.check(plan.replace(name=plan.name or system.profile().name), where)
 

@@ -283,7 +283,7 @@ def _load_and_check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
         system = system_of(plan)
         generated_schedule.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
         run_schedule.check_roles(plan, system, schedule)
-    elif not plan.attach.enabled:
+    elif not plan.is_attached:
         # A schedule's timing does not depend on the hosts, so a trial schedule shows whether the time is enough.
         run_length.refuse_if_too_slow(plan, system_of(plan))
         run_schedule.generate(plan.with_key("nemesis.scenarios", None), system_of(plan), set(BACKENDS))
@@ -429,7 +429,7 @@ class _Run:
         self, cluster: ConnectedHosts, directory: str, schedule: Schedule | None
     ) -> tuple[System, Ensemble]:
         """Returns the system under test and its members. For an attached run, it looks for the running servers."""
-        if self.plan.attach.enabled:
+        if self.plan.is_attached:
             self.progress.log("looking for running servers on the hosts")
             return attach(self.plan, cluster, directory, dry_run=False)
         ensemble = dataclasses.replace(

@@ -87,7 +87,7 @@ class ServerRules:
         ]
         wanted = plan.nemesis.faults or generated_schedule.usual_fault_types(self._profile, bool(spares), common)
         supporting: tuple[str, ...] = ()
-        if not (plan.nemesis.faults or plan.attach.enabled):
+        if not (plan.nemesis.faults or plan.is_attached):
             supporting = SUPPORTING + AGAINST_CLIENTS if plan.applications else SUPPORTING
         return generated_schedule.context(
             run, self._profile.timing, [fault_type for fault_type in possible if fault_type in wanted]

@@ -23,7 +23,7 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
     if clients is None or not plan.workload.is_default:
         return None
     connect = _make_connector(context)
-    may_run_fast = clients.lightweight and not plan.attach.enabled
+    may_run_fast = clients.lightweight and not plan.is_attached
     default_rate_per_s = None if may_run_fast else GENTLE_RATE_PER_S
     options = WorkloadOptions(
         workers=plan.workload.workers,

@@ -37,7 +37,7 @@ def exited_servers(context: RunContext) -> list[str]:
     processes = context.monitor.processes
     exited = [name for name in context.servers if processes.all_exited([name])]
     exited = [name for name in exited if not processes.last_stop(name).get("restarts")]
-    if context.plan.attach.enabled and len(exited) != len(context.servers):
+    if context.plan.is_attached and len(exited) != len(context.servers):
         return []
     return exited
 
