@@ -138,7 +138,8 @@ def check_actions() -> None:
     from onethrone.nemesis.injector.actions import ACTIONS  # slow to import, and only runs on hosts need it
 
     for fault_type in FAULT_TYPES.values():
-        if "by" not in fault_type.request and (do := fault_type.request["do"]) not in ACTIONS:
+        is_for_injector = "by" not in fault_type.request and not fault_type.needs_controller
+        if is_for_injector and (do := fault_type.request["do"]) not in ACTIONS:
             raise DeclarationError(
                 f"{fault_type.name}: no injector action handles {do!r}; available actions: {', '.join(ACTIONS)}"
             )

@@ -424,6 +424,7 @@ class NemesisScheduler:
         self_started &= not (
             FAULT_TYPES[fault.type].moves or FAULT_TYPES[fault.type].changes_members or FAULT_TYPES[fault.type].is_load
         )
+        self_started &= not FAULT_TYPES[fault.type].needs_controller
         # If two hosts each blocked their own links, the fault would be undone, which would ruin the steps after it.
         self_started &= not (FAULT_TYPES[fault.type].shaped and fault.when.blocks)
         arm = self._armed[fault.id] = Arm(

@@ -268,6 +268,9 @@ class FaultType:
     moves: ClassVar[bool] = False
     """Whether the targets get new addresses. That involves all hosts, so no host can start it alone at a trigger."""
 
+    needs_controller: ClassVar[bool] = False
+    """Whether the controller carries out the request, so that no host can start the fault alone at a trigger."""
+
     changes_members: ClassVar[bool] = False
     """Whether it is a procedure that adds or removes a member (`nemesis.fault_types.members`)."""
 

@@ -178,6 +178,7 @@ def test_every_fault_type_says_what_it_does_and_names_an_capability_that_hosts_a
         "clients",
         "freeze",
         "power",
+        "pod",
         "host-clock",
         "seccomp",
         "snapshots",

@@ -61,7 +61,16 @@ from onethrone.harness.systems.interface import (
     Versioned,
 )
 from onethrone.nemesis import member_rounds, membership_validation, target_lists
-from onethrone.nemesis.fault_types.backends import CLIENTS, DATA_COPY, DATA_DIR, MEMBERS, RELEASES, RESOLVER, STEP_DOWN
+from onethrone.nemesis.fault_types.backends import (
+    CLIENTS,
+    DATA_COPY,
+    DATA_DIR,
+    MEMBERS,
+    POD,
+    RELEASES,
+    RESOLVER,
+    STEP_DOWN,
+)
 from onethrone.nemesis.fault_types.data import COPIES_MAX, copy_times
 from onethrone.nemesis.fault_types.members import SAME, MembershipFaultType
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, FaultSpec, conflicts
@@ -286,6 +295,8 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
         own[CLIENTS.name] = _why_no_clients(system, name, plan or Plan())
         own[RELEASES.name] = mixed.why_no_upgrade(servers, name) or ""
         own[MEMBERS.name] = why_no_membership(system, name) or ""
+        if POD.name not in of_host or (plan and not plan.kubernetes.enabled):
+            own[POD.name] = "the server is not in a Kubernetes pod ([kubernetes] in a plan)"
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **refused}
     return capabilities

@@ -1,0 +1,22 @@
+"""The `delete-pod` fault, which is what a rollout, a node drain or an eviction does to a Kubernetes pod."""
+
+from __future__ import annotations
+
+from onethrone.nemesis.fault_types.backends import POD
+from onethrone.nemesis.fault_types.interface import FaultTemplate, OnServers
+
+
+class DeletePod(OnServers):
+    name = "delete-pod"
+    noun = "pod deletion"
+    doc = "The server's Kubernetes pod is deleted gracefully, and its replacement starts when the fault ends."
+    backends = (POD,)
+    effect = "down"
+    deposing = (FaultTemplate(name, "leader"),)
+    others = (FaultTemplate(name, "follower", low=0.1), FaultTemplate(name, "previous-leader", low=0.1))
+    permanent = (FaultTemplate(name, ""),)
+    request = {"do": "delete-pod", "how": "stop"}
+    needs_controller = True
+    start_verbs = ("is deleted", "are deleted")
+    stop_verbs = ("may start in a new pod", "may start in new pods")
+    synonyms = ("pod-delete", "pod-kill")
