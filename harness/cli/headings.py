@@ -44,6 +44,7 @@ SHARED: Headings = {
     "Safety": [
         "--dry-run",
         "--yes-i-own-these-hosts",
+        "--allow-context",
         "--trust",
         "--max-down",
         "--never",

@@ -72,6 +72,7 @@ def _with_paths(plan: Plan, path: Path) -> Plan:
     return plan.replace(
         hosts=msgspec.structs.replace(plan.hosts, ssh_config=absolute(plan.hosts.ssh_config)),
         nemesis=msgspec.structs.replace(plan.nemesis, schedule=absolute(plan.nemesis.schedule)),
+        kubernetes=plan.kubernetes.with_paths(here),
     )
 
 

@@ -10,6 +10,9 @@ members = "app=etcd"
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
+
 import msgspec
 
 API_SERVER = "api-server"
@@ -23,6 +26,8 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 
     context: str = ""
     """The kubeconfig context to use. Onethrone never falls back to the current context."""
+    allowed_context: str = ""
+    """The context on which you allow faults. A run starts only if this equals `context`."""
     manifests: tuple[str, ...] = ()
     """The files or folders with manifests to install in a fresh namespace."""
     chart: str = ""
@@ -57,6 +62,21 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
         return self != KubernetesPlan()
 
     @property
+    def is_allowed(self) -> bool:
+        """True if the user has allowed Onethrone to use the context."""
+        return bool(self.context) and self.context == self.allowed_context
+
+    @property
     def may_write(self) -> bool:
         """True if clients may write test data: in a fresh namespace, or if the user has allowed it."""
         return self.enabled and (self.allow_writes or not self.namespace)
+
+    def with_paths(self, folder: Path) -> KubernetesPlan:
+        """Returns the table with its paths resolved against `folder`. A chart in a repository keeps its name."""
+        is_local_chart = self.chart.startswith(".") or (self.chart and os.path.exists(folder / self.chart))
+        return msgspec.structs.replace(
+            self,
+            manifests=tuple(str(folder / path) for path in self.manifests),
+            chart=str(folder / self.chart) if is_local_chart else self.chart,
+            values=tuple(str(folder / path) for path in self.values),
+        )

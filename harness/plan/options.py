@@ -247,6 +247,13 @@ class RunOptions(TypedDict, total=False):
             "Allow faults on hosts that Onethrone did not create. This confirms that you have the owner's permission."
         ),
     ]
+    allow_context: Annotated[
+        str,
+        Flag(
+            "Run a plan with a [kubernetes] table on this kubeconfig context, instead of the plan's. This confirms "
+            "that you may start privileged pods and inject faults on that cluster."
+        ),
+    ]
     trust: Annotated[
         bool,
         Flag(

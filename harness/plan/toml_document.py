@@ -19,6 +19,7 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.formats import toml
 from onethrone.harness.formats.toml import Document, Problem, Table
 from onethrone.harness.plan import left_out
+from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.toml_system.schema import refuse_application_file
 
@@ -216,6 +217,8 @@ def _to_document(value: Any) -> Any:
     if not isinstance(value, msgspec.Struct):
         return value
     fields = msgspec.structs.asdict(value)
+    if isinstance(kubernetes := fields.get("kubernetes"), KubernetesPlan):
+        fields["kubernetes"] = msgspec.to_builtins(kubernetes) or None  # only the keys that are set
     if SETTINGS in fields:
         name = fields[SYSTEM]
         settings = _to_document(fields.pop(SETTINGS) or registry.load(name).Settings())

@@ -43,7 +43,7 @@ from onethrone.harness.systems.lease.file import STORE_COPY, store_file, store_o
 from onethrone.harness.systems.toml_system import programs, schema, sources
 
 OPTION = Option("trust", True)
-CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
+CONSENT = ("hosts.allowed", "hosts.allow_host_clock", "kubernetes.allowed_context", "kubernetes.allow_writes")
 
 _HOST = r"\w[\w.@-]*"
 _PROVISIONED = r"(?:lab|containers|vms):\d+"
@@ -390,16 +390,19 @@ def _matches(key: str, patterns: Iterable[str]) -> bool:
 
 
 def _consent(document: dict[str, Any]) -> dict[str, Any]:
-    """Returns the keys of `[hosts]` that permit faults (`allowed`, `allow_host_clock`) and are set, with values."""
-    hosts = document.get("hosts")
-    keys = hosts.items() if isinstance(hosts, dict) else ()
-    return {key: value for key, value in keys if value and f"hosts.{key}" in CONSENT}
+    """Returns the keys in CONSENT that are set, without the name of their table, and their values."""
+    consent = {}
+    for dotted_key in CONSENT:
+        name, _, key = dotted_key.partition(".")
+        if isinstance(table := document.get(name), dict) and table.get(key):
+            consent[key] = table[key]
+    return consent
 
 
 def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
-    """Returns a copy of the document without these dotted keys of its top level, `[hosts]` or `[workload]`."""
+    """Returns a copy of the document without these dotted keys of its top level, or of some of its tables."""
     remaining = {key: value for key, value in document.items() if key not in keys}
-    for name in ("hosts", "workload"):
+    for name in ("hosts", "workload", "kubernetes"):
         if isinstance(table := remaining.get(name), dict):
             remaining[name] = {key: value for key, value in table.items() if f"{name}.{key}" not in keys}
     return remaining

@@ -6,6 +6,8 @@
     not (`harness.plan.trust`).
 3.  All code that runs servers or faults gets its hosts from `harness.runs.cluster`, which checks consent here. Checking
     hosts and healing them need no consent.
+4.  A Kubernetes cluster is not even contacted unless the plan's `allowed_context` names its context. The option
+    --allow-context sets that key, which is inherited in the same way as `[hosts] allowed`.
 """
 
 from __future__ import annotations
@@ -19,6 +21,8 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.plan.hosts import HostsPlan, host_spec
+from onethrone.harness.plan.kubernetes import KubernetesPlan
+from onethrone.harness.plan.schema import Plan
 from onethrone.nemesis.formatting import join_names
 
 OPTION = Option("yes_i_own_these_hosts", True)
@@ -30,6 +34,32 @@ def with_consent(hosts: HostsPlan, confirmed: bool) -> HostsPlan:
         hosts = msgspec.structs.replace(hosts, allowed=() if (spec := host_spec(hosts)).provisioned else spec.names)
     check(hosts)
     return hosts
+
+
+def on_context(table: KubernetesPlan, context: str | None) -> KubernetesPlan:
+    """Returns the table moved to the context that --allow-context names, if any, with the user's consent recorded."""
+    if not (context and table.enabled):
+        return table
+    return msgspec.structs.replace(table, context=context, allowed_context=context)
+
+
+def check_plan(plan: Plan) -> None:
+    """Raises UsageError if consent is missing for the plan's Kubernetes context, or for any of its hosts."""
+    table = plan.kubernetes
+    if not table.enabled:
+        check(plan.hosts)
+    elif not table.is_allowed:
+        context = table.context or "NAME"
+        raise UsageError(
+            f"refusing to use the Kubernetes context {context}, because you have not allowed it"
+            if table.context
+            else "no Kubernetes context was given, and Onethrone never falls back to the current one",
+            remedy=Message(
+                "A run starts privileged pods and injects faults. If you may do that on the cluster, add ",
+                Option("allow_context", context),
+                f', or set both context and allowed_context to "{context}" under [kubernetes] in your plan.',
+            ),
+        )
 
 
 def check(hosts: HostsPlan) -> None:

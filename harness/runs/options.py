@@ -100,6 +100,7 @@ def plan_of(
     saved_speedup = plan.time.speedup
     plan = system_option.apply(plan, system) if system else plan
     plan = _with_compose_file(plan, options | {"settings": changes}, resources, dry_run)
+    plan = with_pods(plan, options, dry_run=dry_run)
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = _with_complete_applications(with_settings(plan, changes), options)
     plan = _checked(_with_service_names(plan), source.plan or "", options)
@@ -269,6 +270,21 @@ def _with_compose_file(plan: plans.Plan, options: Options, resources: ExitStack,
     return plan if has_hosts else plan.with_key("hosts.make", default_hosts(system))
 
 
+def with_pods(plan: plans.Plan, options: Options, *, dry_run: bool = False) -> plans.Plan:
+    """Returns a Kubernetes plan with its pods as hosts, and any other plan unchanged. Raises UsageError.
+
+    This may install the system once (`harness.kubernetes.host_names`).
+    """
+    if not plan.kubernetes.enabled:
+        return plan
+    from onethrone.harness.kubernetes import host_names  # too slow to import for shell completion
+
+    plan = plan.replace(kubernetes=consent.on_context(plan.kubernetes, options.get("allow_context")))
+    if not dry_run:
+        consent.check_plan(plan)
+    return host_names.with_hosts(with_start_timeout(plan, options), current_progress(), dry_run=dry_run)
+
+
 def _with_service_names(plan: plans.Plan) -> plans.Plan:
     """Returns the plan with the Compose aliases and positional names in `never` replaced by host names."""
     hosts = plans.hosts_of_services(plan) if plan.nemesis.never else {}
@@ -313,6 +329,10 @@ def within_limits(plan: plans.Plan, options: Options) -> plans.Plan:
 
 def with_consent(plan: plans.Plan, options: Options) -> plans.Plan:
     """Returns the plan with the options' consent recorded. Raises UsageError if consent for a host is missing."""
+    if plan.kubernetes.enabled:
+        plan = plan.replace(kubernetes=consent.on_context(plan.kubernetes, options.get("allow_context")))
+        consent.check_plan(plan)
+        return plan
     return plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
 
 
