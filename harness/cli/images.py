@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import json
+import shlex
+from pathlib import Path
 
 import click
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import JSON
 from onethrone.harness.hosts.provision.images import HostImage, Recipe, built_images
+from onethrone.harness.kubernetes import agent_image
+from onethrone.harness.plan.kubernetes import DEFAULT_IMAGE
 
 
 @click.group(short_help="Build, list and remove images for containers and VMs.")
@@ -44,6 +48,35 @@ def build(recipe: str, boots: bool, as_json: bool) -> None:
     RELEASE is bookworm (the default) or trixie. Both the release and the packages are optional.
     """
     _show([HostImage(Recipe.parse(recipe, boots=boots).folder())], as_json)
+
+
+@images.command()
+@click.argument("recipe", default="", metavar="[RELEASE+PACKAGE]")
+@click.option(
+    "--output",
+    type=click.Path(dir_okay=False, path_type=Path),
+    default="onethrone-agent.tar",
+    show_default=True,
+    help="The image archive to write.",
+)
+def kubernetes(recipe: str, output: Path) -> None:
+    """Build the image for Onethrone's pods on Kubernetes.
+
+    \b
+    Example:
+      # Build the image, and print how to load it into your cluster
+      onethrone hosts images kubernetes
+
+    Add Debian packages, as in +python3-psycopg2, if a command in your plan needs them.
+    """
+    agent_image.write_archive(output, Recipe.parse(recipe))
+    archive = shlex.quote(str(output))
+    click.echo(f"Wrote {DEFAULT_IMAGE} to {output} ({output.stat().st_size / 1e6:.0f} MB). Load it into your cluster:")
+    click.echo(f"  kind load image-archive {archive} --name CLUSTER")
+    click.echo(f"  k3d image import {archive} --cluster CLUSTER")
+    click.echo(f"  minikube image load {archive}")
+    click.echo("For any other cluster, push it to your registry and set `image` in the plan's [kubernetes] table:")
+    click.echo(f"  skopeo copy docker-archive:{archive} docker://REGISTRY/onethrone-agent:1")
 
 
 @images.command(name="list")

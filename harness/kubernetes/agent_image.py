@@ -1,0 +1,68 @@
+"""Builds the image of Onethrone's own pods, as an archive in the format of `docker save`.
+
+The image has the same files as a host of `--hosts containers:N`, so building it needs no container engine or registry.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import platform
+import subprocess
+import tarfile
+import tempfile
+from pathlib import Path
+
+from onethrone.harness import UsageError
+from onethrone.harness.hosts.provision.images import BUILD_DEADLINE_S, Recipe
+from onethrone.harness.plan.kubernetes import DEFAULT_IMAGE
+from onethrone.harness.process.user_namespace import as_root
+from onethrone.harness.systems.images.unpacking import architecture_of
+
+_PRIVATE_FILES = ("./etc/ssh/ssh_host_*", "./etc/apt/*", "./etc/hostname", "./etc/resolv.conf", "./var/log/*")
+"""Keys, and settings copied from this machine. They are left out because users may push the image to a registry."""
+_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+def write_archive(path: Path, recipe: Recipe) -> None:
+    """Writes the image to `path` atomically, tagged as `DEFAULT_IMAGE`. Raises UsageError if that fails."""
+    try:
+        with tempfile.TemporaryDirectory(prefix=".onethrone-image-", dir=path.parent) as name:
+            scratch = Path(name)
+            _write_layer(recipe.folder(), scratch / "layer.tar")
+            _write_metadata(scratch / "layer.tar")
+            parts = sorted(scratch.iterdir())
+            with tarfile.open(scratch / "image.tar", "w") as archive:
+                for part in parts:
+                    archive.add(part, part.name)
+            (scratch / "image.tar").replace(path)
+    except OSError as error:
+        raise UsageError(f"cannot write {path}: {error.strerror}", remedy="Choose another --output.") from None
+
+
+def _write_layer(root: Path, layer: Path) -> None:
+    """Packs a root file system into a tar file. Only root of our user namespace sees the files' true owners."""
+    excluded = [f"--exclude={pattern}" for pattern in _PRIVATE_FILES]
+    command = as_root("tar", "--create", "--numeric-owner", "--sort=name", *excluded, f"--directory={root}", ".")
+    with layer.open("wb") as file:
+        result = subprocess.run(command, stdout=file, stderr=subprocess.PIPE, timeout=BUILD_DEADLINE_S, check=False)
+    if result.returncode != 0:
+        raise UsageError(f"cannot pack the image in {root}: {result.stderr.decode(errors='replace').strip()[:300]}")
+
+
+def _write_metadata(layer: Path) -> None:
+    """Writes the configuration and the manifest of an image with this one layer into the layer's folder."""
+    with layer.open("rb") as file:
+        layer_digest = hashlib.file_digest(file, "sha256").hexdigest()
+    config = json.dumps(
+        {
+            "architecture": architecture_of(platform.machine()),
+            "os": "linux",
+            "config": {"Env": [f"PATH={_PATH}"], "Cmd": ["bash"]},
+            "rootfs": {"type": "layers", "diff_ids": [f"sha256:{layer_digest}"]},
+        }
+    )
+    config_name = f"{hashlib.sha256(config.encode()).hexdigest()}.json"
+    layer.with_name(config_name).write_text(config)
+    manifest = [{"Config": config_name, "RepoTags": [DEFAULT_IMAGE], "Layers": [layer.name]}]
+    layer.with_name("manifest.json").write_text(json.dumps(manifest))
