@@ -6,15 +6,13 @@ import contextlib
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.support import images
 from tests.support.injectors import wait_for
-from tests.support.kubernetes_cluster import NODES, Cluster, running
+from tests.support.kubernetes_cluster import NODES, Cluster
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(900)]
@@ -27,18 +25,6 @@ with running() as cluster:
     print(cluster.folder, flush=True)
     input()
 """
-
-
-@pytest.fixture(scope="module")
-def cluster() -> Iterator[Cluster]:
-    with running([images.busybox(), images.etcd()], max_backoff_s=1) as started:
-        yield started
-
-
-@pytest.fixture
-def namespace(cluster: Cluster) -> Iterator[Cluster]:
-    with cluster.namespace() as selected:
-        yield selected
 
 
 def idle_pod(name: str, container: dict[str, Any], **spec: Any) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import secrets
 import shutil
 import socket
@@ -31,8 +32,10 @@ from tests.support.kubernetes_cluster import files
 from tests.support.kubernetes_cluster.files import DEADLINE_S
 
 NODES = ("n1", "n2", "n3")
-VOLUMES_PER_NODE = 40
-"""A volume is never reused, so that no test sees the data of another."""
+VOLUMES_PER_NODE = 30
+"""A volume is emptied before it is reused, so that no test sees the data of another."""
+FOLDER_VARIABLE = "ONETHRONE_TEST_CLUSTER"
+"""The environment variable with the folder of a running cluster, which tests then use instead of starting one."""
 FIRST_ID = 1_900_000_000
 """If the tests run as root, the cluster's users and groups get the unused IDs from this one on."""
 
@@ -48,6 +51,39 @@ class Cluster:
     def kubeconfig(self) -> Path:
         """An administrator's kubeconfig, which any `kubectl` on this machine can use."""
         return self.folder / "kubeconfig"
+
+    @property
+    def clients_folder(self) -> Path:
+        """The folder with `kubectl` and `helm`, to add to PATH."""
+        return self.folder / "clients"
+
+    def load(self, image: Image) -> None:
+        """Makes an image available on every node, as `lab.invalid/NAME`."""
+        with tempfile.TemporaryDirectory() as scratch:
+            self.load_archive(files.save_image(image, Path(scratch)))
+
+    def load_archive(self, archive: Path) -> None:
+        """Imports an archive in the format of `docker save` on every node, with `ctr` as kind and k3d do."""
+        for node in NODES:
+            command = [f"{self.folder}/usr/bin/ctr", f"--address={self.folder}/{node}/containerd.sock"]
+            command += ["--namespace=k8s.io", "images", "import", "--all-platforms", str(archive)]
+            subprocess.run(command, stdout=subprocess.DEVNULL, timeout=DEADLINE_S, check=True)
+
+    def set_max_backoff(self, max_backoff_s: int) -> None:
+        """Changes the longest restart back-off. A change restarts the kubelets, which ends every `kubectl exec`."""
+        for node in NODES:
+            config = self.folder / node / "kubelet.yaml"
+            changed = re.sub(r"(?<=maxContainerRestartPeriod: )\d+", str(max_backoff_s), config.read_text())
+            if changed != config.read_text():
+                self._reconfigure_kubelet(node, changed)
+
+    def _reconfigure_kubelet(self, node: str, config: str) -> None:
+        """Restarts a node's kubelet with a different configuration, and waits until that is in effect."""
+        request = ("get", f"--raw=/api/v1/nodes/{node}/proxy/configz")
+        before = self.kubectl(*request)
+        (self.folder / node / "kubelet.yaml").write_text(config)
+        (self.folder / node / "restart-kubelet").write_text("\n")
+        wait_for(lambda: self.try_kubectl(*request).stdout.strip() not in ("", before), "it restarted", DEADLINE_S)
 
     def try_kubectl(self, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Runs `kubectl`, and returns its exit code and output. Fails the test if part of the cluster has exited."""
@@ -127,6 +163,7 @@ def _start_supervisor(folder: Path, api_port: int, max_backoff_s: int) -> subpro
         "HOME": str(folder),
         "CLUSTER": str(folder),
         "KUBECONFIG": str(folder / "internal-kubeconfig"),
+        "GOGC": "300",  # less garbage collection leaves more CPU time for the system under test
         "API_PORT": str(api_port),
         "NODES": str(len(NODES)),
         "VOLUMES_PER_NODE": str(VOLUMES_PER_NODE),

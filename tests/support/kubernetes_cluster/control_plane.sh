@@ -42,5 +42,6 @@ cat >Corefile <<END
 }
 END
 coredns &>dns.log &
+bash recycle_volumes.sh &>volumes.log &
 
 wait -n

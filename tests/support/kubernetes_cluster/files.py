@@ -23,6 +23,7 @@ _CONDA_PROGRAMS = {
     ("kubernetes-server", VERSION): ("kube-apiserver", "kube-controller-manager", "kube-scheduler"),
     ("kubernetes-node", VERSION): ("kubelet", "kube-proxy"),
     ("kubernetes-client", VERSION): ("kubectl",),
+    ("kubernetes-helm", ""): ("helm",),
     ("coredns", ""): ("coredns",),
 }
 _DEBIAN_PACKAGES = ("containerd", "runc", "containernetworking-plugins")
@@ -42,13 +43,21 @@ def add_programs(folder: Path) -> None:
         with conda.fetched(package, version, here) as tree:
             for program in programs:
                 shutil.copy(tree.path / "bin" / program, folder / "usr/bin")
+    (folder / "clients").mkdir()
+    for program in ("kubectl", "helm"):
+        (folder / "clients" / program).symlink_to(folder / "usr/bin" / program)
 
 
 def add_images(folder: Path, images: Sequence[Image]) -> None:
     """Saves the images for the nodes to load, each as `lab.invalid/NAME`. Adds the image for the pods' sandboxes."""
     (folder / "images").mkdir()
     for image in (busybox().derive("pause", Cmd=["sleep", "99999999"]), *images):
-        dataclasses.replace(image, name=f"lab.invalid/{image.name}").archive(folder / f"images/{image.name}.tar")
+        save_image(image, folder / "images")
+
+
+def save_image(image: Image, folder: Path) -> Path:
+    """Writes an archive of the image, named `lab.invalid/NAME`, into the folder and returns its path."""
+    return dataclasses.replace(image, name=f"lab.invalid/{image.name}").archive(folder / f"{image.name}.tar")
 
 
 def add_credentials(folder: Path, api_port: int) -> None:

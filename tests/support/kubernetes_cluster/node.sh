@@ -69,7 +69,20 @@ containerd --config containerd.toml &>containerd.log &
 until [[ -S /run/containerd/containerd.sock ]]; do sleep 0.1; done
 for image in "$CLUSTER"/images/*.tar; do ctr --namespace k8s.io images import "$image"; done
 
-kubelet --config=kubelet.yaml --kubeconfig="$KUBECONFIG" --node-ip="10.77.0.1$number" &>kubelet.log &
+socat -b 262144 UNIX-LISTEN:containerd.sock,fork UNIX-CONNECT:/run/containerd/containerd.sock &
+
+# Runs the kubelet, and restarts it whenever a line is written to the pipe `restart-kubelet`.
+run_kubelet() {
+    mkfifo restart-kubelet
+    while true; do
+        # Nothing reads the resource statistics, and collecting them costs CPU time.
+        kubelet --config=kubelet.yaml --kubeconfig="$KUBECONFIG" --node-ip="10.77.0.1$number" --housekeeping-interval=1h &
+        local kubelet=$!
+        { read -r <restart-kubelet && kill "$kubelet"; } &
+        wait "$kubelet"
+    done
+}
+run_kubelet &>kubelet.log &
 # A zero keeps kube-proxy from changing a setting that belongs to the whole machine.
 kube-proxy --kubeconfig="$KUBECONFIG" --proxy-mode=nftables --cluster-cidr=10.244.0.0/16 --oom-score-adj=0 \
     --conntrack-max-per-core=0 --conntrack-tcp-timeout-established=0 --conntrack-tcp-timeout-close-wait=0 &>proxy.log &

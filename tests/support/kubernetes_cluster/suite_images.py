@@ -1,0 +1,23 @@
+"""The images that the manifests in `tests/kubernetes_cluster` and `examples/kubernetes` use."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from onethrone.harness.hosts.provision.images import BUILD_DEADLINE_S
+from tests.support import images, patroni
+from tests.support.kubernetes_cluster import Cluster
+
+
+def load_into(cluster: Cluster) -> None:
+    """Loads the image of Onethrone's pods, built by the command that users run, and those of the systems under test."""
+    with tempfile.TemporaryDirectory() as folder:
+        archive = Path(folder, "agent.tar")
+        command = [sys.executable, "-m", "onethrone", "hosts", "images", "kubernetes", f"--output={archive}"]
+        subprocess.run(command, stdout=subprocess.DEVNULL, timeout=BUILD_DEADLINE_S, check=True)
+        cluster.load_archive(archive)
+    for image in (images.busybox(), images.etcd(), images.python(), images.redis(), patroni.image()):
+        cluster.load(image)
