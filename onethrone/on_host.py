@@ -10,7 +10,8 @@ to it. The script can read ports and passwords from the server's process, so no 
     client = thing.connect(server.address(port), port, password=server.secret("THING_PASSWORD"))
 
 The host may run other instances of the same program, and a test client must never write to those. So `find` considers
-only processes that the run started, or that listen on a port of the attached server.
+only processes that the run started, or that listen on a port of the attached server. On Kubernetes, it never
+looks beyond the server's pod.
 
 Paths are resolved the way the server sees them. Symlinks never lead out of its container.
 """
@@ -18,6 +19,7 @@ Paths are resolved the way the server sees them. Symlinks never lead out of its 
 from __future__ import annotations
 
 import contextlib
+import glob
 import json
 import os
 import re
@@ -55,12 +57,12 @@ class Process:
     @property
     def command(self) -> list[str]:
         """The command that started the container, or `argv` without one. Some servers overwrite `argv` with a title."""
-        return list(_container().get("args", self.argv))
+        return list(_container(self.pid).get("args", self.argv))
 
     @cached_property
     def env(self) -> dict[str, str]:
         """The environment variables, including the container's, because some servers overwrite their own."""
-        entries = [*_container().get("env", ()), *_text(f"/proc/{self.pid}/environ").split("\0")]
+        entries = [*_container(self.pid).get("env", ()), *_text(f"/proc/{self.pid}/environ").split("\0")]
         return dict(entry.split("=", 1) for entry in entries if "=" in entry)
 
     @property
@@ -214,6 +216,8 @@ def find_all(*programs: str, anywhere: bool = False) -> list[Process]:
     """
     parents = dict(_parents())
     processes = [process for process in map(Process, parents) if process._runs(programs)]
+    if "ONETHRONE_POD" in os.environ:  # we see all processes of the node, where other pods use the same ports
+        processes = [one for one in processes if _link(f"/proc/{one.pid}/ns/net") == _link("/proc/self/ns/net")]
     ports, first = os.environ.get("ONETHRONE_PORTS"), _run_file("server.pid")
     if ports and not anywhere:
         processes = [process for process in processes if {*map(int, ports.split())} & {*process.ports}]
@@ -262,9 +266,24 @@ def _endpoint(text: str) -> tuple[str, int]:
     return socket.inet_ntop(family, packed).removeprefix("::ffff:"), int(port, 16)
 
 
-def _container() -> dict[str, list[str]]:
-    """Returns the `process` section (args, env) of the OCI config of this host's container, or {} without one."""
-    return dict(json.loads(_run_file("container/config.json") or "{}").get("process", {}))
+def _container(pid: int) -> dict[str, list[str]]:
+    """Returns the `process` section (args, env) of the OCI config of a process's container, or {} without one."""
+    config = _containerd_config(pid) if "ONETHRONE_POD" in os.environ else _run_file("container/config.json")
+    return dict(json.loads(config or "{}").get("process", {}))
+
+
+def _containerd_config(pid: int) -> str:
+    """Returns the OCI config of the container in which a pod's process runs, or "" if it cannot be found.
+
+    The parent of a container's first process is containerd's shim, which runs next to the folders of all containers.
+    """
+    parents = dict(_parents())
+    while pid in parents and _link(f"/proc/{parents[pid]}/ns/mnt") == _link(f"/proc/{pid}/ns/mnt"):
+        pid = parents[pid]
+    for path in glob.glob(f"/proc/{parents.get(pid)}/cwd/../*/init.pid"):
+        if _text(path).strip() == str(pid):
+            return _text(os.path.join(os.path.dirname(path), "config.json"))
+    return ""
 
 
 def _run_path(name: str) -> str:

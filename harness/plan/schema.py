@@ -53,6 +53,7 @@ from onethrone.harness.plan.options import (
     WorkloadPlan,
 )
 from onethrone.harness.systems import mixed, proxies, registry, thresholds, timeouts
+from onethrone.harness.systems.in_pods import InPods
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.harness.systems.services import host_of
 from onethrone.nemesis import generator
@@ -188,6 +189,8 @@ def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
     """
     ensemble = ensemble or ensemble_of(plan)
     system = mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble)
+    if plan.kubernetes.enabled:
+        system = InPods(system, ensemble, plan.kubernetes.coordinator_hosts, plan.kubernetes.coordinator_hosts)
     return with_applications(system, plan.applications or (), ensemble)
 
 
@@ -218,7 +221,7 @@ def hosts_of_applications(plan: Plan) -> dict[str, str]:
 
 def service_hosts(plan: Plan, system: System) -> dict[str, str]:
     """Maps the name of each of the system's supporting services to its host. Empty with `[attach]`."""
-    services = () if plan.is_attached else system.profile().services
+    services = () if plan.attach.enabled else system.profile().services
     return {service.startup.name: host_of(service.startup.name) for service in services}
 
 

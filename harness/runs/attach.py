@@ -12,7 +12,7 @@ import ipaddress
 import json
 import shlex
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -21,8 +21,9 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.schema import RunOp
-from onethrone.harness import HostError, UnusableHosts, UsageError, masking
+from onethrone.harness import ConnectionRefused, HostError, UnusableHosts, UsageError, masking
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.kubernetes import coordinators
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.process import signals
@@ -32,12 +33,18 @@ from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems import oldest_releases, registry, running_releases
 from onethrone.harness.systems.attached import WHERE, AttachedSystem, RunningServer, Script, SupportsAttach
-from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec
+from onethrone.harness.systems.compose import knowledge
+from onethrone.harness.systems.in_pods import InPods, reworded
+from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec, System
 from onethrone.harness.systems.running_releases import OldServer
+from onethrone.harness.systems.services import unwrapped
+from onethrone.harness.workloads.interface import SocketLike
 from onethrone.nemesis.formatting import join_names
 
 LOG_STREAMER, POLLER = "log", "asker"
 """The names by which a host's injector knows the two helper processes."""
+FORMING_S, SETTLING_S, RETRY_PAUSE_S = 60.0, 5.0, 2.0
+"""How long `attach` keeps trying on pods that were just installed, and on others. Running pods may lack a leader."""
 
 
 def attach(plan: Plan, cluster: ConnectedHosts, directory: str, *, dry_run: bool) -> tuple[AttachedSystem, Ensemble]:
@@ -46,13 +53,35 @@ def attach(plan: Plan, cluster: ConnectedHosts, directory: str, *, dry_run: bool
     Returns the system that represents them, and their ensemble. With `dry_run`, no script of the system runs on the
     hosts.
     """
-    planned = system_of(plan)
+    if not plan.kubernetes.enabled:
+        return _attach_once(plan, cluster, directory, dry_run)
+    deadline = time.monotonic() + (SETTLING_S if plan.kubernetes.namespace else FORMING_S)
+    while True:
+        try:
+            return _attach_once(plan, cluster, directory, dry_run)
+        except UsageError as error:
+            if error.where == coordinators.WHERE or time.monotonic() > deadline:
+                raise reworded(error) from None
+        time.sleep(RETRY_PAUSE_S)
+
+
+def _attach_once(plan: Plan, cluster: ConnectedHosts, directory: str, dry_run: bool) -> tuple[AttachedSystem, Ensemble]:
+    """Makes one attempt at `attach`."""
+    planned, in_pods = unwrapped(system_of(plan)), plan.kubernetes.enabled
     assert isinstance(planned, SupportsAttach)
-    servers = find_servers(cluster.remotes, cluster.privilege, plan.attach)
-    if not dry_run:
-        for host, server in servers.items():
-            env = {"ONETHRONE_PORTS": " ".join(map(str, server.listens))}
-            servers[host] = replace(server, run=partial(run_script, cluster, host, plan.hosts.directory, env))
+    may_write = plan.kubernetes.may_write and plan.workload.is_default and planned.profile().clients is not None
+    running = find_running(plan, cluster)
+    servers = {
+        host: replace(
+            server, run=None if dry_run else _runner(plan, cluster, server), in_pod=in_pods, gets_clients=may_write
+        )
+        for host, server in running.items()
+        if host in plan.hosts.names or not in_pods
+    }
+    adapt_clients = None
+    if may_write and not dry_run:  # first, because it may create a group that the configuration must include
+        connect = partial(_connect, cluster, next(iter(servers)))
+        adapt_clients = knowledge.for_system(plan.system).prepare_pods(servers, connect)
     old = _old_server(plan.system, servers)
     try:
         config = planned.read_configuration(servers)
@@ -60,13 +89,52 @@ def attach(plan: Plan, cluster: ConnectedHosts, directory: str, *, dry_run: bool
         if old:
             raise old.explain(error) from None
         raise
+    # Kubernetes has told us each pod's address, whichever DNS name or Service its peers reach it by.
+    addresses = {} if in_pods else config.addresses
     nodes = {
-        host: Node(host, config.sids[host], _address(host, config.addresses.get(host, ""), cluster), directory)
+        host: Node(host, config.sids[host], _address(host, addresses.get(host, ""), cluster), directory)
         for host in sorted(servers, key=config.sids.__getitem__)
     }
-    ensemble = Ensemble(nodes, config.observers, config.groups, config.weights)
+    ensemble = Ensemble(nodes, config.observers, config.groups, config.weights, owners=cluster.book.owners)
     system = registry.create(plan.system, config.settings, ensemble)
-    return AttachedSystem(system, ensemble, servers, config, old.warnings if old else ()), ensemble
+    clients = system.profile().clients if may_write else None
+    if clients and adapt_clients:
+        clients = replace(clients, sessions=adapt_clients(clients.sessions))
+    if in_pods:
+        system = InPods(system, ensemble, plan.kubernetes.coordinator_hosts, _coordinators(plan, cluster, system))
+    return AttachedSystem(system, ensemble, running, config, old.warnings if old else (), clients), ensemble
+
+
+def _runner(plan: Plan, cluster: ConnectedHosts, server: RunningServer) -> Callable[[Script], str]:
+    """Returns the function that runs scripts next to a server, with the variables by which they find it."""
+    env = {"ONETHRONE_PORTS": " ".join(map(str, server.listens))}
+    if plan.kubernetes.enabled:
+        env |= {"ONETHRONE_POD": cluster.addresses[server.host][0], "ONETHRONE_MEMBERS": " ".join(plan.hosts.names)}
+    return partial(run_script, cluster, server.host, plan.hosts.directory, env)
+
+
+def _connect(cluster: ConnectedHosts, host: str, port: int) -> SocketLike:
+    """Connects to a port of a host's server, which may not listen on the loopback address."""
+    try:
+        return cluster.remotes[host].forward("127.0.0.1", port)
+    except ConnectionRefused:
+        return cluster.remotes[host].forward(cluster.addresses[host][0], port)
+
+
+def _coordinators(plan: Plan, cluster: ConnectedHosts, system: System) -> tuple[str, ...]:
+    """Returns the hosts that replace the primary of a system in pods. Raises UsageError if the plan leaves one out."""
+    assert cluster.pods is not None
+    if (replication := system.profile().replication) is None:
+        return ()
+    used = {name for name in replication.coordinators if name in cluster.addresses}
+    for name in sorted({*replication.coordinators} - used):
+        addresses = _resolved(cluster.remotes[plan.hosts.names[0]], name)
+        if any(ipaddress.ip_address(address).is_loopback for address in addresses):  # each member has a sidecar
+            used.update(plan.hosts.names)
+        else:
+            pods = coordinators.pods_at(cluster.pods.kubectl, plan.kubernetes, addresses)
+            used.update(coordinators.hosts_of(name, pods, cluster.addresses))
+    return coordinators.deciding(plan.kubernetes, used)
 
 
 def _old_server(system: str, servers: Mapping[str, RunningServer]) -> OldServer | None:
@@ -254,6 +322,11 @@ def run_script(cluster: ConnectedHosts, host: str, directory: str, env: Mapping[
         lines = masking.masked(result.stderr.decode(errors="replace")).strip().splitlines()
         raise HostError(host, lines[-1][:200] if lines else "the command failed without an error message")
     return masking.masked(result.text)
+
+
+def find_running(plan: Plan, cluster: ConnectedHosts) -> dict[str, RunningServer]:
+    """Returns the running servers that the plan attaches to, by host. Raises UsageError or HostError."""
+    return find_servers(cluster.remotes, cluster.privilege, plan.attach)
 
 
 def find_servers(

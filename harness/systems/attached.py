@@ -1,4 +1,4 @@
-"""Tests servers that are already running. Onethrone parses their logs and injects faults, but never writes to them.
+"""Tests servers that are already running. Onethrone parses their logs and injects faults.
 
 A plan's `[attach]` table says how to find the server on each host, and the harness represents what it finds as a
 `RunningServer`. A system that implements `SupportsAttach` reads the rest (members, addresses, timeouts) from the
@@ -9,6 +9,7 @@ An attached run differs from a normal run in three ways:
 1.  A command follows each server's log, and the system's own parser reads the output. The log's time zone is unknown,
     so each line gets the time at which it appeared.
 2.  Clients do not write, so `durability` is not checked. Neither is a guarantee that needs more than the default log.
+    On Kubernetes, clients do write if the namespace is ours, or if the user allows it.
 3.  Faults that cannot be undone are refused. For example, we do not kill a server that we cannot restart.
 """
 
@@ -25,8 +26,10 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.interface import Need
+from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.interface import (
+    ClientSpec,
     Command,
     Ensemble,
     GuaranteeSpec,
@@ -37,6 +40,7 @@ from onethrone.harness.systems.interface import (
     System,
 )
 from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser, StateReport
+from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.nemesis.faults import FAULT_TYPES
 
@@ -45,7 +49,8 @@ WHERE = "[attach]"
 LOG = "server.log"
 LOG_MAX = 256 << 20
 """Maximum number of bytes that a run copies from a server's log."""
-NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "restarts", "internals", "clients"})
+_LIMIT_LOG = ("prlimit", f"--fsize={LOG_MAX}", "--")
+NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "restarts", "internals"})
 """The kinds of evidence that some guarantees need, but that an attached server's default log does not provide."""
 
 PORTS_MAX = 16
@@ -84,6 +89,8 @@ class RunningServer:
             restarted, and "network" is for network faults.
         getenv: Returns the value of a variable in its environment, or "".
         run: Runs a script on its host as root, and returns the output. Raises `HostError`. None in a dry run.
+        in_pod: Whether it runs in a Kubernetes pod.
+        gets_clients: Whether the built-in clients will write to it.
     """
 
     host: str
@@ -99,6 +106,8 @@ class RunningServer:
     irreversible: Mapping[str, str] = field(default_factory=dict)
     getenv: Callable[[str], str] = field(default_factory=lambda: lambda name: "")
     run: Callable[[Script], str] | None = None
+    in_pod: bool = False
+    gets_clients: bool = False
 
     @property
     def description(self) -> str:
@@ -180,9 +189,10 @@ class AttachedSystem:
     Args:
         system: The servers' own system, created with the settings in `configured`.
         ensemble: The members of the cluster.
-        running: The server processes, by host.
+        running: The server processes, by host. On Kubernetes, also those of the coordinators.
         configured: What was read from the servers' own configuration.
         warnings: Messages to print when the run starts, such as that the servers' release is too old.
+        clients: The clients, if they may write to these servers.
     """
 
     Settings: Any = None
@@ -194,7 +204,9 @@ class AttachedSystem:
         running: Mapping[str, RunningServer],
         configured: ConfiguredServers,
         warnings: Sequence[str] = (),
+        clients: ClientSpec | None = None,
     ) -> None:
+        self._clients = clients
         self._system = system
         self._ensemble = ensemble
         self._running = running
@@ -203,21 +215,35 @@ class AttachedSystem:
         self.leader_groups = configured.leader_groups
 
     def profile(self) -> Profile:
-        """Returns the wrapped system's profile, without clients and with only the ports that peers connect to.
+        """Returns the wrapped system's profile, with only the ports that peers connect to.
 
         Guarantees that need more than the default log are not enforced.
         """
         profile = self._system.profile()
         reason = "attached servers do not log enough data to check it"
         ports = tuple(map(ServerPort, sorted(self._configured.peer_ports)))
+        lacking: Collection[Need] = NOT_PROVIDED if self._clients else {*NOT_PROVIDED, "clients"}
         return dataclasses.replace(
             profile,
-            guarantees=with_unenforced(profile.guarantees, NOT_PROVIDED, reason),
+            guarantees=with_unenforced(profile.guarantees, lacking, reason),
             ports=ports or tuple(port for port in profile.ports if port.peers),
             client_port=profile.default_port,
-            clients=None,
+            clients=self._clients,
+            services=tuple(map(self._service, profile.services)),
             assumptions=tuple(dict.fromkeys([*self._warnings, *profile.assumptions])),
             features=dataclasses.replace(profile.features, survives_power_cut=False),
+        )
+
+    def _service(self, spec: ServerSpec) -> ServerSpec:
+        """Returns a spec that follows the log of a service that is already running. Other services are unchanged."""
+        host = spec.startup.name
+        if host not in self._running:
+            return spec
+        return dataclasses.replace(
+            spec,
+            command=dataclasses.replace(spec.command, argv=tuple(self._running[host].log)),
+            wrappers=[_LIMIT_LOG],
+            unsupported_faults=self._unsupported_faults(host),
         )
 
     def server(self, host: str) -> ServerSpec:
@@ -230,7 +256,7 @@ class AttachedSystem:
             parser=server.parser,
             files=server.poller.files if server.poller else {},
             programs=server.poller.needed_programs if server.poller else (),
-            wrappers=[("prlimit", f"--fsize={LOG_MAX}", "--")],
+            wrappers=[_LIMIT_LOG],
             logs=(LOG,),
             hostname="" if _is_address(name) else name,
             client_port=self._configured.client_ports.get(host, 0),
@@ -247,13 +273,13 @@ class AttachedSystem:
         settings = self._configured.settings
 
         def system_with(key: str, value: float) -> System:
-            return type(self._system)(msgspec.structs.replace(settings, **{key: value}), self._ensemble)
+            return type(unwrapped(self._system))(msgspec.structs.replace(settings, **{key: value}), self._ensemble)
 
         return numeric_settings(msgspec.structs.asdict(settings), system_with, self._configured.setting_names)
 
     def backlog(self, host: str) -> Sequence[str]:
-        """Returns the most recent lines of the server's own log."""
-        return self._running[host].backlog()
+        """Returns the most recent lines of the server's own log. Empty for a host without a running server."""
+        return self._running[host].backlog() if host in self._running else ()
 
     def _unsupported_faults(self, host: str) -> Mapping[str, str]:
         """Returns the fault types that must not be injected into this attached server, each with the reason."""
@@ -272,7 +298,8 @@ class AttachedSystem:
         The state comes from the server's answer to a query if there was one. Otherwise the host's parser in `parsers`
         is fed the end of the server's log.
         """
-        backlogs = {host: self.backlog(host) for host in parsers if host not in self._configured.states}
+        members = [host for host in parsers if host in self._ensemble.nodes]
+        backlogs = {host: self.backlog(host) for host in members if host not in self._configured.states}
         # Parse all logs once beforehand: a server may refer to a peer by a name that only the peer's log reveals.
         for host, lines in backlogs.items():
             _last_states(self.server(host).parser(), lines)
@@ -284,7 +311,24 @@ class AttachedSystem:
 
     def injector_spec(self, host: str) -> dict[str, Any]:
         """Returns what the host's injector needs in order to find and restart the server, and to watch its log."""
-        return {**self._running[host].attach, "log": f"{self._ensemble.nodes[host].directory}/{LOG}"}
+        services = {spec.startup.name: spec for spec in self.profile().services}
+        return {**self._running[host].attach, "log": (services.get(host) or self.server(host)).command.output}
+
+
+class ClientsLockedOut(UsageError):
+    """The built-in clients cannot use the servers in these pods, for the reason `why`."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(
+            f"Onethrone's clients cannot write: {why}",
+            where="[kubernetes]",
+            remedy=Message(
+                "The clients need a port without TLS, and find passwords only in the server container's environment "
+                "and configuration. To test failovers without checking for lost writes, use ",
+                Option("workload"),
+                " none.",
+            ),
+        )
 
 
 def with_unenforced(

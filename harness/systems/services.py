@@ -245,4 +245,4 @@ class WithMoreServices:
 
 def unwrapped(system: System) -> System:
     """Returns the system inside a `WithMoreServices` wrapper, for `isinstance` checks, or else the system itself."""
-    return system.system if isinstance(system, WithMoreServices) else system
+    return unwrapped(system.system) if isinstance(system, WithMoreServices) else system

@@ -31,22 +31,30 @@ WRONG_SEQUENCE = (10071, 10164)
 
 
 class NatsClients:
-    """Opens sessions with NATS JetStream. Implements `Clients`. `streams` is the number of streams."""
+    """Opens sessions with NATS JetStream. Implements `Clients`. `streams` is the number of streams.
 
-    def __init__(self, port: int, streams: int, login: str | Mapping[str, str] = USER) -> None:
+    Their names are `prefix` and a number.
+    """
+
+    def __init__(self, port: int, streams: int, login: str | Mapping[str, str] = USER, prefix: str = "S") -> None:
+        self._prefix = prefix
         self._port = port
         self._streams = streams
         self._login = login
 
     def with_login(self, login: Mapping[str, str]) -> NatsClients:
         """Returns a copy that logs in with these fields of the CONNECT message."""
-        return NatsClients(self._port, self._streams, login)
+        return NatsClients(self._port, self._streams, login, self._prefix)
+
+    def with_one_stream(self, prefix: str) -> NatsClients:
+        """Returns a copy that uses only the first stream with this prefix."""
+        return NatsClients(self._port, 1, self._login, prefix)
 
     def connect(self, connect: Connect, deadline_s: float) -> NatsRegisters:
         connection = connect(self._port)
         try:
             return NatsRegisters(
-                connection, NatsSession(connection, self._login, deadline_s), self._streams, deadline_s
+                connection, NatsSession(connection, self._login, deadline_s), self._streams, deadline_s, self._prefix
             )
         except (OSError, EOFError, NatsError) as error:
             disconnect(connection)
@@ -56,9 +64,12 @@ class NatsClients:
 class NatsRegisters(ClientSession):
     """A session that stores registers and lists as JetStream messages. Implements `ListClient`."""
 
-    def __init__(self, connection: SocketLike, session: NatsSession, streams: int, deadline_s: float) -> None:
+    def __init__(
+        self, connection: SocketLike, session: NatsSession, streams: int, deadline_s: float, prefix: str = "S"
+    ) -> None:
         super().__init__(connection, deadline_s)
         self._session = session
+        self._prefix = prefix
         self._streams = streams
 
     def write(self, value: int) -> None:
@@ -111,11 +122,11 @@ class NatsRegisters(ClientSession):
     def read_all(self, deadline_s: float) -> list[int]:
         """Returns the values in all streams, as their leaders report them."""
         deadline = time.monotonic() + deadline_s
-        return [value for number in range(1, self._streams + 1) for value in self._values(f"S{number}", deadline)]
+        return [value for number in range(self._streams) for value in self._values(self._stream(number), deadline)]
 
     def _stream(self, value: int) -> str:
         """Returns the name of the stream, such as "S3", that holds this value or list key."""
-        return f"S{1 + value % self._streams}"
+        return f"{self._prefix}{1 + value % self._streams}"
 
     def _values(self, stream: str, deadline: float) -> list[int]:
         """Returns every value in a stream, page by page. Raises `OperationFailed` unless its leader answers."""

@@ -64,6 +64,7 @@ from onethrone.harness.workloads.operations import (
     blames_server,
     describe_outcomes,
 )
+from onethrone.harness.workloads.own_range import OffsetSession
 from onethrone.harness.workloads.rates import MeteredClients, Rates, default_rates
 from onethrone.harness.workloads.workers import (
     GENTLE_RATE_PER_S,
@@ -132,6 +133,7 @@ class RegisterWorkload(Workload):
         appends: Whether the sessions implement `ListClient`.
         application: The application's client, if there is one.
         delays_s: The delay of each delayed replica, by host.
+        offset: What to add to the stored values, on servers that may have the data of earlier runs (`own_range`).
     """
 
     operations: RegisterOperations
@@ -150,9 +152,11 @@ class RegisterWorkload(Workload):
         appends: bool = False,
         application: Application | None = None,
         delays_s: Mapping[str, float] | None = None,
+        offset: int = 0,
     ) -> None:
         super().__init__(hosts, RegisterOperations(record, self._on_commit), options)
         self._clients = clients
+        self._offset = offset
         self._costly = clients if isinstance(clients, CostlyClients) else None
         self._metered = clients if isinstance(clients, MeteredClients) else None
         self._checks_reads = checks_reads
@@ -285,7 +289,7 @@ class RegisterWorkload(Workload):
             open_session = self._application.sessions.connect
         session = open_session(connect, worker.deadline_s)
         worker.interrupt = session.abort
-        return session
+        return OffsetSession(session, self._offset) if self._offset else session
 
     def close(self, worker: ClientWorker) -> None:
         """Aborts the worker's session, or the connection of a session that failed to open."""
@@ -309,7 +313,8 @@ class RegisterWorkload(Workload):
 
     def _session(self, host: str, clients: Clients | None = None) -> RegisterClient:
         """Opens a session on `host` that belongs to no worker, with `clients` or else the workload's own clients."""
-        return (clients or self._clients).connect(lambda port: self._connect(host, port), self.options.deadline_s)
+        session = (clients or self._clients).connect(lambda port: self._connect(host, port), self.options.deadline_s)
+        return OffsetSession(session, self._offset) if self._offset else session
 
     def _session_error(self, host: str, clients: Clients | None = None) -> Exception | None:
         """Opens and closes a trial session on `host`. Returns the error, or None if that worked."""

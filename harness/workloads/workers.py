@@ -34,6 +34,7 @@ from onethrone.harness import UsageError, describe_unexpected
 from onethrone.harness.workloads.driver_restarts import BACKOFF_S_MAX, DriverSession, RestartBackoff
 from onethrone.harness.workloads.interface import BurstLimits, SocketLike
 from onethrone.harness.workloads.operations import NO_SESSION, Caller, ClientOperations
+from onethrone.harness.workloads.own_range import OffsetSession
 
 LOG = logging.getLogger("onethrone.workload")
 
@@ -235,7 +236,7 @@ class ClientWorker(threading.Thread):
         After a timeout, it waits for the late answer. Otherwise it sleeps for the backoff, counted from `step_began`
         (`time.monotonic`). It does nothing if the session has no client process, or if the worker has a `via` route.
         """
-        session = self.session
+        session = self.session.session if isinstance(self.session, OffsetSession) else self.session
         # The application's client measures the outage that users see, so it must move to the next host at once.
         if self.via or not isinstance(session, DriverSession):
             return

@@ -12,6 +12,7 @@ from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.workloads.custom import CustomOperations
 from onethrone.harness.workloads.driver_restarts import backoff_limit_s
 from onethrone.harness.workloads.interface import SocketLike
+from onethrone.harness.workloads.own_range import random_offset
 from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
 from onethrone.harness.workloads.workers import GENTLE_RATE_PER_S, Workload, WorkloadOptions
 
@@ -23,7 +24,8 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
     if clients is None or not plan.workload.is_default:
         return None
     connect = _make_connector(context)
-    may_run_fast = clients.lightweight and not plan.is_attached
+    is_disposable = not (plan.attach.enabled or plan.kubernetes.namespace)
+    may_run_fast = clients.lightweight and is_disposable
     default_rate_per_s = None if may_run_fast else GENTLE_RATE_PER_S
     options = WorkloadOptions(
         workers=plan.workload.workers,
@@ -46,6 +48,7 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
         appends="linearizable" in context.run_op.enforced_opt_ins,
         application=clients.application,
         delays_s=context.run_op.delays_s,
+        offset=random_offset() if plan.kubernetes.namespace else 0,
     )
 
 

@@ -127,7 +127,7 @@ def read_cluster(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
 
     If the servers' ping settings differ, those that take longest to reconnect are used.
     """
-    members = {host: _member(server) for host, server in servers.items()}
+    members = {host: member_of(server) for host, server in servers.items()}
     for host, server in servers.items():
         _check_log(server, members[host].varz.port)
     labels = {group: label for member in members.values() for group, label in member.labels.items()}
@@ -157,7 +157,7 @@ def _raft_nodes(query: Query, accounts: Iterable[str]) -> Iterator[tuple[str, Ra
             yield from nodes.items()
 
 
-def _member(server: RunningServer) -> NatsMember:
+def member_of(server: RunningServer) -> NatsMember:
     """Reads a server's configuration and groups. Raises UsageError without a monitoring port or clustered JetStream."""
     answer = server.find_port(queries.http_get("/varz"), _Varz, MONITORING_PORT)
     if answer is None:

@@ -1,13 +1,17 @@
-"""Reads the settings, logins and status of NATS servers that run in a Compose file."""
+"""Reads the settings, logins and status of NATS servers that run in a Compose file, or in pods."""
 
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 
+from onethrone.harness import masking
 from onethrone.harness.systems import queries
-from onethrone.harness.systems.attached import RunningServer
+from onethrone.harness.systems.attached import ClientsLockedOut, RunningServer
 from onethrone.harness.systems.compose.knowledge import (
     LOCKED,
+    LOGIN_S,
+    LOGINS_MAX,
     Knowledge,
     Login,
     Servers,
@@ -16,13 +20,16 @@ from onethrone.harness.systems.compose.knowledge import (
     text_of,
 )
 from onethrone.harness.systems.containers import Service
-from onethrone.harness.systems.nats import on_host, release
+from onethrone.harness.systems.nats import attach, on_host, release
 from onethrone.harness.systems.nats.log import META
 from onethrone.harness.systems.reports import HostTime, Role, StateReport
 from onethrone.harness.systems.toml_system.tables import AssumedTable
 from onethrone.harness.workloads.interface import Connect
 from onethrone.harness.workloads.nats import NatsClients
+from onethrone.harness.workloads.nats_session import NatsError, NatsSession
 
+POD_STREAM_PREFIX = "onethrone"
+"""The user's cluster may have a stream S1 of its own, so ours is named onethrone1."""
 _VALUE = r"""["']?[ \t]*[:= ][ \t]*["']?([^\s"',}]+)["']?"""
 
 
@@ -75,11 +82,16 @@ def _accepts(server: RunningServer, port: int, login: Login) -> bool:
 
 
 def _logins(one: Service) -> Iterator[Login]:
-    """Yields the logins in a service's flags, configuration files and URLs.
+    """Yields the logins in a service's flags, configuration files and URLs."""
+    return _logins_in(text_of(one), one.container.environment.values())
+
+
+def _logins_in(text: str, variables: Iterable[str] = ()) -> Iterator[Login]:
+    """Yields the logins in flags and configuration (`text`), and in the URLs among the values of `variables`.
 
     Users of the system account are skipped, because that account cannot have streams.
     """
-    text = re.sub(r"(?m)^\s*(#|//).*", "", text_of(one))
+    text = re.sub(r"(?m)^\s*(#|//).*", "", text)
     system = re.search(r"system_account" + _VALUE, text)
     name = re.escape(system[1]) if system else r"\$SYS"
     text = re.sub(rf"""(?<![\w$])["']?{name}["']?\s*[:=]?\s*{{[^\]]*\]""", "", text)
@@ -87,7 +99,7 @@ def _logins(one: Service) -> Iterator[Login]:
         yield {"user": user, "pass": password}
     for token in re.findall(rf"(?:\btoken|-auth){_VALUE}", text):
         yield {"auth_token": token}
-    for url in re.findall(r"nats://([^\s/@]+)@", " ".join([text, *one.container.environment.values()])):
+    for url in re.findall(r"nats://([^\s/@]+)@", " ".join([text, *variables])):
         user, colon, password = url.partition(":")
         yield {"user": user, "pass": password} if colon else {"auth_token": user}
 
@@ -112,10 +124,32 @@ def _config(server: RunningServer) -> str:
     return server.read(path[1]).decode(errors="replace") if path else ""
 
 
+def _prepare_pods(servers: Servers, connect: Connect) -> Callable[[NatsClients], NatsClients]:
+    """Finds a login that works, and creates the clients' stream with it. Implements `Knowledge.prepare_pods`."""
+    server = next(iter(servers.values()))
+    port, problem = attach.member_of(server).varz.port, None
+    text = f"{' '.join(server.argv)}\n{_config(server)}"
+    logins = list(_logins_in(re.sub(r"\$(\w+)", lambda name: server.getenv(name[1]) or name[0], text)))
+    masking.hide(value for login in logins for key, value in login.items() if key != "user")
+    for login in ({}, *logins[:LOGINS_MAX]):
+        try:
+            with closing(connect(port)) as connection:
+                session = NatsSession(connection, login, LOGIN_S)
+                problem = on_host.try_create(session, f"{POD_STREAM_PREFIX}1", min(5, len(servers)))
+        except (OSError, EOFError, NatsError) as error:
+            problem = str(error)
+        if problem is None:
+            break
+    else:
+        raise ClientsLockedOut(f"{server.host} did not create a stream for them ({problem})")
+    return lambda clients: clients.with_login(login).with_one_stream(POD_STREAM_PREFIX)
+
+
 KNOWLEDGE = Knowledge(
     _inspect,
     common_group=META,
     status=_status,
+    prepare_pods=_prepare_pods,
     logins=_logins,
     log_in=NatsClients.with_login,
     login_file=on_host.LOGIN_FILE,

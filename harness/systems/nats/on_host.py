@@ -37,14 +37,14 @@ def create_streams(address: Address, count: int, replicas: int) -> str:
     """
     session, deadline = _session(address, USER), time.monotonic() + DEADLINE_S
     for number in range(1, count + 1):
-        while problem := _try_create(session, f"S{number}", replicas):
+        while problem := try_create(session, f"S{number}", replicas):
             if time.monotonic() > deadline:
                 raise NatsError(f"cannot create the stream S{number}: {problem}")
             time.sleep(PAUSE_S)
     return f"{count} streams"
 
 
-def _try_create(session: NatsSession, name: str, replicas: int) -> str | None:
+def try_create(session: NatsSession, name: str, replicas: int) -> str | None:
     """Tries once to create a stream. Returns why that failed, or None if the stream now exists."""
     config = {"name": name, "subjects": [f"{name}.>"], "num_replicas": replicas, "storage": "file"}
     try:

@@ -36,6 +36,7 @@ import contextlib
 import json
 import os
 import pwd
+import re
 import resource
 import select
 import shlex
@@ -96,7 +97,7 @@ class Commands:
     def __init__(self, config_path: str) -> None:
         self.config_path = os.path.abspath(config_path)
         with open(config_path, encoding="utf-8") as file:
-            self.config: dict[str, Any] = json.load(file)
+            self.config: dict[str, Any] = json.loads(_with_pod_address(file.read()))
         self.base = os.path.dirname(self.config_path)
         self.folder = os.path.join(self.base, WORKING_DIRECTORY)
         self.pid_file = os.path.join(self.base, "server.pid")
@@ -361,6 +362,16 @@ class Commands:
         argv = [sys.executable, "-B", "-S", os.path.join(directory, CLIENTS_PROGRAM), self.config_path]
         with open(os.path.join(directory, CLIENTS_LOG), "ab") as log:
             subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True).wait()
+
+
+def _with_pod_address(text: str) -> str:
+    """In a pod that has replaced another one, replaces the first pod's IP address in `text` with this pod's."""
+    first = os.environ.get("ONETHRONE_POD")
+    if not first or first not in text:
+        return text
+    own = subprocess.run(["hostname", "-I"], capture_output=True, text=True, check=True).stdout.split()
+    current = next((address for address in own if (":" in address) == (":" in first)), first)
+    return re.sub(rf"(?<![\d.]){re.escape(first)}\b", current, text)
 
 
 def _container(base: str) -> Setup:

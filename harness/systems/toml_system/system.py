@@ -111,6 +111,7 @@ def load_class(path: Path) -> type[System]:
             if assumed:
                 configured = msgspec.structs.replace(configured, assumed=assumed, ports=assumed.ports)
             super().__init__(configured, ensemble, attached=hasattr(settings, "ASSUMED"))
+            self._poller_has_clients = getattr(settings, "GETS_CLIENTS", False)
 
         def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
             """Returns the configuration of attached servers, from `[in_force]` or the file.
@@ -121,7 +122,8 @@ def load_class(path: Path) -> type[System]:
             if not self._file.in_force.command:
                 _require_listening(servers, self._file.ports, path)
             # Marks servers that a run attaches to. They count as started from the beginning, and outlive our program.
-            running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,), namespace={"ASSUMED": assumed})
+            marks = {"ASSUMED": assumed, "GETS_CLIENTS": any(server.gets_clients for server in servers.values())}
+            running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,), namespace=marks)
             sids = {host: sid for sid, host in enumerate(servers, 1)}
             settings = running(**self._settings | assumed.settings)
             names = self._file.in_force.names
@@ -202,6 +204,7 @@ class TomlSystem:
 
     Settings: Any = None
     _create_names: Callable[..., NameIndex] = NameIndex
+    _poller_has_clients = False
 
     def __init__(self, file: SystemFile, ensemble: Ensemble, *, attached: bool = False) -> None:
         self._attached = attached
@@ -382,7 +385,7 @@ class TomlSystem:
         An attached server gets a poller if the file needs one.
         """
         server = self._server(host)
-        is_polled = self._attached and (self.polls or self._file.ready)
+        is_polled = self._attached and (self.polls or self._file.ready or self._poller_has_clients)
         return replace(server, poller=self._poller._server(host)) if is_polled else server
 
     def _server(self, host: str) -> ServerSpec:
@@ -510,18 +513,22 @@ class TomlSystem:
 
     @cached_property
     def _poller(self) -> TomlSystem:
-        """A copy of this system whose server only sleeps. It runs the polls and health checks of attached servers."""
+        """A copy of this system whose server only sleeps. It polls attached servers, and runs their clients."""
         file = self._file
+        clients = file.clients if self._poller_has_clients else None
+        commands = [file.poll.command, file.ready]
+        if clients:
+            commands += [getattr(clients, key) for key in ("command", *clients_on_host.OPERATIONS)]
         only_polls = msgspec.structs.replace(
             file,
-            programs=programs.used_by(file.programs, file.start, [file.poll.command, file.ready]),
+            programs=programs.used_by(file.programs, file.start, commands),
             start="exec sleep infinity",
             user="root" if file.in_force.command else file.user,  # only root may read the process of another user
             init="",
             after_start="",
             stored=StoredTable(),
             log_files=(),
-            clients=None,
+            clients=clients,
         )
         return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 

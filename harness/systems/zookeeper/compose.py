@@ -1,7 +1,8 @@
-"""Reads the settings of ZooKeeper servers that run in a Compose file."""
+"""Reads the settings of ZooKeeper servers that run in a Compose file, or in pods."""
 
 import re
 
+from onethrone.harness.systems.attached import ClientsLockedOut
 from onethrone.harness.systems.compose.knowledge import Knowledge, Servers, without_deadlines
 from onethrone.harness.systems.toml_system.tables import AssumedTable
 from onethrone.harness.systems.zookeeper import attach
@@ -36,4 +37,11 @@ def _inspect(servers: Servers, _: object) -> AssumedTable:
     )
 
 
-KNOWLEDGE = Knowledge(_inspect, setting_names=SERVER_NAMES)
+def _prepare_pods(servers: Servers, _: object) -> None:
+    """Raises UsageError if the servers require TLS or SASL. Implements `Knowledge.prepare_pods`."""
+    assumed = _inspect(servers, ())
+    if assumed.no_clients and not assumed.no_deadlines:  # unlike Compose, an attached run supports groups of voters
+        raise ClientsLockedOut(assumed.no_clients)
+
+
+KNOWLEDGE = Knowledge(_inspect, prepare_pods=_prepare_pods, setting_names=SERVER_NAMES)

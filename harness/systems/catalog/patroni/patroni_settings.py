@@ -127,9 +127,11 @@ def untested_settings(dynamic: dict[str, Any], local: dict[str, Any]) -> list[st
 
 
 def store_hosts(local: dict[str, Any]) -> list[str]:
-    """Returns the DCS servers, as HOST or HOST:PORT, in Patroni's local configuration."""
+    """Returns the DCS servers, as HOST or HOST:PORT, in Patroni's local configuration, or "api-server"."""
     keys = [f"{store}.{key}" for store in STORES for key in ("host", "hosts", "url", "partner_addrs")]
     text = re.sub(r"\w+://", " ", " ".join(str(local[key]) for key in keys if key in local))
+    if not text and any(key.startswith("kubernetes.") for key in local):
+        return ["api-server"]
     return re.findall(r"\w[\w.-]*(?::\d+)?", text)[:32]
 
 

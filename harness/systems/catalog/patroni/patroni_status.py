@@ -38,8 +38,13 @@ def processes() -> dict[str, str]:
 def is_ours(process: str) -> bool:
     """Returns True if the process in this /proc folder belongs to the server under test.
 
-    A host that a run attaches to may have other servers, on other ports.
+    A host that a run attaches to may have other servers, on other ports. A Kubernetes node has them in other pods.
     """
+    if "ONETHRONE_POD" in os.environ:
+        try:
+            return os.path.samefile(f"{process}/ns/net", "/proc/self/ns/net")
+        except OSError:  # it has exited
+            return False
     ports = os.environ.get("ONETHRONE_PORTS", "").split()
     return not ports or any(line in ports for line in read(f"{process}/cwd/postmaster.pid").splitlines()[3:4])
 

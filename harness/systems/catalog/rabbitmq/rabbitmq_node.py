@@ -117,7 +117,7 @@ def existing_queue(wanted: str, members: int) -> str:
     queues = evaluate(_QUEUES)
     names = [queue for queue, _ in queues]
     fitting = sorted(queue for queue, size in queues if size == members and names.count(queue) == 1)
-    for queue in fitting:
+    for queue in sorted(fitting, key=lambda queue: queue != wanted):
         if wanted in (queue, DEFAULT_QUEUE) and re.fullmatch(r"\w[\w.:-]{0,99}", queue, re.ASCII):
             return str(queue)
     raise OSError(
@@ -184,6 +184,8 @@ def settings(queue: str) -> None:
         "no_clients": "" if evaluate(_MAY_LOG_IN) else "RabbitMQ's default user cannot log in without TLS",
         "notes": [f"the run tests the quorum queue {queue}" + ("" if is_attached else ", which Onethrone declares")],
     }
+    if is_attached and queue != DEFAULT_QUEUE:
+        answer["no_clients"] = f"the queue {queue} may hold your data; declare a quorum queue named {DEFAULT_QUEUE}"
     print(json.dumps(answer))
 
 

@@ -44,7 +44,8 @@ _DENIED = (redis.AuthenticationError, redis.exceptions.NoPermissionError)
 
 def processes(*, sentinels: bool) -> list[on_host.Process]:
     """Returns this host's listening Sentinel processes, or its listening data servers."""
-    listening = [one for one in on_host.find_all(*_PROGRAMS) if one.ports]
+    with_sidecars = sentinels and "ONETHRONE_POD" in os.environ
+    listening = [one for one in on_host.find_all(*_PROGRAMS, anywhere=with_sidecars) if one.ports]
     pattern = r"^\S*-sentinel |\[sentinel\]| --sentinel\b"
     return [one for one in listening if bool(re.search(pattern, " ".join(one.argv))) == sentinels]
 
@@ -145,6 +146,10 @@ class Sentinels:
                     self._known = {**self._known, identity: (host, int(port), name)}
                     self.heard.set()
             time.sleep(ASK_S)
+
+    def addresses(self) -> list[str]:
+        """Returns the address or DNS name that each Sentinel has announced."""
+        return [host for host, _, _ in self._known.values()]
 
     def ask(self, question: str, timeout_s: float = ASK_S) -> Iterator[Any]:
         """Sends `SENTINEL question PRIMARY` to each Sentinel, and yields the answers.

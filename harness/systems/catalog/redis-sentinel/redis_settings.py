@@ -74,6 +74,8 @@ def _server_settings(process: on_host.Process) -> dict[str, Any]:
     }
     answer = {"settings": settings, "client_port": connection.port, "ports": [connection.port]}
     answer["releases"] = {"Redis": about["redis_version"]}
+    if "ONETHRONE_POD" in os.environ:
+        answer["coordinators"] = sentinels.addresses()
     answer["eligible"] = config["replica-priority"] != "0"
     if info(connection, "replication")["role"] == "master":
         endpoints = os.environ.get("ONETHRONE_SERVICES", "").split()
