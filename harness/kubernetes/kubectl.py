@@ -45,8 +45,13 @@ class Kubectl:
         """Returns the command line that runs `kubectl` with these arguments."""
         return ["kubectl", f"--context={self.context}", f"--namespace={self.namespace}", *arguments]
 
-    def run(self, *arguments: str, stdin: bytes = b"", deadline_s: float = DEADLINE_S) -> bytes:
-        """Runs `kubectl`, and returns its output. Raises KubectlFailed, or UsageError if it is not installed."""
+    def run(
+        self, *arguments: str, stdin: bytes = b"", deadline_s: float = DEADLINE_S, accept_partial: bool = False
+    ) -> bytes:
+        """Runs `kubectl`, and returns its output. Raises KubectlFailed, or UsageError if it is not installed.
+
+        With `accept_partial`, a command that fails after printing some output counts as successful.
+        """
         try:
             result = subprocess.run(
                 self.argv(*arguments), input=stdin, capture_output=True, timeout=deadline_s, check=False
@@ -55,7 +60,7 @@ class Kubectl:
             raise UsageError("kubectl is not installed", remedy="Install it, and add it to your PATH.") from None
         except subprocess.TimeoutExpired:
             raise KubectlFailed(f"`kubectl {arguments[0]}` timed out after {deadline_s:g} s") from None
-        if result.returncode:
+        if result.returncode and not (accept_partial and result.stdout):
             message = result.stderr.decode(errors="replace").strip()[-1000:]
             raise KubectlFailed(f"`kubectl {arguments[0]}` failed: {message}")
         return result.stdout

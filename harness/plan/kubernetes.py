@@ -34,6 +34,8 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
     """The Helm chart to install in a fresh namespace."""
     values: tuple[str, ...] = ()
     """The values files for `chart`."""
+    release: str = "test"
+    """The Helm release name for `chart`. It is the same in every run, so that pod names repeat."""
     command: str = ""
     """A shell command that installs the system in a fresh namespace."""
     namespace: str = ""

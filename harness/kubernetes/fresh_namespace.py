@@ -1,0 +1,148 @@
+"""Installs the user's manifests, Helm chart and command in a fresh namespace, in that order, and removes them."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from onethrone.harness import UsageError
+from onethrone.harness.kubernetes import manifests, pods, secret_values, startup
+from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
+from onethrone.harness.kubernetes.own_pods import RUN_LABEL, references_to
+from onethrone.harness.kubernetes.preflight import Installation
+from onethrone.harness.plan.kubernetes import KubernetesPlan
+from onethrone.harness.terminal.progress import Progress
+
+
+@dataclass(frozen=True)
+class FreshNamespace:
+    """The namespace under test and the cluster-wide objects that come with it.
+
+    Attributes:
+        owner: The agents' namespace. Unless `keep` is set, Kubernetes deletes everything else when it is gone.
+    """
+
+    plan: KubernetesPlan
+    kubectl: Kubectl
+    installation: Installation
+    owner: Object
+    keep: bool
+
+    def install(self, progress: Progress) -> None:
+        """Creates the namespace and installs the system. Raises UsageError."""
+        namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.kubectl.namespace}}
+        cluster_wide = self.installation.cluster_wide
+        crds = [each for each in cluster_wide if each["kind"] == manifests.CRD]
+        try:
+            manifests.send(self.kubectl, "create", [self._owned(namespace)], "--validate=false")
+            if crds:
+                self._create_cluster_wide(crds, progress)
+                self.kubectl.run("wait", "--for=condition=Established", *map(manifests.title, crds))
+            self._create_cluster_wide([each for each in cluster_wide if each not in crds], progress)
+            files = [each for each in self.installation.files if each not in cluster_wide]
+            manifests.send(self.kubectl, "create", files)
+        except KubectlFailed as error:
+            raise UsageError(error.message, remedy="Fix the objects that the cluster has rejected.") from None
+        if self.plan.chart:
+            argv = [*manifests.helm_argv(self.plan, self.kubectl.namespace, "install"), "--skip-crds"]
+            self._run("`helm install`", argv, manifests.environment())
+        if self.plan.command:
+            with pinned_environment(self.kubectl) as environment:
+                self._run("the install command", ["sh", "-ec", self.plan.command], environment)
+
+    def _owned(self, manifest: Object) -> Object:
+        """Returns a copy of a cluster-wide object that is marked as this run's."""
+        metadata = {key: value for key, value in manifest["metadata"].items() if value and key != "namespace"}
+        metadata["labels"] = {**metadata.get("labels", {}), RUN_LABEL: self.owner["metadata"]["name"]}
+        if not self.keep:
+            metadata["ownerReferences"] = references_to(self.owner)
+        if manifest in self.installation.chart:
+            # Helm cannot set an owner, but it adopts an existing object that has these marks.
+            metadata["labels"]["app.kubernetes.io/managed-by"] = "Helm"
+            metadata["annotations"] = metadata.get("annotations", {}) | {
+                "meta.helm.sh/release-name": self.plan.release,
+                "meta.helm.sh/release-namespace": self.kubectl.namespace,
+            }
+        return {**manifest, "metadata": metadata}
+
+    def _create_cluster_wide(self, objects: Sequence[Object], progress: Progress) -> None:
+        """Creates those of the objects that do not exist yet. Raises UsageError if an existing one is in the way."""
+        missing = {manifests.title(each): each for each in objects}
+        owned = list(map(self._owned, missing.values()))
+        for existing in manifests.send(self.kubectl, "get", owned, "--ignore-not-found"):
+            title = manifests.title(existing)
+            if run := existing["metadata"].get("labels", {}).get(RUN_LABEL):
+                remedy = "Runs with cluster-wide objects cannot overlap. If --keep left the object behind, delete it."
+                raise UsageError(f"{title} belongs to another run ({run})", remedy=remedy)
+            if missing.pop(title) in self.installation.chart and existing["kind"] != manifests.CRD:
+                remedy = "Choose another `release` in [kubernetes], or turn the object off in the chart's values."
+                raise UsageError(f"the chart would replace the existing {title}", where=self.plan.chart, remedy=remedy)
+            progress.announce(f"{title} already exists, and is used unchanged")
+        manifests.send(self.kubectl, "create", [self._owned(each) for each in missing.values() if not _is_hook(each)])
+
+    def _run(self, what: str, argv: Sequence[str], environment: dict[str, str]) -> None:
+        """Runs an installer. Raises UsageError if it fails, or waits for a pod that is stuck."""
+        wait = startup.StartupWait(self.kubectl, self.plan, what)
+        # `timeout` passes the signal on to its whole process group, so no child outlives the controller.
+        argv = ["setpriv", "--pdeathsig=TERM", "timeout", "--kill-after=5", "1h", *argv]
+        with tempfile.TemporaryFile() as output:
+            process = subprocess.Popen(
+                argv, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+            )
+            try:
+                while process.poll() is None:
+                    wait.pause(pods.select(self.kubectl, ""))
+            finally:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+                process.wait()
+            output.seek(0)
+            lines = output.read().decode(errors="replace").splitlines()[-10:]
+        if process.returncode:
+            secret_values.hide_used(self.kubectl, [], is_fresh=True)
+            problem = "\n  ".join([f"{what} failed with exit code {process.returncode}:", *lines])
+            raise UsageError(problem, remedy="Check that it works by hand in an empty namespace.")
+
+    def deletions(self) -> Iterator[list[str]]:
+        """Yields the arguments of the `kubectl delete` commands that remove the installation, in order."""
+        ours = f"--selector={RUN_LABEL}={self.owner['metadata']['name']}"
+        resources = set(map(self.installation.types.resource, self.installation.cluster_wide))
+        crds = "customresourcedefinitions.apiextensions.k8s.io"
+        defined = {each["metadata"]["name"] for each in self.installation.objects if each["kind"] == manifests.CRD}
+        # Custom resources go first, while their operator can still remove its finalizers.
+        for group in (resources & defined, resources & {crds}):
+            if group:
+                yield [",".join(sorted(group)), ours]
+        yield ["namespaces", ours, "--wait=false"]
+        yield ["pods", "--all", "--grace-period=1", "--wait=false"]
+        if others := resources - defined - {crds}:
+            yield [",".join(sorted(others)), ours]
+
+
+def _is_hook(manifest: Object) -> bool:
+    """Returns True for a Helm hook, which Helm insists on creating itself."""
+    return "helm.sh/hook" in (manifest["metadata"].get("annotations") or {})
+
+
+@contextlib.contextmanager
+def pinned_environment(kubectl: Kubectl) -> Iterator[dict[str, str]]:
+    """Yields an environment in which plain `kubectl` and `helm` use this context and namespace.
+
+    The first file in KUBECONFIG takes precedence. Ours only names the user's cluster and login, and has no credentials.
+    """
+    (context,) = json.loads(kubectl.run("config", "view", "--minify", "--output=jsonpath={.contexts}"))
+    context["context"]["namespace"] = kubectl.namespace
+    config = {"apiVersion": "v1", "kind": "Config", "current-context": kubectl.context, "contexts": [context]}
+    original = os.environ.get("KUBECONFIG") or str(Path.home() / ".kube" / "config")
+    with tempfile.NamedTemporaryFile("w", prefix="onethrone-context-") as file:
+        json.dump(config, file)
+        file.flush()
+        namespace = dict.fromkeys(("NAMESPACE", "HELM_NAMESPACE"), kubectl.namespace)
+        yield {**manifests.environment(), **namespace, "KUBECONFIG": f"{file.name}:{original}"}

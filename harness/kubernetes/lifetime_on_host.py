@@ -1,0 +1,137 @@
+"""The main process of Onethrone's agents and cleanup pod. Standard library only.
+
+    python3 -c "$(cat lifetime_on_host.py)" NAMESPACE SILENCE_S
+
+The controller keeps changing an annotation on NAMESPACE. If that heartbeat stops for SILENCE_S seconds, this process
+deletes the namespace, and Kubernetes deletes everything that the namespace owns. Before this process exits, for
+whatever reason, it lets the fault injectors in its container undo their faults.
+"""
+
+import contextlib
+import http.client
+import json
+import os
+import signal
+import socket
+import ssl
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+HEARTBEAT = "onethrone.invalid/heartbeat"
+READY_PORT = 7000
+"""Accepts connections once this process has shown that it can delete the namespace."""
+HEAL_S = 40
+"""How long the injectors may take to undo their faults."""
+POLL_S = 3.0
+DELETE_ATTEMPTS = 10
+ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+API_ERRORS = (OSError, ValueError, http.client.HTTPException)
+
+
+def request(method: str, path: str) -> Any:
+    """Sends a request about a namespace to the API server, and returns the answer. Raises one of API_ERRORS."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.load_verify_locations(ACCOUNT / "ca.crt")
+    host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+    with contextlib.closing(http.client.HTTPSConnection(host, port, timeout=5, context=tls)) as connection:
+        token = (ACCOUNT / "token").read_text()
+        connection.request(method, f"/api/v1/namespaces/{path}", headers={"Authorization": f"Bearer {token}"})
+        response = connection.getresponse()
+        answer = json.load(response)
+    if response.status >= http.client.BAD_REQUEST:
+        raise OSError(answer.get("message"))
+    return answer
+
+
+def is_terminated_within(wait_s: float) -> bool:
+    """Waits for SIGTERM, and returns True if it arrived."""
+    return signal.sigtimedwait([signal.SIGTERM], wait_s) is not None
+
+
+def delete(path: str) -> None:
+    """Deletes a namespace, with retries. Exits with the API server's error if that fails."""
+    for _ in range(DELETE_ATTEMPTS):
+        try:
+            request("DELETE", path)
+        except API_ERRORS as error:
+            problem = f"cannot use the Kubernetes API: {error}"
+        else:
+            return
+        if is_terminated_within(POLL_S):
+            break
+    sys.exit(problem)
+
+
+def is_abandoned(namespace: str, silence_s: float) -> bool:
+    """Blocks until the heartbeat stops (True) or SIGTERM arrives (False). The machines' clocks need not agree."""
+    last_beat, changed_at = None, time.monotonic()
+    while not is_terminated_within(POLL_S):
+        with contextlib.suppress(*API_ERRORS):
+            beat = request("GET", namespace)["metadata"].get("annotations", {}).get(HEARTBEAT)
+            if beat != last_beat:
+                last_beat, changed_at = beat, time.monotonic()
+        if time.monotonic() - changed_at > silence_s:
+            return True
+    return False
+
+
+def other_processes() -> dict[int, bytes]:
+    """Returns the command lines of this container's other processes, by pid.
+
+    An agent sees every process on the node. Its own are those with the same root directory: they may be in other
+    namespaces, and a rootless node may have no cgroups.
+    """
+    if os.path.samefile("/", "/proc/1/root"):
+        return {}  # not an agent, so the root directory does not tell our processes from the machine's
+    found = {}
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if int(process.name) != os.getpid() and (process / "root").samefile("/"):
+                found[int(process.name)] = (process / "cmdline").read_bytes()
+    return found
+
+
+def send(pid: int, number: signal.Signals) -> None:
+    """Sends a signal to a process, unless it has exited."""
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(pid, number)
+
+
+def heal_and_kill() -> None:
+    """Tells this container's injectors to undo their faults, waits for them, and kills its remaining processes."""
+    deadline = time.monotonic() + HEAL_S
+    told: set[int] = set()
+    while time.monotonic() < deadline:
+        injectors = {pid for pid, argv in other_processes().items() if b"onethrone-injector.pyz\0serve\0" in argv}
+        if not injectors:
+            break
+        for pid in injectors - told:
+            send(pid, signal.SIGTERM)
+            send(pid, signal.SIGCONT)
+        told |= injectors
+        time.sleep(0.1)
+    while remaining := other_processes():
+        for pid in remaining:
+            send(pid, signal.SIGKILL)
+        time.sleep(0.1)
+
+
+def main(namespace: str, silence_s: float) -> None:
+    """Runs until the pod is deleted or the controller is gone."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    delete(f"{namespace}?dryRun=All")
+    has_ipv6 = socket.has_dualstack_ipv6()
+    family = socket.AF_INET6 if has_ipv6 else socket.AF_INET
+    try:
+        with socket.create_server(("", READY_PORT), family=family, dualstack_ipv6=has_ipv6):
+            must_delete = is_abandoned(namespace, silence_s)
+    finally:
+        heal_and_kill()
+    if must_delete:
+        delete(namespace)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], float(sys.argv[2]))

@@ -1,0 +1,173 @@
+"""Turns a plan's manifests and Helm chart into objects that stay inside one namespace."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+from onethrone.harness import UsageError
+from onethrone.harness.kubernetes.kubectl import DEADLINE_S, Kubectl, KubectlFailed, Object
+from onethrone.harness.plan.kubernetes import KubernetesPlan
+from onethrone.harness.systems.compose.secrets import map_strings
+
+CRD = "CustomResourceDefinition"
+PLACEHOLDER = "onethrone-xxxxxx"
+"""Stands for the fresh namespace before a run has chosen its name."""
+
+
+def rendered(plan: KubernetesPlan) -> list[Object]:
+    """Returns the objects in the plan's manifests and chart, without creating anything. Raises UsageError."""
+    return [*of_files(plan, PLACEHOLDER), *of_chart(plan, PLACEHOLDER)]
+
+
+def of_files(plan: KubernetesPlan, namespace: str) -> list[Object]:
+    """Returns the objects in the plan's manifests, moved to `namespace`. Raises UsageError."""
+    objects = []
+    for path in plan.manifests:
+        option = "--kustomize" if Path(path, "kustomization.yaml").is_file() else "--filename"
+        objects += _parse(plan, path, f"{option}={path}")
+    return moved(objects, namespace)
+
+
+def moved(objects: Sequence[Object], namespace: str) -> list[Object]:
+    """Moves objects to `namespace`, along with their references to each other, and drops Namespace objects.
+
+    This includes the DNS names of their Services. Otherwise a test copy could join the user's real cluster.
+    """
+    accounts = {"default", *_names(objects, "ServiceAccount")}
+    subjects = [subject for each in objects for subject in each.get("subjects") or ()]
+    homes = {each["metadata"].get("namespace") for each in objects}
+    homes |= {subject.get("namespace") for subject in subjects if subject.get("name") in accounts}
+    home, service = _any_of([str(each) for each in homes if each]), _any_of(_names(objects, "Service"))
+    dns_name = re.compile(rf"(?<![\w-])({service})\.(?:[a-z0-9-]+(?=\.svc\b)|(?:{home})(?![\w.-]))")
+    kept = [each for each in objects if each["kind"] != "Namespace"]
+    kept = map_strings(kept, lambda text: dns_name.sub(rf"\1.{namespace}", text))
+    return list(json.loads(re.sub(f'"namespace": "(?:{home})"', f'"namespace": "{namespace}"', json.dumps(kept))))
+
+
+def _names(objects: Sequence[Object], kind: str) -> list[str]:
+    """Returns the names of the objects of one kind."""
+    return [str(each["metadata"].get("name")) for each in objects if each["kind"] == kind]
+
+
+def _any_of(texts: Collection[str]) -> str:
+    """Returns a regex that matches exactly these texts."""
+    return "|".join(map(re.escape, texts)) or "(?!)"
+
+
+def helm_argv(plan: KubernetesPlan, namespace: str, verb: str) -> list[str]:
+    """Returns the command line of `helm install` or `helm template` for the plan's chart."""
+    options = [f"--kube-context={plan.context}", f"--namespace={namespace}"]
+    return ["helm", verb, plan.release, plan.chart, *options, *(f"--values={path}" for path in plan.values)]
+
+
+def environment() -> dict[str, str]:
+    """Returns this process's environment, without the variables that would send Helm to another cluster."""
+    return {name: value for name, value in os.environ.items() if not name.startswith("HELM_KUBE")}
+
+
+def of_chart(plan: KubernetesPlan, namespace: str) -> list[Object]:
+    """Returns the objects that the plan's chart would create, including CRDs and hooks. Raises UsageError."""
+    if not plan.chart:
+        return []
+    kubectl = Kubectl(plan.context, namespace)
+    argv = [*helm_argv(plan, namespace, "template"), "--include-crds", "--skip-tests"]
+    try:
+        argv.append(f"--kube-version={json.loads(kubectl.run('get', '--raw=/version'))['gitVersion']}")
+        apis = {api for *_, version, _, kind in _api_resources(kubectl) for api in (version, f"{version}/{kind}")}
+        argv.append(f"--api-versions={','.join(sorted(apis))}")
+        result = subprocess.run(argv, input=b"", env=environment(), capture_output=True, timeout=DEADLINE_S, check=True)
+    except FileNotFoundError:
+        raise UsageError("helm is not installed", remedy="Install it, and add it to your PATH.") from None
+    except subprocess.CalledProcessError as error:
+        problem = f"`helm template` failed: {error.stderr.decode(errors='replace').strip()}"
+        raise UsageError(problem, where=plan.chart, remedy="Check the chart and its values.") from None
+    except subprocess.TimeoutExpired:
+        raise UsageError(f"`helm template` timed out after {DEADLINE_S:g} s", where=plan.chart) from None
+    except KubectlFailed as error:
+        raise UsageError(error.message, where="kubernetes.context") from None
+    # Helm may print the digest of a chart that it has pulled before the first document.
+    return _parse(plan, plan.chart, "--filename=-", b"".join(result.stdout.partition(b"---\n")[1:]))
+
+
+def _parse(plan: KubernetesPlan, where: str, source: str, stdin: bytes = b"") -> list[Object]:
+    """Lets kubectl convert YAML to objects, by applying an empty patch offline. Raises UsageError."""
+    patch = ("patch", "--local", "--type=merge", "--patch={}", "--output=json")
+    try:
+        objects = from_json(Kubectl(plan.context, "").run(*patch, source, stdin=stdin))
+    except KubectlFailed as error:
+        # kubectl quotes an object that it cannot decode, and that may be a Secret.
+        problem = re.sub(r"""( in '\{|^[^\n{]*":["{]).*""", "", error.message.partition(": ")[2], flags=re.S)
+        remedy = "Check that it exists, and that each YAML document has an apiVersion and a kind."
+        raise UsageError(f"cannot read the manifests: {problem}", where=where, remedy=remedy) from None
+    if not all(isinstance(each.get("metadata"), dict) for each in objects):
+        raise UsageError("an object has no metadata", where=where, remedy="Give each object a metadata.name.")
+    return objects
+
+
+def from_json(output: bytes) -> list[Object]:
+    """Parses the output of `kubectl --output=json`, which is a list or any number of objects."""
+    documents = json.loads(b"[%s]" % output.replace(b"\n}\n{", b"},{"))
+    return [
+        each for document in documents for each in (document["items"] if document["kind"] == "List" else [document])
+    ]
+
+
+def send(kubectl: Kubectl, verb: str, objects: Sequence[Object], *options: str) -> list[Object]:
+    """Runs `kubectl create` or `kubectl get` on objects, and returns the server's versions. Raises KubectlFailed."""
+    if not objects:
+        return []
+    stdin = "\n".join(map(json.dumps, objects)).encode()
+    return from_json(kubectl.run(verb, "--filename=-", "--output=json", *options, stdin=stdin))
+
+
+def _api_resources(kubectl: Kubectl) -> list[list[str]]:
+    """Returns the rows of `kubectl api-resources`: the plural first, and last the API version, scope and kind."""
+    # The command fails if one API extension is down, such as the metrics server, but it still lists all the others.
+    output = kubectl.run("api-resources", "--no-headers", accept_partial=True)
+    return [line.split() for line in output.decode().splitlines()]
+
+
+class ResourceTypes:
+    """The kinds of objects that the cluster knows, and those that the CRDs among `objects` will add."""
+
+    def __init__(self, kubectl: Kubectl, objects: Sequence[Object]) -> None:
+        self._types: dict[tuple[str, str], tuple[str, bool]] = {}
+        for spec in (each.get("spec", {}) for each in objects if each["kind"] == CRD):
+            names = spec.get("names", {})
+            self._types[spec.get("group"), names.get("kind")] = (names.get("plural"), spec.get("scope") == "Cluster")
+        if objects:
+            for plural, *_, version, namespaced, kind in _api_resources(kubectl):
+                self._types[version.rpartition("/")[0], kind] = (plural, namespaced == "false")
+
+    def resource(self, manifest: Object) -> str:
+        """Returns an object's resource type, such as "statefulsets.apps". Raises UsageError if it is unknown."""
+        return f"{self._find(manifest)[0]}.{group_of(manifest)}".rstrip(".")
+
+    def is_cluster_wide(self, manifest: Object) -> bool:
+        """Returns True if the object belongs to no namespace. Raises UsageError if its kind is unknown."""
+        return self._find(manifest)[1]
+
+    def _find(self, manifest: Object) -> tuple[str, bool]:
+        """Returns the plural of an object's kind, and whether it is cluster-wide."""
+        if found := self._types.get((group_of(manifest), manifest["kind"])):
+            return found
+        raise UsageError(
+            f"the cluster has no kind {manifest['kind']} in {manifest.get('apiVersion')}",
+            where=title(manifest),
+            remedy="Install its operator first, or add its CustomResourceDefinition to `manifests`.",
+        )
+
+
+def group_of(manifest: Object) -> str:
+    """Returns an object's API group, which is "" for core objects such as pods."""
+    return str(manifest.get("apiVersion", "")).rpartition("/")[0]
+
+
+def title(manifest: Object) -> str:
+    """Returns an object's kind and name, such as "Service/etcd"."""
+    return f"{manifest['kind']}/{manifest['metadata'].get('name') or manifest['metadata'].get('generateName')}"

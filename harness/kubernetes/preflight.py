@@ -1,0 +1,148 @@
+"""Checks that a plan can run on its cluster, and works out what it would install. Nothing here changes the cluster."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from onethrone.harness import UsageError
+from onethrone.harness.kubernetes import manifests, own_pods, secret_values
+from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
+from onethrone.harness.plan.kubernetes import KubernetesPlan
+
+
+@dataclass(frozen=True)
+class Installation:
+    """The user's objects that a run will create, from the manifests (`files`) and from the `chart`."""
+
+    files: list[Object]
+    chart: list[Object]
+    types: manifests.ResourceTypes
+
+    @property
+    def objects(self) -> list[Object]:
+        """All of the objects."""
+        return [*self.files, *self.chart]
+
+    @property
+    def cluster_wide(self) -> list[Object]:
+        """The objects that belong to no namespace."""
+        return list(filter(self.types.is_cluster_wide, self.objects))
+
+
+def check(plan: KubernetesPlan, kubectl: Kubectl, own: Kubectl) -> Installation:
+    """Returns what the plan installs. Raises UsageError if the context, the files or the permissions rule out a run."""
+    try:
+        kubectl.run("get", "--raw=/version", "--request-timeout=20s")
+    except KubectlFailed as error:
+        raise UsageError(
+            f"cannot use the context {plan.context}: {error.message}",
+            where="kubernetes.context",
+            remedy="Check that `kubectl config get-contexts` lists it, and that its cluster is running.",
+        ) from None
+    files, chart = manifests.of_files(plan, kubectl.namespace), manifests.of_chart(plan, kubectl.namespace)
+    secret_values.hide([*files, *chart])
+    installation = Installation(files, chart, manifests.ResourceTypes(kubectl, [*files, *chart]))
+    for each in chart:
+        is_elsewhere = each["metadata"].get("namespace") not in (None, "", kubectl.namespace)
+        if each["kind"] == "Namespace" or (is_elsewhere and not installation.types.is_cluster_wide(each)):
+            raise UsageError(
+                f"the chart would create {manifests.title(each)} outside the run's fresh namespace",
+                where=plan.chart,
+                remedy="Change the chart's values, or pass the output of `helm template` as `manifests`.",
+            )
+    _check_permissions(kubectl, list(_permissions(plan, installation, kubectl.namespace, own.namespace)))
+    nodes = kubectl.get("nodes")["items"]
+    if not any(map(_has_containerd, nodes)):
+        check_runtime(nodes)
+    return installation
+
+
+def _permissions(
+    plan: KubernetesPlan, installation: Installation, tested: str, own: str
+) -> Iterator[tuple[str, str, str, str]]:
+    """Yields the permissions that a run needs, as (verbs, resource, namespace or "", object name or "")."""
+    yield "create get list patch delete", "namespaces", "", ""
+    yield "list", "nodes", "", ""
+    yield "create get list watch delete", "pods", own, ""
+    yield "list", "events", own, ""
+    yield "get", "pods/log", own, ""
+    rbac = "rbac.authorization.k8s.io"
+    for resource in ("pods/exec", "serviceaccounts", f"roles.{rbac}", f"rolebindings.{rbac}"):
+        yield "create", resource, own, ""
+    yield "get list watch delete", "pods", tested, ""
+    yield "list watch", "events", tested, ""
+    yield "watch", "leases.coordination.k8s.io", tested, ""
+    yield "get", "secrets", tested, ""
+    for resource in ("services", "statefulsets.apps", "deployments.apps"):
+        yield "list", resource, tested, ""
+    for resource in ("services", "endpointslices.discovery.k8s.io"):
+        yield "get", resource, "default", "kubernetes"
+    for selector in plan.coordinators:
+        yield "list", "pods", selector.rpartition(":")[0] or tested, ""
+    if not plan.namespace:
+        yield "list", "secrets", tested, ""
+    if plan.chart:
+        yield "create update", "secrets", tested, ""  # Helm stores its release in one
+    for each in installation.objects:
+        if installation.types.is_cluster_wide(each):
+            yield "create get list delete", installation.types.resource(each), "", ""
+        else:
+            yield "create", installation.types.resource(each), tested, ""
+
+
+def _check_permissions(kubectl: Kubectl, permissions: Sequence[tuple[str, str, str, str]]) -> None:
+    """Raises one UsageError that lists all of these permissions that the user lacks."""
+    needed = list(dict.fromkeys((verb, *target) for verbs, *target in permissions for verb in verbs.split()))
+    answers = manifests.send(kubectl, "create", [_access_review(*each) for each in needed], "--validate=false")
+    missing = defaultdict(list)
+    for (verb, resource, namespace, _), answer in zip(needed, answers, strict=True):
+        if not answer["status"]["allowed"]:
+            missing[f"{resource} in the namespace {namespace}" if namespace else resource].append(verb)
+    if missing:
+        lines = [f"  {', '.join(verbs)}: {target}" for target, verbs in missing.items()]
+        raise UsageError(
+            "\n".join([f"the user of the context {kubectl.context} lacks these permissions:", *lines]),
+            remedy="Ask your cluster's administrator for a ClusterRole with them. Each run creates new namespaces.",
+        )
+
+
+def _access_review(verb: str, resource: str, namespace: str, name: str) -> Object:
+    """Returns the request with which `kubectl auth can-i` asks about one permission."""
+    resource, _, subresource = resource.partition("/")
+    resource, _, group = resource.partition(".")
+    target = {"group": group, "resource": resource, "subresource": subresource, "namespace": namespace, "name": name}
+    spec = {"resourceAttributes": {"verb": verb, **target}}
+    return {"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "spec": spec}
+
+
+def _has_containerd(node: Object) -> bool:
+    """Returns True if the node's container runtime is containerd."""
+    return str(node["status"]["nodeInfo"]["containerRuntimeVersion"]).startswith("containerd:")
+
+
+def check_runtime(nodes: Sequence[Object]) -> None:
+    """Raises UsageError unless all of these nodes use containerd."""
+    for node in nodes:
+        if not _has_containerd(node):
+            runtime = node["status"]["nodeInfo"]["containerRuntimeVersion"]
+            raise UsageError(
+                f"the node {node['metadata']['name']} uses {runtime}, but Onethrone supports only containerd",
+                remedy="Use kind, k3d, or `minikube start --container-runtime=containerd`.",
+            )
+
+
+def check_not_in_use(kubectl: Kubectl, pod_names: Sequence[str]) -> None:
+    """Raises UsageError if another run is attached to one of these pods, given as NAMESPACE/NAME.
+
+    If two runs pass this check at the same moment, the injector's own lock still stops the second one.
+    """
+    for namespace in kubectl.get("namespaces", f"--selector={own_pods.RUN_LABEL}")["items"]:
+        metadata = namespace["metadata"]
+        shared = set(pod_names) & set(metadata.get("annotations", {}).get(own_pods.ATTACHED_TO, "").split())
+        if shared and not metadata.get("deletionTimestamp"):
+            raise UsageError(
+                f"another run is already testing {', '.join(sorted(shared))}",
+                remedy=f"Wait, or end it with `kubectl --context={kubectl.context} delete ns {metadata['name']}`.",
+            )
